@@ -23,10 +23,11 @@ from video_features.extraction.preprocessing.device_transform import DeviceTrans
 from video_features.media.video import nvdec
 from video_features.models.r21d import R2Plus1D
 from video_features.models.speech.modeling_speech import Whisper
-from video_features.runtimes import devices, model_runner
+from video_features.runtimes import devices, graph_safety, model_runner
 from video_features.runtimes.base import Placement, map_leaves
 from video_features.runtimes.cuda_graphs import CudaGraphRunner
 from video_features.runtimes.devices import CPU, Device
+from video_features.runtimes.graph_safety import STATELESS_NAMES
 from video_features.runtimes.pytorch import TorchRuntime
 from video_features.storage.caches.disk_cache import cache_folder
 
@@ -243,6 +244,7 @@ def gpu(monkeypatch):
     monkeypatch.setattr(model_runner, "create_runtime", fake.create_runtime)
     create_graphs = partial(CudaGraphRunner, fake.capture, synchronize=lambda: None)
     monkeypatch.setattr("video_features.runtimes.cuda_graphs.CudaGraphRunner", create_graphs)
+    monkeypatch.setattr(graph_safety, "STATELESS_NAMES", STATELESS_NAMES | {"conftest.Means"})  # of `small_r21d`
     monkeypatch.setattr(nvdec, "create_gpu_context", fake.create_decoder)
     return fake
 
@@ -298,6 +300,14 @@ def test_unused_parts_are_not_reported_as_used(gpu, small_r21d, monkeypatch, fai
     assert result.exit_code == 0 and f"GPU decoding: {decoding}" in result.output
     assert re.search(r"GPU preprocessing .*: not used", result.output)
     assert re.search(r"CUDA graphs .*: not used \(.*stream is capturing", result.output)
+
+
+@pytest.mark.slow
+def test_unknown_code_is_checked_without_graphs(gpu, small_r21d, monkeypatch):
+    monkeypatch.setattr(graph_safety, "STATELESS_NAMES", STATELESS_NAMES)
+    gpu.is_stale = True
+    result = doctor("r21d", "--weights", small_r21d)
+    assert result.exit_code == 0 and "not used (Means is not known to be stateless)" in result.output
 
 
 VIDEO_MODEL = """

@@ -15,7 +15,7 @@ from functools import wraps
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
-from unittest import mock
+from unittest import TestCase, mock
 
 import numpy as np
 import pytest
@@ -26,10 +26,13 @@ import video_features
 from support import cuda_stub
 from support.cuda_stub import Counters, get_own_counters
 from support.media.media_files import write_video
+from support.models import transparent_models
+from support.models.random_checkpoints import SMALL, save_random
 from video_features import load
 from video_features._utils.process import mark_as_own_process
 from video_features.extraction import WithHead
 from video_features.extraction.inference import model_host
+from video_features.runtimes import cuda_graphs
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.cuda_graphs import capture_cuda_graph
 from video_features.runtimes.devices import Device
@@ -199,11 +202,15 @@ SYNTHETIC_CHECKPOINTS = {
 @pytest.mark.parametrize("capability", [75, 80], ids=["T4", "A100"])
 def test_precision_of_the_original_models(capability: int, synthetic_checkpoint: Any, tmp_path: Path) -> None:
     checkpoints = {model: str(synthetic_checkpoint(*name)) for model, name in SYNTHETIC_CHECKPOINTS.items()}
-    audio = tmp_path / "silence.wav"
+    on_stub(capability=capability)(check_precisions)(checkpoints=checkpoints, audio=str(write_silence(tmp_path)))
+
+
+def write_silence(folder: Path) -> Path:
+    audio = folder / "silence.wav"
     with wave.open(str(audio), "wb") as file:
         file.setparams((1, 2, 16_000, 0, "NONE", ""))
         file.writeframes(bytes(32_000))
-    on_stub(capability=capability)(check_precisions)(checkpoints=checkpoints, audio=str(audio))
+    return audio
 
 
 def check_precisions(checkpoints: dict[str, str], audio: str) -> None:
@@ -232,6 +239,8 @@ def check_precisions(checkpoints: dict[str, str], audio: str) -> None:
             recorded = features.record["settings"]
             assert observed == {expected} == {"tf32" if recorded["tf32"] else recorded["precision"]}, (feature, mode)
             assert "fast" in mode or get_own_counters().captures == captures
+            for stream in extractor.all_streams():
+                assert (extractor.vf_get_host(stream).runner.runtime.graphs is not None) == ("fast" in mode), feature
     assert get_own_counters().captures and not get_own_counters().illegal
 
 
@@ -252,6 +261,59 @@ def test_error_in_an_optimization_names_plain_pytorch_which_avoids_it() -> None:
             failed = extract_with_lite0(6, fast=True, batch_size=1)
             assert failed.error == "RuntimeError" and 'use runtime="torch"' in failed.reason, function
             assert extract_with_lite0(6, fast=True, batch_size=1, runtime="torch").status == "done"
+
+
+@on_stub()
+def test_only_known_code_is_captured() -> None:
+    from transformers import SeamlessM4TFeatureExtractor, Wav2Vec2BertConfig, Wav2Vec2BertModel
+
+    def uses_graphs(feature: Any, source: Any, source_fps: int | None = None, **settings: Any) -> bool:
+        captures = get_own_counters().captures
+        with TestCase().assertLogs("video_features", "INFO") as logs:
+            extractor = load(feature, device="cuda", fast=True, **settings)
+        for _ in range(3):
+            extractor.extract(source, source_fps=source_fps)
+        has_captured = get_own_counters().captures > captures
+        assert ("CUDA graphs where they help" in str(logs.output)) == has_captured
+        return has_captured
+
+    cuda_graphs.MIN_LAUNCH_FRACTION = 0
+    frames = np.zeros((1, 4, 4, 3), np.uint8)
+    assert uses_graphs("tf_efficientnet_lite0", frames, 1)
+    assert uses_graphs("tf_efficientnet_lite0", frames, 1, pool="mean")
+    assert not uses_graphs(nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten()), frames, 1)
+    with TemporaryDirectory() as folder:
+        config = Wav2Vec2BertConfig(**SMALL, position_embeddings_type="rotary")
+        save_random(Path(folder), Wav2Vec2BertModel(config), SeamlessM4TFeatureExtractor())
+        assert not uses_graphs("hf_audio", write_silence(Path(folder)), model=folder)
+    transparent_models.register(pytest.MonkeyPatch())
+    assert not uses_graphs("pixels", frames, 1)  # a plug-in
+
+
+class OuterProduct(nn.Module):
+    def forward(self, batch: torch.Tensor) -> tuple[torch.Tensor, None]:
+        return batch[:, :, None] @ batch[:, None, :], None
+
+
+@pytest.mark.skipif(not hasattr(torch.backends, "python_native"), reason="this PyTorch has no Triton overrides")
+@on_stub()
+def test_outer_product_needs_no_compiler() -> None:
+    triton = torch.backends.python_native.triton
+
+    def multiply() -> None:
+        assert TorchRuntime(OuterProduct(), Placement(GPU)).forward([ROW, ROW])[0].shape == (2, 4, 4)
+        assert not triton.enabled
+        triton.enable()
+
+    with TemporaryDirectory() as headers, mock.patch("sysconfig.get_path", return_value=headers):
+        multiply()
+        Path(headers, "Python.h").touch()
+        with mock.patch.dict(os.environ, {"PATH": ""}, clear=True):
+            multiply()
+        TorchRuntime(OuterProduct(), Placement(GPU))
+        assert triton.enabled  # a user's program that can compile stays as it is
+        mark_as_own_process()
+        multiply()
 
 
 @on_stub()

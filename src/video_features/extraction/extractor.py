@@ -27,6 +27,7 @@ from ..media.timeline.timestamps import FrameTimes
 from ..media.timeline.windows import AudioWindow
 from ..media.video_spec import Video
 from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
+from ..model_info.model_catalog import ENTRIES
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, TrackedModel, WeightsMetadata, get_library_versions, get_recorded_settings
@@ -293,8 +294,6 @@ class Extractor:
     def _load_models(self, device: Device) -> Extractor:
         """Load the model of each stream onto the device, start warming the models up, and record their placement."""
         placement = self.placement(device)  # the device, the runtime and the precision
-        if is_fast(self.settings):
-            log.info(Message("{}: {}", self.name, self.fast_choices.describe(placement)))
         if device.type != "cpu":
             use_all_cores()
         decoding_gpu = _choose_decoding_gpu(self.settings, device)
@@ -305,6 +304,8 @@ class Extractor:
             if self.audio is not None and stream.over is None:  # the input is audio, not another stream's output
                 host.audio_seconds = self.audio.size / self.audio.rate
             host.load(placement, model_cache_key(self.settings))
+        if is_fast(self.settings):
+            _log_fast_choices(self, placement)
         for stream in self.all_streams():
             if not stream.is_frame_sized:  # the input size is fixed, so warm up while the first frames are decoded
                 host = self.vf_get_host(stream)
@@ -339,11 +340,12 @@ class Extractor:
             chosen = self.fast_choices.select_for(device)
             # FFmpeg allocates and frees GPU frames at any time, which is not allowed while a graph is captured.
             uses_nvdec = isinstance(settings, VisualSettings) and settings.decoder == "nvdec"
+            allows_graphs = settings.runtime == "auto" and not uses_nvdec and has_built_in_models(self)
             placement = replace(
                 placement,
                 precision=chosen.get("precision", settings.precision),
                 tf32=chosen.get("tf32", settings.tf32),
-                cuda_graphs=device.type == "cuda" and settings.runtime == "auto" and not uses_nvdec,
+                cuda_graphs=device.type == "cuda" and allows_graphs,
             )
         resolve_runtime(placement)
         return placement
@@ -670,6 +672,19 @@ def _list_chosen_settings(settings: FeatureSettings) -> list[str]:
             value = {part: PurePath(path).name for part, path in value.items()}
         chosen.append(f"{ALIASES.get(setting.name, setting.name)}={value!r}")
     return chosen
+
+
+def has_built_in_models(extractor: Extractor) -> bool:
+    """Return whether the feature is built in, as opposed to a user's model or a plug-in."""
+    is_listed = any(entry.feature == extractor.feature for entry in ENTRIES)
+    return is_listed and not any(stream.vf_model_slot.is_custom for stream in extractor.all_streams())
+
+
+def _log_fast_choices(extractor: Extractor, placement: Placement) -> None:
+    if placement.cuda_graphs:  # a runtime uses graphs only if it knows the model's code
+        runtimes = [extractor.vf_get_host(stream).runner.runtime for stream in extractor.all_streams()]
+        placement = replace(placement, cuda_graphs=any(getattr(runtime, "graphs", None) for runtime in runtimes))
+    log.info(Message("{}: {}", extractor.name, extractor.fast_choices.describe(placement)))
 
 
 def count_test_samples(extractor: Extractor) -> int | None:

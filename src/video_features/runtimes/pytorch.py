@@ -22,8 +22,10 @@ from .devices import is_out_of_memory
 from .fallbacks import suggest_plain_pytorch
 from .forward_lock import exclusive_forward, retry_on_oom
 from .gpu_allocator import configure_allocator, retry_with_spilling
+from .graph_safety import find_graph_obstacle
 from .thread_pools import limit_torch_threads
 from .timing import timed
+from .triton_overrides import disable_triton_overrides
 
 log = logging.getLogger(__name__)
 
@@ -64,6 +66,7 @@ class TorchRuntime:
             model.half()
             self._uses_autocast = False
         configure_allocator(placement.device)
+        disable_triton_overrides(placement.device)
         if self._device.type == "mps":
             # Before PyTorch 2.14, MPS ignores the strides of a convolution's weights, which a checkpoint can set:
             # https://github.com/pytorch/pytorch/issues/192212
@@ -74,7 +77,7 @@ class TorchRuntime:
             self.model = retry_with_spilling(lambda: model.eval().to(self._device))
         if self._is_channels_last:
             to_channels_last(self.model)
-        self.graphs = CudaGraphRunner() if placement.cuda_graphs else None
+        self.graphs = _create_graph_runner(self.model) if placement.cuda_graphs else None
         self.name = f"torch {torch.__version__} {placement.precision} on {placement.device}"
 
     def prepare(self, size: int) -> None:
@@ -159,6 +162,14 @@ class TorchRuntime:
 
     def _autocast(self) -> torch.autocast:
         return torch.autocast(self._device.type, DTYPES[self._placement.precision], enabled=self._uses_autocast)
+
+
+def _create_graph_runner(model: nn.Module) -> CudaGraphRunner | None:
+    obstacle = find_graph_obstacle(model)
+    if obstacle is not None:
+        log.debug("Running a model without CUDA graphs (%s)", obstacle)
+        return None
+    return CudaGraphRunner()
 
 
 class _TorchSession:

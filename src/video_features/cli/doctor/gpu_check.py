@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from ...extraction import Extractor, Stream
+from ...extraction.extractor import has_built_in_models
 from ...extraction.inference.model_host import ModelHost
 from ...extraction.probing.device_check import measure_difference
 from ...extraction.stream import copy_with
@@ -55,7 +56,7 @@ def capture_graphs(extractor: Extractor, clip: Path) -> None:
     for stream in extractor.all_streams():
         host = extractor.vf_get_host(stream)
         runtime = host.runner.runtime
-        if isinstance(runtime, TorchRuntime) and not host.needs_plain_pytorch:
+        if isinstance(runtime, TorchRuntime) and _explain_missing_graphs(extractor, host) is None:
             runtime.graphs = CudaGraphRunner()
             runtime.graphs.min_launch_fraction = 0  # other videos or batch sizes may gain, even if this clip does not
             graph_runners.append(runtime.graphs)
@@ -98,7 +99,7 @@ def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
         f"GPU decoding: {_describe_decoding(extractor, run)}",
         *(f"GPU preprocessing for {host.stream.model}: {_describe_preprocessing(host)}" for host in hosts),
         *(
-            f"CUDA graphs for {host.stream.model} (only with `extract --fast`): {_describe_graphs(host)}"
+            f"CUDA graphs for {host.stream.model} (only with `extract --fast`): {_describe_graphs(extractor, host)}"
             for host in hosts
         ),
     ]
@@ -135,12 +136,25 @@ def _describe_preprocessing(host: ModelHost) -> str:
     return "used"
 
 
-def _describe_graphs(host: ModelHost) -> str:
+def _explain_missing_graphs(extractor: Extractor, host: ModelHost) -> str | None:
+    """Return why `fast` never uses CUDA graphs for this model, or None if it may."""
+    from ...runtimes.graph_safety import find_graph_obstacle
+    from ...runtimes.pytorch import TorchRuntime
+
+    runtime = host.runner.runtime
+    if not has_built_in_models(extractor):
+        return "they are only for built-in models"
+    if not isinstance(runtime, TorchRuntime) or host.needs_plain_pytorch:
+        return "its runtime has none"
+    if host.stream.is_autoregressive:
+        return "a graph would copy the decoder's cache for every token"
+    return find_graph_obstacle(runtime.model)
+
+
+def _describe_graphs(extractor: Extractor, host: ModelHost) -> str:
     graphs = _get_graphs(host)
     if graphs is None:
-        return "not used (its runtime has none)"
-    if host.stream.is_autoregressive:
-        return "not used (a graph would copy the decoder's cache for every token)"
+        return f"not used ({_explain_missing_graphs(extractor, host)})"
     if not graphs.num_replays:
         return f"not used ({graphs.failure or 'GPU memory ran out, or no input shape recurred'})"
     return "used" if graphs.failure is None else f"partly used ({graphs.failure})"

@@ -19,6 +19,7 @@ from ...runtimes.base import Array, building_models, stack_inputs
 from ...runtimes.devices import Device
 from ...runtimes.gpu_allocator import configure_allocator, retry_with_spilling
 from ...runtimes.pytorch import DTYPES, allow_tf32, stack_on_device
+from ...runtimes.triton_overrides import disable_triton_overrides
 from ...settings.feature_settings import Precision
 from .batch_check import copy_arrays, is_close
 
@@ -83,6 +84,7 @@ class CpuOnly(TorchFunctionMode):
 def probing_on(device: Device, precision: Precision = "fp32") -> Iterator[None]:
     """Select the device and the precision, turn off gradients and TF32, and fork the random generators."""
     configure_allocator(device)
+    disable_triton_overrides(device)
     with building_models(fixes_cores=False), torch.inference_mode(False), torch.no_grad(), ExitStack() as stack:
         if device.type == "cuda":
             stack.enter_context(torch.cuda.device(device.index))

@@ -28,6 +28,7 @@ from ...runtimes.devices import CPU, Device
 from ...runtimes.memory_budget import get_memory_budget
 from ...runtimes.thread_pools import limit_torch_threads
 from ...runtimes.timing import timed
+from ...runtimes.triton_overrides import disable_triton_overrides
 from ...settings.video_model_settings import VideoModelSettings
 from ...settings.views import read_shared
 from ...weights import LocalWeights, Weights
@@ -221,6 +222,7 @@ def _using_torch(device: Device, *, computes: bool) -> Iterator[None]:
 
             stack.enter_context(limit_torch_threads())
             if device.type == "cuda":
+                disable_triton_overrides(device)
                 stack.enter_context(gpu_work())
                 stack.enter_context(torch.cuda.device(str(device)))
             if computes:
