@@ -33,6 +33,7 @@ from ..outputs.buffers import Staging
 from ..outputs.provenance import TrackedModel
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
+from ..runtimes.conversion_status import disable_openvino
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
 from ..runtimes.model_runner import describe_runtime
 from ..runtimes.thread_pools import set_num_cores
@@ -61,6 +62,7 @@ class WorkerConfig:
         feature_by_name: See `Request.feature_by_name`.
         tracked: The parent process's `Extractor.vf_tracked` for each user-defined model. It tells workers which other
             versions of the model's code count as the same model.
+        has_conversion_failed: Whether a conversion to OpenVINO has killed a worker, so that workers must use PyTorch.
     """
 
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
@@ -69,6 +71,7 @@ class WorkerConfig:
     has_several_videos: bool = False
     feature_by_name: dict[str, str] = field(default_factory=dict)
     tracked: dict[str, TrackedModel] = field(default_factory=dict)
+    has_conversion_failed: bool = False
 
     def __getstate__(self) -> dict[str, Any]:
         packed = dict(self.by_feature)
@@ -130,6 +133,8 @@ class WorkerConfig:
         """Build a processor that uses `threads` CPU threads, by default all. Its models are not loaded yet."""
         if threads is not None:
             set_num_cores(threads)
+        if self.has_conversion_failed:
+            disable_openvino()
         run = self.run
         extractors = self.with_weights(self.build(device))
         return VideoProcessor(UpdateDecider(extractors, create_sink(run), run), run)

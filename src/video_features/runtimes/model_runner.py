@@ -16,6 +16,7 @@ from ..errors import SettingsError, missing_extra_message
 from ..messages import Hint, Message, Setting, either
 from .base import Array, ModelSpec, Placement, Runtime, Session, StartConversion
 from .cache_limit import get_cache_limit
+from .conversion_status import is_openvino_disabled
 from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
 from .gpu_allocator import retry_with_spilling
 from .nvidia import query_gpus
@@ -182,6 +183,8 @@ def resolve_runtime(placement: Placement) -> str:
     forking. Otherwise it selects PyTorch.
     """
     device, name, precision = placement.device, placement.runtime, placement.precision
+    if name in ("auto", "openvino") and is_openvino_disabled():
+        return "torch"
     if name == "auto":
         can_use_openvino = device.type == "cpu" and precision != "fp16" and not is_openvino_inherited()
         name = "openvino" if can_use_openvino and has_openvino() else "torch"

@@ -27,7 +27,9 @@ from openvino import properties
 from .._utils.garbage_collection import garbage_collection_paused
 from ..errors import one_line_message
 from ..messages import Hint, to_message
+from ..storage.mounts import is_on_local_disk
 from .base import Array, NumpySession, Session, iter_leaves, map_leaves, retained_bytes, stack_arrays, stack_inputs
+from .conversion_status import reporting_conversion
 from .devices import BF16_FRAMES_PER_BATCH, mark_openvino_used
 from .fallbacks import report_fallback
 from .openvino_cache import OpenVinoCache
@@ -101,7 +103,8 @@ class OpenVinoRuntime:
         shape = shapes[0]
         with self._compile_lock:
             if shape not in self._compiled:
-                compiled = self._load(shape)
+                with reporting_conversion(self._spec.model, is_cached=True):
+                    compiled = self._load(shape)
                 if compiled is not None:
                     self._compiled[shape] = self._create_requests(compiled)
 
@@ -171,9 +174,7 @@ class OpenVinoRuntime:
             if shape_key not in self._compiled:
                 self._evict(method)
                 try:
-                    compiled = self._load(shape_key)
-                    if compiled is None:  # not in the disk cache
-                        compiled = self._convert_once(shape_key, method, batch, leaves)
+                    compiled = self._load_or_convert(shape_key, method, batch, leaves)
                     self._compiled[shape_key] = self._create_requests(compiled)
                 except Exception as error:  # the converter and the compiler raise many types
                     self._fall_back(shape_key, one_line_message(error), only_this_shape=is_unusual)
@@ -264,21 +265,30 @@ class OpenVinoRuntime:
     def _compile_file(self, xml: Path) -> Any:
         """Compile a cached model.
 
-        Compiling copies most weights, so the memory-mapped weights file is paged out afterward to save RAM.
+        Compiling copies most weights, so the memory-mapped weights file is paged out afterward to save RAM. A file on
+        a network drive is read instead: if another machine evicted it, using the mapping would kill this process.
         """
         with xml.with_suffix(".bin").open("rb") as file:
             if not hasattr(mmap, "MADV_DONTNEED") or not file.read(1):  # Windows, or a model without weights
                 return self._compile(_get_core().read_model(xml), self._precision)
-            mapping = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
-        weights = openvino.Tensor(np.frombuffer(mapping, np.uint8), shared_memory=True)
+            file.seek(0)
+            mapping = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY) if is_on_local_disk(xml) else None
+            data = np.fromfile(file, np.uint8) if mapping is None else np.frombuffer(mapping, np.uint8)
+        weights = openvino.Tensor(data, shared_memory=True)
         compiled = self._compile(_get_core().read_model(xml.read_bytes(), weights), self._precision)
-        compiled.mapped_weights = mapping  # the compiled model still reads the weights that it has not copied
-        mapping.madvise(mmap.MADV_DONTNEED)
+        compiled.shared_weights = data  # the compiled model still reads the weights that it has not copied
+        if mapping is not None:
+            mapping.madvise(mmap.MADV_DONTNEED)
         return compiled
 
-    def _convert_once(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
-        """Convert and compile the model. If another process is already converting it, wait and load that result."""
-        with self._cache.lock_conversion(shape, self._spec.model):
+    def _load_or_convert(self, shape: str, method: str, batch: Any, leaves: list[Array]) -> Any:
+        """Compile the cached model, or else convert it. If another process is converting it, wait for that result."""
+        name = self._spec.model
+        with reporting_conversion(name, is_cached=True):
+            compiled = self._load(shape)
+        if compiled is not None:
+            return compiled
+        with reporting_conversion(name, is_cached=False), self._cache.lock_conversion(shape, name):
             compiled = self._load(shape) if self._cache.contains(shape) else None
             if compiled is None:
                 with garbage_collection_paused():
@@ -325,7 +335,7 @@ class OpenVinoRuntime:
         requests: SimpleQueue[Any] = SimpleQueue()
         for _ in range(self._concurrency()[0]):
             request = compiled.create_infer_request()
-            request.owner = compiled  # keeps its `mapped_weights` alive
+            request.owner = compiled  # keeps its `shared_weights` alive
             requests.put(request)
         return requests
 

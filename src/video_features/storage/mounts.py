@@ -6,6 +6,7 @@ import errno
 import logging
 import os
 import re
+import sys
 import time
 from functools import lru_cache
 from itertools import islice
@@ -19,6 +20,7 @@ CLOCK_READING_SECONDS = 10  # how long a reading of the file system's clock is r
 MAX_SAMPLED_FILES = 1000
 MOUNT_TABLE = Path("/proc/self/mounts")
 BUCKET_MOUNTS = ("blobfuse", "blobfuse2", "gcsfuse", "geesefs", "goofys", "mountpoint-s3", "rclone", "s3fs")
+LOCAL_MOUNTS = ("btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "squashfs", "tmpfs", "xfs", "zfs")
 NETWORK_MOUNTS = ("9p", "beegfs", "ceph", "cifs", "glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3", "sshfs")
 UNPORTABLE_CHARACTERS = frozenset('"*:<>?\\|')  # forbidden in file names on FAT, exFAT, NTFS and SMB
 
@@ -77,6 +79,13 @@ def _create_probe(folder: Path, ending: str = "") -> os.stat_result:
         return path.stat()
     finally:
         remove_temporary(path)
+
+
+def is_on_local_disk(path: Path) -> bool:
+    """Return True if a file is known to be on a file system that no other machine can change."""
+    if sys.platform == "darwin":
+        return path.stat().st_dev == Path("/Users").stat().st_dev
+    return get_mount_type(path) in LOCAL_MOUNTS
 
 
 def get_mount_type(path: Path) -> str:

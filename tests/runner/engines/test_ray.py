@@ -32,6 +32,7 @@ from support.media.media_files import gray_frames, write_video
 from support.media.spoken_audio import Recording, download_whisper_tiny, split_words
 from support.mocks.s3_server import s3
 from support.mocks.servers import Request, serving
+from support.models.troubled_conversion import check_colors, write_model_and_videos
 from support.page_examples import read_example
 from support.platforms import require
 from support.stress.changing_archive import encode
@@ -177,6 +178,16 @@ def test_model_file_and_module_are_sent_to_the_workers(videos: list[Path], clust
     outcomes = extract(videos[:1], [file, torch.nn.ReLU()], output=tmp_path / "out", engine="ray", **settings)
     file.unlink()
     np.testing.assert_array_equal([outcome.features.embeddings for outcome in outcomes], [[range(8)] * 2] * 2)
+
+
+@pytest.mark.slow
+@pytest.mark.sweep
+@pytest.mark.parametrize("isolate", [False, True])
+def test_run_continues_in_pytorch_if_converting_kills_a_worker(isolate, cluster, tmp_path, caplog):
+    model, videos = write_model_and_videos(tmp_path, while_converting="os._exit(9)")
+    settings = {"device": "cpu", "address": cluster.address, "cpus_per_worker": 1, "workers": 1, "isolate": isolate}
+    check_colors(list(extract(videos, model, output=tmp_path / "out", engine="ray", **settings)), "torch")
+    assert caplog.text.count("continuing in PyTorch") == 1
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ from typing import Protocol
 
 from ...inputs.tasks import Task
 from ...results import Outcome
+from ...runtimes.conversion_status import ConversionEvent
 
 MAX_WAIT_SECONDS = 0.5  # longest single wait: on some systems, waiting for a thread blocks Ctrl-C
 SHUTDOWN_SECONDS = 10.0  # grace period before a worker is killed
@@ -29,6 +30,9 @@ class Observer:
 
     def ready(self, worker: str, device: str) -> None:
         """A worker has loaded its models. `device` is a description, such as `CPU (8 cores)`."""
+
+    def converting(self, event: ConversionEvent) -> None:
+        """A worker process has started or ended a conversion to OpenVINO."""
 
     def waiting(self) -> None:
         """Called about twice a second while nothing else happens, so that a display can update its clock."""

@@ -23,6 +23,7 @@ from ...errors import SettingsError, VideoFeaturesError, escape_unprintable
 from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
+from ...runtimes.conversion_status import MAX_CONVERSION_SECONDS, ConversionEnded, ConversionStarted
 from ...runtimes.devices import CPU, available_devices, choose_device
 from ...settings import RunSettings
 from ...storage.caches.disk_cache import on_cache_miss
@@ -179,6 +180,14 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 process.timed_since = process.last_message_at
                 process.failed_starts = 0
                 self._observer.ready(process.name, message.device)
+            case ConversionStarted():
+                process.conversion = message
+                process.converting_since = process.last_message_at
+                self._observer.converting(message)
+            case ConversionEnded():
+                process.conversion = None
+                process.timed_since = min(process.timed_since + message.seconds, process.last_message_at)
+                self._observer.converting(message)
             case ReadProgress():
                 self._observer.progress(process.name, process.suspect, message.seconds, message.length)
             case ReadWaiting():
@@ -216,6 +225,9 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         suspect, was_ready = process.suspect, process.is_ready
         process.join(SHUTDOWN_SECONDS)  # so that its exit code is known
         cause = self._kill(process)
+        if process.conversion is not None and not process.conversion.is_cached:
+            self._abandon_conversion(process, f"killed the worker ({cause})")
+            return
         if not was_ready:
             process.failed_starts += 1
             if process.failed_starts == MAX_STARTS:
@@ -232,6 +244,13 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
             log.warning(
                 "%s: the process reading it died (%s); retrying once", escape_unprintable(suspect.location), cause
             )
+
+    def _abandon_conversion(self, process: _WorkerProcess, cause: str) -> None:
+        """Requeue the tasks of a process that has ended during a conversion, without blaming any of them."""
+        assert process.conversion is not None
+        self._continue_in_pytorch(process.conversion.model, cause)
+        self._observer.converting(ConversionEnded(time.monotonic() - process.converting_since))
+        self._requeue(process, self._take_tasks(process))
 
     def _drop_process(self, process: _WorkerProcess, error: VideoFeaturesError) -> None:
         """Continue without a process that cannot start. Raises `error` if it was the last process."""
@@ -251,11 +270,19 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         now = time.monotonic()
         time_limit = self._config.run.time_limit_seconds
         stall_limit = self._config.run.stall_limit_seconds
+        conversion_limit = max(MAX_CONVERSION_SECONDS, stall_limit)
         for process in self._processes:
-            if not process.tasks or not process.is_ready:
+            if not process.tasks:
                 continue
             # A process with unread messages is not stalled. Messages may arrive while this loop kills another process.
             if wait([process.channel.connection], 0):
+                continue
+            if process.conversion is not None:
+                if now - process.converting_since > conversion_limit:
+                    self._kill(process)
+                    self._abandon_conversion(process, f"took more than {conversion_limit:g} s")
+                continue
+            if not process.is_ready:
                 continue
             if time_limit is not None and now - process.timed_since > time_limit:
                 self._kill_timed_out(
@@ -309,6 +336,7 @@ class _WorkerProcess(Worker):
         awaited: The earlier task that is being computed, while `reading` waits for it.
         timed_since: The time from which `time_limit_seconds` is measured. It is reset when a task begins, ends or stops
             waiting, so that one task's time does not count against another task.
+        conversion: The conversion to OpenVINO that is in progress, whose time counts against no task.
     """
 
     device: str | None
@@ -317,6 +345,8 @@ class _WorkerProcess(Worker):
     awaited: Task | None = None
     timed_since: float = 0.0  # time.monotonic()
     last_message_at: float = 0.0  # time.monotonic()
+    conversion: ConversionStarted | None = None
+    converting_since: float = 0.0  # time.monotonic()
     is_ready: bool = False
     failed_starts: int = 0
     _child: _Child | None = None
@@ -347,6 +377,7 @@ class _WorkerProcess(Worker):
         """Start the process, or reuse the probe process, and have it load the models."""
         self._child = _take_or_start_process(config.run, self.device)
         self.is_ready = False
+        self.conversion = None
         with suppress(ChannelClosed):  # a dead process is detected by the next read
             self.channel.send(LoadModels(config, self.device, threads))
 

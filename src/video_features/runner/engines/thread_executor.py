@@ -13,6 +13,7 @@ from ..._utils.signals import set_stop_condition
 from ...errors import VideoFeaturesError, escape_unprintable
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
+from ...runtimes.conversion_status import MAX_CONVERSION_SECONDS, is_converting
 from ...runtimes.devices import Device, describe_device
 from ..video_processor import VideoProcessor
 from .base import MAX_WAIT_SECONDS, Completed, Observer
@@ -50,6 +51,7 @@ class ThreadExecutor:
         self._is_stopping = False
         # The `time.monotonic()` of the thread's last activity. None after a warning about a stall.
         self._silent_since: float | None = None
+        self._was_converting = False  # at the last check for a stall
 
     def has_room(self) -> bool:
         return self._reading is None and len(self._tasks) < self._max_in_progress
@@ -104,11 +106,18 @@ class ThreadExecutor:
     def _warn_if_stalled(self) -> None:
         """Warn once if the thread makes no progress. Unlike a process, a thread that hangs cannot be killed."""
         limit = self._processor.decider.run.stall_limit_seconds
+        hint = Hint("with {isolate}, a video that hangs fails, and the run continues", isolate=True)
+        if is_converting():
+            self._was_converting = True
+            limit = max(limit, MAX_CONVERSION_SECONDS)
+            hint = Hint("{runtime} skips the conversion to OpenVINO", runtime="torch")
+        elif self._was_converting:
+            self._was_converting = False
+            self._silent_since = time.monotonic()
         if self._silent_since is None or time.monotonic() - self._silent_since <= limit:
             return
         self._silent_since = None
         locations = escape_unprintable(", ".join(task.location for task in self._tasks))
-        hint = Hint("with {isolate}, a video that hangs fails, and the run continues", isolate=True)
         log.warning(Message("{}: no progress for {:g} s, still waiting", locations, limit, hints=[hint]))
 
     def _handle(self, message: WorkerMessage) -> None:

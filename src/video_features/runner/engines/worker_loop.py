@@ -9,6 +9,7 @@ exchange these messages, over a `Channel` or a queue:
     Task                   ReadProgress or ReadWaiting ...,
                            VideoRead,                                the next task may follow `VideoRead`
                            ComputeProgress ..., TaskDone
+                           ConversionStarted, ConversionEnded        processes only, at any time after `LoadModels`
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...results import Outcome
+from ...runtimes.conversion_status import ConversionEvent, set_conversion_listener
 from ...runtimes.devices import Device, available_devices, choose_device, describe_device
 from ...runtimes.gpu_allocator import configure_allocator
 from ...runtimes.timing import pop_timings
@@ -136,6 +138,7 @@ class WorkerFailed:
 WorkerMessage = (
     ProbeDone
     | ModelsLoaded
+    | ConversionEvent
     | ReadProgress
     | ReadWaiting
     | VideoRead
@@ -186,6 +189,7 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
             if request.rng_state is None:
                 reusable_findings = probed.findings
             request = channel.receive()
+        set_conversion_listener(partial(_send, channel))
         try:
             device = _claim_device(request.config, request.device)
             with probe_options(known=reusable_findings):

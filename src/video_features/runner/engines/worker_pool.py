@@ -11,7 +11,7 @@ from typing import ClassVar, Generic, TypeVar
 
 from ...errors import VideoFeaturesError
 from ...inputs.tasks import Task
-from ...messages import Message
+from ...messages import Hint, Message
 from ...results import Outcome
 from ..video_processor import WorkerConfig
 from .base import MAX_WAIT_SECONDS, Completed, Observer
@@ -135,6 +135,14 @@ class WorkerPool(ABC, Generic[W]):
                 log.warning(Message("{} ({}); continuing without it", what, worker.last_failure))
                 usable.remove(worker)
                 self._retire(worker)
+
+    def _continue_in_pytorch(self, model: str, cause: str) -> None:
+        """Make workers that start from now on use PyTorch, because a conversion has killed a worker or has hung."""
+        if self._config.has_conversion_failed:
+            return
+        self._config = replace(self._config, has_conversion_failed=True)
+        hint = Hint("{runtime} skips the conversion next time", runtime="torch")
+        log.warning(Message("converting {} to OpenVINO {}; continuing in PyTorch", model, cause, hints=[hint]))
 
     def _fail(self, worker: W, task: Task, reason: str) -> None:
         """Fail a task that kills or hangs its workers. The video is blamed, so concurrent runs do not retry it."""

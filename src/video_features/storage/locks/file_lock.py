@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -33,17 +34,18 @@ _stuck_locks = set[Path]()
 
 
 @contextmanager
-def file_lock(path: Path, on_wait: Callable[[], object] = lambda: None) -> Iterator[None]:
+def file_lock(path: Path, on_wait: Callable[[], object] = lambda: None, *, timeout: float = math.inf) -> Iterator[None]:
     """Lock `path` for a long task, calling `on_wait` once if another process holds it. The file is never removed.
 
     Raises:
-        OSError: The folder is missing or read-only, or the lock's holder has stopped without releasing it.
+        OSError: The folder is missing or read-only, the lock's holder has stopped without releasing it, or
+            `timeout` seconds have passed.
     """
     lease_path = path.with_name(f"{path.name}.holder")
     with closing(_Lock(path)) as lock:
         if not lock.try_acquire():
             on_wait()
-            _wait_while_holder_lives(lock, lease_path)
+            _wait_while_holder_lives(lock, lease_path, timeout)
         lease = Lease(lease_path, LEASE_SECONDS)  # its heartbeats show waiting processes that the holder is alive
         try:
             yield
@@ -51,7 +53,7 @@ def file_lock(path: Path, on_wait: Callable[[], object] = lambda: None) -> Itera
             lease.release()
 
 
-def _wait_while_holder_lives(lock: _Lock, lease_path: Path) -> None:
+def _wait_while_holder_lives(lock: _Lock, lease_path: Path, timeout: float) -> None:
     """Wait until the lock is acquired. Raises OSError if the process that holds it stops sending heartbeats."""
     wait = Wait(POLL_SECONDS, quiet_seconds=QUIET_SECONDS)
     alive_at_seconds = 0.0
@@ -60,7 +62,7 @@ def _wait_while_holder_lives(lock: _Lock, lease_path: Path) -> None:
         if holder is not None and holder.is_alive:
             alive_at_seconds = wait.seconds
         max_silent_seconds = UNKNOWN_HOLDER_SECONDS if holder is None else LEASE_SECONDS
-        if wait.seconds - alive_at_seconds > max_silent_seconds:
+        if wait.seconds - alive_at_seconds > max_silent_seconds or wait.seconds > timeout:
             cause = f"locked by {holder or 'another process'}; end that process, or remove the file if it has crashed"
             raise OSError(errno.EDEADLK, cause, str(lock.path))
         wait.pause(lock.path, holder)

@@ -28,7 +28,7 @@ from ..base import SHUTDOWN_SECONDS, Observer
 from ..retries import Worker
 from ..worker_pool import WorkerLostCallback, WorkerPool
 from .cluster import connect_to_cluster, count_worker_slots, get_worker_resources, import_ray
-from .ray_worker import BundleDone, RayWorker, WorkerReady
+from .ray_worker import BundleDone, RayWorker, WorkerReady, find_interrupted_conversion
 
 log = logging.getLogger(__name__)
 
@@ -51,6 +51,7 @@ class WorkerHandle(Worker):
 
     actor: Any
     is_ready: bool = False
+    conversion_key: str = ""
     requested_at: float = 0.0  # time.monotonic()
     bundle: list[Task] = field(default_factory=list)  # the tasks in progress
     free_since: float = 0.0  # time.monotonic()
@@ -217,7 +218,8 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         worker.is_ready = False
         worker.requested_at = time.monotonic()
         # `max_task_retries=-1` repeats the call after every restart of the worker.
-        self._await(worker, worker.actor.ready.options(max_task_retries=-1).remote(), is_bundle=False)
+        ready = worker.actor.ready.options(max_task_retries=-1)
+        self._await(worker, ready.remote(has_conversion_failed=self._config.has_conversion_failed), is_bundle=False)
 
     def _await(self, worker: WorkerHandle, call: Any, *, is_bundle: bool) -> None:
         call.future().add_done_callback(lambda future: self._results.put(CallResult(worker, is_bundle, future)))
@@ -240,6 +242,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         match reply:
             case WorkerReady() as ready:
                 worker.site, worker.name = ready.node, ready.name
+                worker.conversion_key = ready.conversion_key
                 worker.is_ready = self._has_any_started = True
                 for entry in ready.logged:
                     self._log_relay.log(worker.name, entry)
@@ -273,16 +276,19 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         self._free.append(worker)
 
     def _handle_exit(self, worker: WorkerHandle, reason: str) -> None:
-        """Retry a dead worker's tasks. The death counts against each of them, unless the whole node was lost."""
+        """Retry a dead worker's tasks. The death counts against each, unless a lost node or a conversion caused it."""
         is_node_lost = worker.site not in [node["NodeID"] for node in self._nodes()]
         bundle, worker.bundle = worker.bundle, []
         self._on_worker_lost(bundle)
-        suspects = [] if is_node_lost else bundle
+        model = None if is_node_lost else find_interrupted_conversion(worker.conversion_key)
+        suspects = [] if is_node_lost or model else bundle
         self._requeue(worker, bundle, suspects, reason)
-        others = f" and {len(bundle) - 1} more" if len(bundle) > 1 else ""
-        log.warning(
-            "%s%s: the worker died (%s: %s)", escape_unprintable(bundle[0].location), others, worker.name, reason
-        )
+        if model:
+            self._continue_in_pytorch(model, f"killed the worker ({worker.name}: {reason})")
+        else:
+            others = f" and {len(bundle) - 1} more" if len(bundle) > 1 else ""
+            first = escape_unprintable(bundle[0].location)
+            log.warning("%s%s: the worker died (%s: %s)", first, others, worker.name, reason)
         self._await_ready(worker)
 
     def _remove(self, worker: WorkerHandle, reason: str, *, is_permanent: bool = True) -> None:

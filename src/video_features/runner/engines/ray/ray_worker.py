@@ -6,16 +6,18 @@ import logging
 import os
 import socket
 import time
+import uuid
 from collections import deque
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from ...._utils.logs import PACKAGE, route_hub_logs
+from ...._utils.logs import PACKAGE, log_and_ignore, route_hub_logs
 from ...._utils.process import mark_as_own_process
 from ....errors import OutputError
 from ....inputs.tasks import Task
 from ....messages import Hint, Message
 from ....results import Outcome
+from ....runtimes.conversion_status import ConversionEvent, ConversionStarted, set_conversion_listener
 from ....runtimes.devices import choose_device
 from ...video_processor import VideoProcessor, WorkerConfig
 from ..base import Completed, Observer
@@ -31,6 +33,7 @@ class WorkerReady:
     node: str  # Ray's node ID
     logged: list[LogMessage]  # since the previous reply
     name: str = ""  # the host and the process
+    conversion_key: str = ""  # see `ConversionTracker`
 
 
 @dataclass(frozen=True)
@@ -39,6 +42,35 @@ class BundleDone:
     seconds: dict[str, float]  # time per activity
     elapsed_seconds: float
     logged: list[LogMessage]  # since the previous reply
+
+
+class ConversionTracker(Observer):
+    """Keeps the name of the model that a worker is converting in Ray's key-value store, which outlives the worker."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.key = f"video_features/converting/{uuid.uuid4().hex}"
+
+    def converting(self, event: ConversionEvent) -> None:
+        with log_and_ignore(Exception, log, "Cannot record the conversion"):  # the store is an experimental API
+            from ray.experimental import internal_kv
+
+            if not internal_kv._internal_kv_initialized():
+                return
+            if isinstance(event, ConversionStarted) and not event.is_cached:
+                internal_kv._internal_kv_put(self.key, event.model.encode())
+            else:
+                internal_kv._internal_kv_del(self.key)
+
+
+def find_interrupted_conversion(key: str) -> str | None:
+    """Return the model that a dead worker was converting, if any, given its `ConversionTracker.key`."""
+    with log_and_ignore(Exception, log, "Cannot look up the worker's conversion"):
+        from ray.experimental import internal_kv
+
+        model = internal_kv._internal_kv_get(key)
+        return model.decode() if model else None
+    return None
 
 
 class RayWorker:
@@ -58,13 +90,14 @@ class RayWorker:
         self._processor: VideoProcessor | None = None
         self._logged: list[LogMessage] = []
 
-    def ready(self) -> WorkerReady:
+    def ready(self, *, has_conversion_failed: bool = False) -> WorkerReady:
         """Set up the worker, and load the models unless a child process runs them. Raises VideoFeaturesError."""
         import ray
 
+        self._config = replace(self._config, has_conversion_failed=has_conversion_failed)
         self._initialize()
         name = f"{socket.gethostname()}:{os.getpid()}"
-        return WorkerReady(ray.get_runtime_context().get_node_id(), self._take_logged(), name)
+        return WorkerReady(ray.get_runtime_context().get_node_id(), self._take_logged(), name, self._observer.key)
 
     def _initialize(self) -> None:
         """Set up logging and the working directory, check the output folder, and create the executor."""
@@ -94,7 +127,8 @@ class RayWorker:
                 ],
             )
         threads = max(1, int(self._cpus))
-        self._observer = Observer()
+        self._observer = ConversionTracker()
+        set_conversion_listener(self._observer.converting)
         with probing_in_worker(self._config):
             self._processor = self._config.create_processor(threads)
         self._executor = create_local_executor(self._config, self._processor, self._observer, threads=threads)
