@@ -27,7 +27,7 @@ from support.mocks.file_calls import fail_to_read, make_read_only
 from support.platforms import portable
 from support.running import extract_colour
 from support.stress import changing_archive
-from support.stress.changing_archive import encode, to_content
+from support.stress.changing_archive import check_users_outputs, encode, to_content
 from video_features import (
     Outcome,
     OutputError,
@@ -1001,6 +1001,31 @@ def test_overwrite_of_a_renamed_video_keeps_its_other_ids() -> None:
         "b_colour.npy",
     ]
     assert sorted(map(len, iter_features("out"))) == [1, 2]
+
+
+@pytest.mark.sample(quick=2, ci=6)
+@pytest.mark.parametrize("seed", range(60))
+def test_copies_and_given_ids_survive_random_commands(seed: int, tmp_path: Path) -> None:
+    check_users_outputs(tmp_path, seed)
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+@pytest.mark.parametrize(("copies", "id"), [("before", "s1"), ("v", "s1.cam2.avi")])
+def test_overwrite_removes_only_the_output_that_a_run_named(copies: str, id: str, is_legacy: bool) -> None:
+    write(v__a=1)
+    video = Path("v/a.avi").rename("v/s1.cam2.avi")
+    extract_colour([Video(video), Video(video, id=id)])
+    if is_legacy:
+        for sidecar in Path("out/colour").glob("*.json"):
+            metadata = json.loads(sidecar.read_text())
+            del metadata["source"]["default_name"]
+            sidecar.write_text(json.dumps(metadata))
+    shutil.copytree(shutil.copytree("out/colour", "backup"), f"out/colour/{copies}")
+    video.rename("v/walk.avi")
+    extract_colour(frame_step=2, overwrite=True)
+    left = {path.relative_to("out/colour").as_posix() for path in Path("out").rglob("*_colour.npy")}
+    assert left == {f"{name}_colour.npy" for name in ("walk", id, f"{copies}/{id}", f"{copies}/s1.cam2")}
+    assert len(load_features("out", video="v/walk.avi")) == 1
 
 
 def test_overwrite_of_a_copy_keeps_the_outputs_of_an_unmounted_original() -> None:

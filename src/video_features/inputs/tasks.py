@@ -75,6 +75,7 @@ class Task:
         change: How the video has changed since the previous run, if it has to be processed.
         former_paths: Earlier paths of the video, under which it already has outputs.
         spare_names: Output names to try, in order, if another video has taken `name`.
+        has_earlier_id: Whether `name` is an ID that the user gave the video in an earlier run.
     """
 
     video: Video
@@ -87,6 +88,7 @@ class Task:
     spare_names: tuple[str, ...] = ()
     # A field, so that hashes which were already computed are sent to the worker along with the task.
     _fingerprint: Fingerprint | None = field(default=None, repr=False)
+    has_earlier_id: bool = False
 
     def __post_init__(self) -> None:
         is_current = self._fingerprint is not None and self._fingerprint.identity is self.identity
@@ -102,6 +104,13 @@ class Task:
     def is_local(self) -> bool:
         """Whether the video is a file or a folder, as opposed to a URL, an array or something that was not found."""
         return self.identity is not None and self.identity.modified_ns is not None
+
+    @property
+    def default_name(self) -> str | None:
+        """See `SourceMetadata.default_name`."""
+        if not self.is_local:
+            return None
+        return "" if self.video.id or self.has_earlier_id else self.name
 
     @property
     def packed(self) -> PackedVideo | None:

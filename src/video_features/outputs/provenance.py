@@ -43,7 +43,7 @@ RECORDED_LIBRARIES = (
 OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recorded if installed
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
-    *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns"),
+    *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns", "default_name"),
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
@@ -285,6 +285,8 @@ class SourceMetadata:
             after the videos and the outputs were moved together.
         former_paths: Where the source was before it was moved or renamed, oldest first.
         columns: The digests of the cells that a `VideoModel` has read from the video's row in the input table.
+        default_name: The output name that the run derived from a local video's path, or "" if the user gave an ID. An
+            output under any other name is the user's. None in legacy metadata.
     """
 
     path: str
@@ -308,6 +310,7 @@ class SourceMetadata:
     relative_path: str | None = None
     former_paths: list[str] | None = None
     columns: dict[str, str] | None = None
+    default_name: str | None = None
 
     @property
     def is_local(self) -> bool:

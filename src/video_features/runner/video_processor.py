@@ -455,10 +455,12 @@ class VideoInProgress:
         return self.task.failed_outcome(feature, result, name)
 
     def _with_identity(self, features: Features) -> Features:
-        """Add the video's digests and former paths to the metadata, so that the video is recognized after a move."""
+        """Add the video's digests, former paths and name to the metadata, so that it is recognized after a move."""
         if self._decider.sink.root is None:
             return features
         current_path = features.record["source"]["path"]
         identity = {**self._digests, "former_paths": [path for path in self.task.former_paths if path != current_path]}
         source = features.record["source"] | {name: value for name, value in identity.items() if value}
+        if self.task.default_name is not None:
+            source["default_name"] = self.task.default_name
         return replace(features, record={**features.record, "source": source})

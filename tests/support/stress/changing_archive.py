@@ -39,6 +39,7 @@ from support.platforms import filter_formats
 from video_features import (
     OutputError,
     SettingsError,
+    Video,
     VideoFeaturesError,
     classify,
     extract,
@@ -481,6 +482,34 @@ def check_sequence(
     return Counter(name for name in archive.history if name in RUNS)
 
 
+def check_users_outputs(folder: Path, seed: int) -> None:
+    """Change the videos and run commands at random. The user's copies and given IDs must survive each command."""
+    archive = Archive(folder.resolve(), seed, [])
+    rng = archive.random
+    archive.extract(archive.outputs)
+    first, second = rng.choices([archive.videos / path for path in archive.files], k=2)
+    backup = shutil.copytree(archive.outputs / "colour", folder / "backup")
+    copies = Path("colour", rng.choice(["before", "videos", "project/videos"]))  # the last two mirror the real path
+    shutil.copytree(backup, archive.outputs / copies)
+    ids = {rng.choice([first.stem, first.name]): first, f"{second.stem}-0123abcd": second}
+    videos = [Video(path, id=id) for id, path in ids.items()]
+    list(extract(videos, "colour", device="cpu", output=archive.outputs, format=archive.format))
+    for _ in range(STEPS // 2):
+        archive.do(rng.choice(["rename", "rename", "move", "change_case", "touch", "move_root", "move_all"]))
+        settings = {name: rng.random() < 0.6 for name in ("prune", "overwrite")}
+        settings |= {"frame_step": rng.choice([1, 2]), "format": archive.format}
+        archive.history.append(str(settings))
+        list(extract(archive.videos, "colour", device="cpu", output=archive.outputs, recursive=True, **settings))
+        assert read_files(archive.outputs / copies) == read_files(backup) != {}, (seed, archive.history)
+        index = open_index(archive.outputs)
+        names = {output.name for output in (*index.outputs, *index.former_outputs)}
+        assert names >= set(ids), (seed, archive.history)
+
+
+def read_files(folder: Path) -> dict[Path, bytes]:
+    return {path.relative_to(folder): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--sequences", type=int, default=1000)
@@ -494,6 +523,7 @@ def main() -> None:
             patch.setenv("TORCH_HOME", folder)
             patch.setattr("video_features.runtimes.model_runner.has_openvino", lambda: False)
             runs += check_sequence(Path(folder), seed, patch, is_limited=arguments.limited)
+            check_users_outputs(Path(folder, "with_copies"), seed)
     print(f"{arguments.sequences} sequences passed, with these runs: {dict(runs.most_common())}")
 
 

@@ -20,6 +20,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.caching.catalog_entry import CatalogEntry, get_segment_key
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import is_folder, list_outputs
+from ...outputs.readers.videos.name_origins import is_users_copy
 from ...outputs.readers.videos.saved_videos import FileState, SavedSource, SavedVideo
 from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
@@ -125,6 +126,13 @@ class KnownVideos:
         """Return (stored output name, video file) for each file with outputs under `name`, ignoring letter case."""
         return self._get_nearby_sources(name).by_name.get(name.casefold(), [])
 
+    def list_named_outputs(self, name: str) -> list[SavedOutput]:
+        return [output for _, source in self.list_holders(name) for output in source.outputs if output.name == name]
+
+    def is_copy_name(self, name: str) -> bool:
+        """Return whether the user has copied outputs to this name, as to keep a backup."""
+        return any(map(is_users_copy, self.list_named_outputs(name)))
+
     def _get_nearby_sources(self, name: str) -> _SourceTables:
         """Return look-up tables that include at least the videos with this path or output name."""
         listing = self.list_outputs().listing
@@ -148,7 +156,7 @@ class KnownVideos:
         sources = [source for source in self.list_sources_at(task) if not source.is_former]
         if only_if_changed:
             sources = [source for source in sources if source.verified_state is FileState.REPLACED]
-        names = [output.name for source in sources for output in source.outputs]
+        names = [output.name for source in sources for output in source.outputs if not is_users_copy(output)]
         if task.name in names:
             return None
         # Match the task's name with optional parent folders, file suffix and hash, as `OutputNames` adds them.

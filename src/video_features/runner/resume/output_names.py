@@ -17,6 +17,7 @@ from ...media.sources.image_folders import is_series_path
 from ...media.sources.image_series import NUMBER_FIELD
 from ...media.video_spec import Video
 from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names
+from ...outputs.readers.videos.name_origins import has_default_name
 from ...outputs.readers.videos.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.atomic_write import short_hash
@@ -81,13 +82,15 @@ class OutputNames:
         if name is None:
             name = self._choose_new_name(task, candidates)
         self._assigned_names.add(name.casefold())
-        spare_names = candidates[candidates.index(name) + 1 :] if name in candidates else candidates
-        return replace(task, name=name, spare_names=tuple(spare_names))
+        if name in candidates:
+            return replace(task, name=name, spare_names=tuple(candidates[candidates.index(name) + 1 :]))
+        has_earlier_id = not any(map(has_default_name, self._known.list_named_outputs(name)))
+        return replace(task, name=name, spare_names=tuple(candidates), has_earlier_id=has_earlier_id)
 
     def _find_existing_name(self, task: Task, candidates: Sequence[str]) -> str | None:
         """Return a name under which the task's path already has outputs, preferably one of the candidates."""
         for list_names in (self._known.list_unchanged_names, self._list_names_at_path, self._list_names_of_alias):
-            names = list_names(task)
+            names = [name for name in list_names(task) if name in candidates or not self._known.is_copy_name(name)]
             if names:
                 return next((name for name in candidates if name in names), names[0])
         return None

@@ -91,7 +91,7 @@ class OutputUpdater:
         assert action.output is not None
         features = action.output.features
         metadata = OutputMetadata.from_json(features.record)
-        source = self._describe_source(task, metadata, task.former_paths)
+        source = replace(self._describe_source(task, metadata, task.former_paths), default_name=task.default_name)
         storage = self._decider.verifying_sink.storage
         with ExitStack() as stack:
             preview = None

@@ -85,13 +85,14 @@ class PredictedFolder:
             outputs.remove(replaced)
             if action.verb is Verb.UPDATE:  # an update keeps the existing files
                 contents |= replaced.contents
-        source = task.source_metadata(self._run.source_fps)
+        source = replace(task.source_metadata(self._run.source_fps), default_name=task.default_name)
         former_paths = task.former_paths
         if action.output is not None:  # the action reuses or updates a saved output
             saved = SourceMetadata.from_json(action.output.features.record["source"])
             source = replace(source, segments=saved.segments, sha256=saved.sha256)
             if action.verb is Verb.UPDATE:
                 former_paths = tuple(saved.known_paths)
+                source = replace(source, default_name=saved.default_name)
         old_paths = [path for path in former_paths if path != source.path]
         source = replace(source, sample_digest=task.fingerprint.sample_digest, former_paths=old_paths or None)
         assert self._run.output_path is not None

@@ -18,7 +18,8 @@ If a video's output name belongs to another video, the video takes its next cand
 becomes COPY if an output under another name has the video's SHA-256 and the run's settings. If a user's model may be
 random, only the video's own output from before a rename is copied. With a segment table, no output is ever
 copied. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
-With `overwrite`, the outputs under a renamed video's former names are removed if they have other settings.
+With `overwrite`, the outputs under a renamed video's former names are removed if they have other settings. A rename
+never removes an output that the user has named or copied.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -54,7 +55,15 @@ from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.videos.saved_videos import FileState, SavedSource, can_replace, describe_settings, outdates
+from ...outputs.readers.videos.name_origins import has_default_name
+from ...outputs.readers.videos.saved_videos import (
+    FileState,
+    SavedSource,
+    can_replace,
+    describe_settings,
+    get_relative_location,
+    outdates,
+)
 from ...outputs.sink_factory import create_sink
 from ...results import Change, Outcome
 from ...settings import RunSettings
@@ -612,12 +621,19 @@ def decide_outdated_removals(index: OutputIndex, scope: PruneScope, decider: Upd
         current = [output for source in video.sources if not source.is_former for output in source.outputs]
         written = [output for output in current if describe_settings(output.metadata.provenance) in run_settings]
         for source in video.sources:
-            outdated = [output for output in source.outputs if any(outdates(new, output) for new in written)]
+            originals = [output for output in source.outputs if not _may_be_legacy_copy(output)]
+            outdated = [output for output in originals if any(outdates(new, output) for new in written)]
             if not source.is_former or not outdated:
                 continue
             if (video.path in decider.moved_paths and has_left_its_folder(source)) or scope.is_gone(source):
                 removals.append(Removal(source, gone=source, outputs=outdated, replacements=written))
     return removals
+
+
+def _may_be_legacy_copy(output: SavedOutput) -> bool:
+    """Return whether an output has no saved name, and its relative path shows that it was written in another folder."""
+    source = output.metadata.source
+    return source.default_name is None and get_relative_location(output) not in (None, source.path)
 
 
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
@@ -643,10 +659,12 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
             copy_paths = scope.find_files(source.metadata)
             if copy_paths is None:  # the folders cannot be read, so any file may still need these outputs
                 continue
-            if not is_deleted:  # the file under the new name counts as a copy
-                copy_paths.add(video.path)
+            candidates = source.outputs
+            if not is_deleted:
+                copy_paths.add(video.path)  # the file under the new name counts as a copy
+                candidates = list(filter(has_default_name, candidates))
             outputs_by_copy = [_list_own_outputs(sources_by_path[path], source.metadata) for path in copy_paths]
-            _add_replaceable_outputs(removal, outputs_by_copy)
+            _add_replaceable_outputs(removal, candidates, outputs_by_copy)
             if removal.outputs:
                 removals.append(removal)
     return removals
@@ -663,9 +681,11 @@ def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -
     return outputs
 
 
-def _add_replaceable_outputs(removal: Removal, outputs_by_copy: Sequence[Sequence[SavedOutput]]) -> None:
-    """Add each output of the gone file to the removal, if every existing copy of the file has an equivalent output."""
-    for output in removal.source.outputs:
+def _add_replaceable_outputs(
+    removal: Removal, candidates: Iterable[SavedOutput], outputs_by_copy: Sequence[Sequence[SavedOutput]]
+) -> None:
+    """Add each candidate to the removal, if every existing copy of the gone file has an equivalent output."""
+    for output in candidates:
         replacements = []
         for own_outputs in outputs_by_copy:
             replacement = next((own for own in own_outputs if can_replace(own, output)), None)

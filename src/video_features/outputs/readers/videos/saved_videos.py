@@ -22,8 +22,7 @@ from pathlib import Path
 
 from ....errors import MediaError, is_access_error
 from ....media.identification.fingerprint import Fingerprint, is_same_content, may_be_same_content
-from ....media.identification.identity import get_stem, identify
-from ....media.sources.image_folders import is_series_path
+from ....media.identification.identity import identify
 from ....media.sources.source_paths import stat_source
 from ....media.timeline.segments import Segment
 from ....storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
@@ -31,10 +30,11 @@ from ....storage.paths.locations import is_http_url, is_remote
 from ....storage.paths.member_paths import split_member_path
 from ....storage.paths.spellings import StoredSpellings, fold_name
 from ....weights.digests import get_file_digests
-from ...file_names import DIGEST_DIGITS, get_model_folder, shorten_stem
+from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import OWN_CODE_RUNTIME, Provenance, SourceMetadata
 from ..base import SavedOutput
+from .name_origins import find_output_root, has_default_name
 
 log = logging.getLogger(__name__)
 
@@ -523,33 +523,15 @@ def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
 
 def outdates(newer: SavedOutput, older: SavedOutput) -> bool:
     """Return whether `newer` has other settings, and would have replaced `older` if the video had kept its name."""
-    return _get_output_kind(newer) != _get_output_kind(older) and _get_destination(newer) == _get_destination(older)
+    if _get_output_kind(newer) == _get_output_kind(older) or _get_destination(newer) != _get_destination(older):
+        return False
+    return has_default_name(newer) and has_default_name(older)
 
 
 def _get_destination(output: SavedOutput) -> Hashable:
-    """Return a key for the place in which a video has only one output: its ID in a model's folder or dataset."""
-    model_folder = get_model_folder(output.metadata.provenance)
-    path = "/" + "/".join(split_path(str(output.files[0])))
-    root, _, _ = path.rpartition(f"/{model_folder}/")
+    """Return a key for the place in which a video has only one output: a model's folder or dataset."""
     dataset = output.suffix if output.is_in_dataset else None
-    return root, model_folder, dataset, _find_given_id(output)
-
-
-def _find_given_id(output: SavedOutput) -> str | None:
-    """Return the ID that the user gave a video, or None if the output is named after the video's file."""
-    source = output.metadata.source
-    name = output.name.rpartition("/")[2]
-    time_range = "" if source.segment is None else r"_[\d.]+_[\d.]*"
-    path_hash = f"(-[0-9a-f]{{{DIGEST_DIGITS}}})?"
-    for path in source.known_paths:
-        parts = split_path(path)
-        file_name = parts[-2] if is_series_path(path) else parts[-1]  # a series is named after its folder
-        stem = get_stem(file_name)
-        # A folder of frames keeps its whole name, and a WebDataset member only its sample key.
-        for start in (stem, shorten_stem(stem), file_name, file_name.partition(".")[0]):
-            if re.fullmatch(re.escape(start) + time_range + path_hash, name):
-                return None
-    return name
+    return find_output_root(output), get_model_folder(output.metadata.provenance), dataset
 
 
 def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
