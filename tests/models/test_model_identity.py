@@ -347,6 +347,17 @@ def test_read_ahead_is_no_change(create, body):
     assert run(create("-frames", body=ahead)) == ["failed"]
 
 
+@pytest.mark.parametrize("create", [write_toy, define_toy])
+@pytest.mark.parametrize("use", ["self.read_ahead", "getattr(self, 'read_ahead')", "toy_helper.get(self)"])
+def test_read_ahead_counts_if_the_model_reads_it(create, use, monkeypatch):
+    Path("code/toy_helper.py").write_text("def get(model): return model.read_ahead")
+    monkeypatch.syspath_prepend(Path("code").absolute())
+    top = "import toy_helper" if "toy_helper" in use else ""
+    assert run(create(f"int({use})", top, "read_ahead = False")) == ["done"]
+    assert run(create(f"int({use})", top, "read_ahead = False")) == ["skipped"]
+    assert run(create(f"int({use})", top, "read_ahead = True")) == ["failed"]
+
+
 def test_held_extractor_counts_by_its_settings_and_weights(caplog):
     def hold(settings):
         return define_toy("len(held.name)", top=f"from video_features import load\nheld = load('inner.py', {settings})")

@@ -208,7 +208,13 @@ def test_read_is_repeated_if_the_previous_video_has_filled_the_gpu():
 
 
 @pytest.mark.parametrize(
-    ("attributes", "overlaps"), [({}, False), ({"read_ahead": True}, True), ({"read_ahead": 8}, False)]
+    ("attributes", "overlaps"),
+    [
+        ({}, False),
+        ({"read_ahead": True}, True),
+        ({"read_ahead": 8}, False),
+        ({"read_ahead": True, "load_model": lambda self, device: self.read_ahead}, False),
+    ],
 )
 def test_methods_overlap_only_with_read_ahead(attributes, overlaps):
     class Threads(VideoModel):

@@ -12,8 +12,10 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from operator import methodcaller
 from pathlib import Path
+from types import FunctionType
 from typing import Any, Protocol
 
+from ..._utils.bytecode import reads_name
 from ..._utils.capture_lock import gpu_work
 from ...errors import MediaError, NotApplicableError, UnexpectedError, error_message, strip_location
 from ...inputs.row_columns import RowColumns
@@ -176,7 +178,8 @@ class VideoExtractor(Extractor):
         """Whether the next `read` may overlap with `compute`."""
         if self._device.type == "mps":  # `read` may use the device too, and two threads on MPS abort the process
             return False
-        return self.functions.read_ahead is True  # a plug-in may use this name for a number or a method
+        # A plug-in may use this name for a number, a method or a flag of its own.
+        return self.functions.read_ahead is True and not _uses_read_ahead(type(self.functions))
 
     def call_read(self, video: VideoReader, location: str) -> Any:
         with timed("decoding"), _using_torch(self._device, computes=False):
@@ -185,6 +188,18 @@ class VideoExtractor(Extractor):
     def call_compute(self, inputs: Any, location: str) -> Any:
         with timed("network"), _using_torch(self._device, computes=True):
             return _call(self.functions.compute, self.model, inputs, location=location)
+
+
+def _uses_read_ahead(model: type) -> bool:
+    """Return whether a method or a property of a class reads `read_ahead`."""
+    for cls in model.__mro__:
+        for member in vars(cls).values():
+            function = member.fget if isinstance(member, property) else member
+            if isinstance(function, FunctionType):
+                code = getattr(inspect.unwrap(function), "__code__", None)
+                if code is not None and reads_name(code, "read_ahead"):
+                    return True
+    return False
 
 
 def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> Any:

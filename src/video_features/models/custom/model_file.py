@@ -74,17 +74,42 @@ def open_model_file(argument: str) -> CustomFeature:
     # Hash the code, file by file and as a whole, so that outputs of an edited model are recognized.
     identity = ModelIdentity(parts={path.name: short_hash(repr((source, class_name))), **import_digests})
     digest = short_hash(repr((source, class_name, file.imports)), 16)
-    imported = [without_read_ahead(other.read_bytes()) for other in _find_imports(path, source, folders).values()]
-    imports = sorted(hashlib.sha256(text).hexdigest() for text in imported)
-    alias = short_hash(repr((without_read_ahead(source), class_name, imports)), 16)
-    identity.aliases = [] if alias == digest else [alias]
+    imported = [other.read_bytes() for other in _find_imports(path, source, folders).values()]
+    if not any(map(_uses_read_ahead, [source, *imported])):
+        imports = sorted(hashlib.sha256(without_read_ahead(text)).hexdigest() for text in imported)
+        alias = short_hash(repr((without_read_ahead(source), class_name, imports)), 16)
+        identity.aliases = [] if alias == digest else [alias]
     feature_name = getattr(vars(module)[class_name], "name", "")
     return CustomFeature(feature_name, file.load_family, digest, argument, identity)
 
 
 def without_read_ahead(source: bytes) -> bytes:
-    """Return Python source without the lines that set `read_ahead`, which does not change a model's values."""
+    """Return Python source without the lines that set `read_ahead`, unless the source also uses that name."""
+    if _uses_read_ahead(source):
+        return source
     return READ_AHEAD_LINE.sub(b"", READ_AHEAD_PARAGRAPH.sub(b"", source))
+
+
+def module_uses_read_ahead(name: str) -> bool:
+    files = _find_imports(None, f"import {name}".encode(), _list_user_folders())
+    return any(_uses_read_ahead(file.read_bytes()) for file in files.values())
+
+
+def _uses_read_ahead(source: bytes) -> bool:
+    """Return whether source does more with `read_ahead` than assign it. Its value may then change a model's results."""
+    if b"read_ahead" not in source:
+        return False
+    try:
+        tree = ast.parse(source)
+    except (SyntaxError, ValueError):
+        return True
+    for node in ast.walk(tree):
+        match node:
+            case ast.Name("read_ahead", ast.Load()) | ast.Attribute(attr="read_ahead", ctx=ast.Load()):
+                return True
+            case ast.keyword("read_ahead") | ast.Constant("read_ahead"):
+                return True
+    return False
 
 
 @dataclass(frozen=True)

@@ -18,8 +18,8 @@ from typing import Any
 from torch import Tensor, nn
 from torch.utils.hooks import RemovableHandle
 
+from ..._utils.bytecode import iter_instructions
 from .library_paths import is_library_path
-from .object_digest import iter_instructions
 
 Copies = dict[int, Any]  # {id of an original object: its copy}, like the memo of `deepcopy`
 

@@ -6,7 +6,6 @@ and it omits the code of imported functions.
 
 from __future__ import annotations
 
-import dis
 import hashlib
 import inspect
 import logging
@@ -16,20 +15,21 @@ from argparse import Namespace
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import is_dataclass, replace
-from functools import cache, cached_property, lru_cache, partial
+from functools import cache, cached_property, partial
 from pathlib import PurePath
 from types import CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 import numpy as np
 
+from ..._utils.bytecode import iter_instructions, reads_name
 from ..._utils.logs import log_and_ignore
 from ...extraction.extractor import Extractor
 from ...extraction.stream import ModelSlot
 from .base import CustomFeature, ModelIdentity
 from .equivalents import Substitute, list_legacy_substitutes, to_meaning
 from .library_paths import is_library_path
-from .model_file import hash_module_files
+from .model_file import hash_module_files, module_uses_read_ahead
 from .path_rules import PathRule, create_class_rule, ignore_all_paths, without_origin
 from .run_state import Container, noting_writes, read_original_entries
 from .stable_fields import extends_our_dataclass, get_stable_state, make_stable_dataclass
@@ -83,6 +83,7 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
         # Reading features fills their caches, which must not change the digest. The user's objects may raise anything.
         with noting_writes(containers), log_and_ignore(Exception, log, "Cannot read what the model holds"):
             identity.checkpoints = hasher.hash_checkpoints()
+            hasher.ignores_read_ahead = not hasher.has_own_read_ahead()
             meaning: Substitute = partial(to_meaning, getattr(model, "name", ""))
             for substitute in filter(hasher.is_affected_by, [*list_legacy_substitutes(), meaning]):
                 identity.aliases.append(hasher.restart(None, substitute).hash_model(model))
@@ -150,7 +151,8 @@ def list_module_parts(model: Any) -> dict[str, object]:
 class _ObjectHasher:
     def __init__(self, path_rule: PathRule | None = None, substitute: Substitute | None = None) -> None:
         self._path_rule = path_rule
-        self._substitute = substitute  # set for an alias digest, which also leaves out `read_ahead`
+        self._substitute = substitute  # set for an alias digest
+        self.ignores_read_ahead = False  # applies only to alias digests
         self._hash_module_files = cache(hash_module_files)
         self._make_stable_dataclass = cache(make_stable_dataclass)
         self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
@@ -160,6 +162,7 @@ class _ObjectHasher:
     def restart(self, path_rule: PathRule | None = None, substitute: Substitute | None = None) -> _ObjectHasher:
         """Return a new hasher that reuses only the digests of source files, parameters and large arrays."""
         hasher = _ObjectHasher(path_rule, substitute)
+        hasher.ignores_read_ahead = self.ignores_read_ahead
         hasher._hash_module_files = self._hash_module_files
         hasher._make_stable_dataclass = self._make_stable_dataclass
         hasher._seen = {key: (value, digest) for key, (value, digest) in self._seen.items() if _is_bulk_data(value)}
@@ -198,6 +201,11 @@ class _ObjectHasher:
         arrays = [value for value, _ in self._seen.values() if _may_be_weights(value)]
         return any(_is_bulk_data(array) or math.prod(array.shape) > 3 for array in arrays)
 
+    def has_own_read_ahead(self) -> bool:
+        """Return whether the hashed code reads its `read_ahead`, on which the model's values may then depend."""
+        seen = [value for value, _ in self._seen.values()]
+        return any(map(_sets_read_ahead, seen)) and any(map(_uses_read_ahead, seen))
+
     def is_affected_by(self, substitute: Substitute) -> bool:
         return any(_sets_read_ahead(value) or substitute(value) is not value for value, _ in self._seen.values())
 
@@ -208,9 +216,11 @@ class _ObjectHasher:
             if not _is_library_class(base):
                 self._seen[id(base)] = base, CYCLE  # a method that calls `super` refers to its class
                 members = {name: item for name, item in self._read(base).items() if not name.startswith("__")} | members
+        if self.ignores_read_ahead:
+            members.pop("read_ahead", None)
         details = {}
         for name, member in members.items():
-            if "." not in name and name != "read_ahead":  # a module's layers are detailed enough
+            if "." not in name:  # a module's layers are detailed enough
                 details[name] = {key: self.hash(item).hex() for key, item in self._iter_details(name, member, set())}
         return details
 
@@ -317,7 +327,7 @@ class _ObjectHasher:
             for name, item in self._read(cls).items()
             if not name.startswith("__") or inspect.isfunction(item)
         }
-        if self._substitute is not None and _sets_read_ahead(cls):
+        if self._substitute is not None and self.ignores_read_ahead and _sets_read_ahead(cls):
             members.pop("read_ahead", None)
         if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
             # The digest must not change when a release adds a field to our base class.
@@ -331,6 +341,12 @@ class _ObjectHasher:
 
 def _sets_read_ahead(value: object) -> bool:
     return isinstance(value, type) and isinstance(vars(value).get("read_ahead"), bool) and not _is_library_class(value)
+
+
+def _uses_read_ahead(value: object) -> bool:
+    if isinstance(value, ModuleType):
+        return module_uses_read_ahead(value.__name__)
+    return isinstance(value, CodeType) and reads_name(value, "read_ahead")
 
 
 def _may_be_weights(value: object) -> bool:
@@ -382,19 +398,6 @@ def _list_function_parts(
         elif instruction.opname == "IMPORT_NAME":
             used.append(hash_files(instruction.argval))
     return [code, function.__defaults__, function.__kwdefaults__, captured, used]
-
-
-def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
-    """Yield the instructions of a function, and of the functions and comprehensions within it."""
-    yield from _disassemble(code)
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from iter_instructions(constant)
-
-
-@lru_cache(maxsize=256)  # a run hashes its model several times
-def _disassemble(code: CodeType) -> tuple[dis.Instruction, ...]:
-    return tuple(dis.get_instructions(code))
 
 
 def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:

@@ -1,0 +1,24 @@
+"""Reads the bytecode of a user's functions."""
+
+import dis
+from collections.abc import Iterator
+from functools import lru_cache
+from types import CodeType
+
+
+def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+    """Yield the instructions of a function, and of the functions and comprehensions within it."""
+    yield from _disassemble(code)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from iter_instructions(constant)
+
+
+def reads_name(code: CodeType, name: str) -> bool:
+    """Return whether code reads an attribute or a variable, or has its name as a string, as for `getattr`."""
+    return any(step.opname.startswith("LOAD") and step.argval == name for step in iter_instructions(code))
+
+
+@lru_cache(maxsize=256)  # a run hashes its model several times
+def _disassemble(code: CodeType) -> tuple[dis.Instruction, ...]:
+    return tuple(dis.get_instructions(code))
