@@ -12,7 +12,7 @@ import zipfile
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import chain, dropwhile, islice, repeat
+from itertools import chain, dropwhile, islice, repeat, tee
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -88,7 +88,7 @@ def read_text_table(file: str, columns: Collection[str], *, strict: bool = True)
         elif content:
             lines = _read_sheet_as_tsv(io.BytesIO(content), columns)
             yield from _read_below_header(_number_lines(lines), "\t", columns, strict=strict)
-        elif text.lstrip("\ufeff \t\n").startswith(("{", "[")):
+        elif _is_json_table(file, text.lstrip("\ufeff \t\n")):
             yield from _read_json_objects(_number_lines(io.StringIO(text)))
         else:
             # A header with a single column shows no separator, so the first one is used.
@@ -96,6 +96,12 @@ def read_text_table(file: str, columns: Collection[str], *, strict: bool = True)
             yield from _read_below_header(_number_lines(io.StringIO(text)), separators, columns, strict=strict)
     except SettingsError as error:
         raise SettingsError(Message("{}: {}", file, error)) from None
+
+
+def _is_json_table(file: str, text: str) -> bool:
+    if file.lower().endswith((".csv", ".tsv")):  # the first column may be called `[id]`
+        return JSON_START.match(text) is not None
+    return text.startswith(("{", "["))
 
 
 def _read_if_binary_table(file: str) -> bytes:
@@ -116,16 +122,47 @@ def _read_below_header(
     lines = limit_line_length(lines)
     skipped: list[str] = []
     for _, line in islice(lines, MAX_PREAMBLE_LINES):
-        header = _split_header(line.strip(" \r\n").lower(), separators)
+        if not skipped:
+            line = _complete_quoted_cell(line, lines, separators[0])
+        text = line.strip(" \r\n").lower()
+        header = _split_header(text, separators)
+        if set(columns).isdisjoint(header.names):  # another separator may be part of a name: `query,notes; a; b`
+            header = _split_header(text, separators[0])
         # Below other lines, a lone word such as "image" may be one of the texts.
         may_be_header = len(header.names) > 1 or not skipped
         if may_be_header and any(name in columns for name in header.names):
-            return _read_csv_rows(header, lines, is_name=lambda cell: True, strict=strict)
+            return _read_free_text_rows(header, lines, columns, strict=strict)
         if line.strip():
             skipped.append(line.strip())
     if skipped:
         raise SettingsError(f"expected JSON, or a header with {' or '.join(columns)}, found {short_repr(skipped[0])}")
     return iter(())
+
+
+def _complete_quoted_cell(line: str, following: NumberedLines, separator: str) -> str:
+    """Return a CSV line, together with the following lines over which its quoted cells continue."""
+    texts, copies = tee(chain([line], (text for _, text in following)))
+    record = next(_iter_csv_records(texts, separator, 1, strict=False), None)
+    return line if record is None else "".join(islice(copies, record.first_line - 1, record.last_line))
+
+
+def _read_free_text_rows(
+    header: _Header, lines: NumberedLines, columns: Collection[str], *, strict: bool
+) -> Iterator[TableRow]:
+    """Yield the CSV rows below the header, and warn about cells that may be meant as part of the `columns`."""
+    for name in columns:
+        if header.names.count(name) > 1:
+            log.warning("two columns are called %r; only the first is used", name)
+    num_named = len(_without_trailing_blanks(header.names))
+    unnamed = [f"column {index + 1}" for index in range(num_named, len(header.names))]
+    header = _Header(header.names[:num_named] + unnamed, header.separator)
+    has_warned = False
+    for row in _read_csv_rows(header, lines, is_name=lambda cell: True, strict=strict):
+        ignored = [row.cells[name] for name in unnamed if row.cells[name]]
+        if ignored and not has_warned:
+            has_warned = True
+            log.warning("%s: ignoring the cells without a column name, such as %s", row.place, short_repr(ignored[0]))
+        yield row
 
 
 def _read_json_objects(lines: NumberedLines) -> Iterator[TableRow]:
@@ -463,7 +500,7 @@ def _read_csv_rows(
     for record in _iter_csv_records(texts, separator, first_number, strict=strict):
         if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
             continue
-        _check_record(record, names, separator)
+        _check_record(record, names, separator, strict=strict)
         # Remove the escape character that keeps spreadsheets from interpreting a cell, unless the cell names an
         # existing file.
         values = (TextCell(cell[1:]) if is_escaped(cell) and not is_name(cell) else cell for cell in record.cells)
@@ -528,14 +565,15 @@ def _is_comment(cells: list[str], is_first_column_text: bool) -> bool:
     return cells[0].startswith("# ") and not is_first_column_text
 
 
-def _check_record(record: _CsvRecord, names: list[str], separator: str) -> None:
+def _check_record(record: _CsvRecord, names: list[str], separator: str, *, strict: bool) -> None:
     """Raise SettingsError if a CSV record has a stray quote, or more cells than there are columns."""
     cells, first_line, last_line = record
     for cell in cells:
         if "\n" in cell and cell.strip() and _contains_rows(cell, separator):
-            raise SettingsError(
-                f"line {first_line}: a cell continues to line {last_line}; double any quotes inside cells"
-            )
+            problem = f"line {first_line}: a cell continues to line {last_line}; double any quotes inside cells"
+            if strict:
+                raise SettingsError(problem)
+            log.warning("%s", problem)
     if any(cells[len(names) :]):
         counts = f"{len(cells)} cells, but {len(names)} columns ({format_columns(names)})"
         raise SettingsError(f"line {first_line}: {counts}; a cell with {separator!r} in it needs quotes")
