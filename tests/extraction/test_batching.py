@@ -18,6 +18,7 @@ from torch import Tensor, nn
 
 from plugins import colour
 from support.media.media_files import gray_frames, write_video
+from support.running import run_cli
 from video_features import extract
 from video_features.extraction import WithHead
 from video_features.extraction.extractor import run_extractors
@@ -172,6 +173,14 @@ def test_exit_in_a_model_reaches_the_caller(tmp_path: Path, recorder: Recorder) 
     recorder.before = lambda batch: sys.exit("the loss is NaN")
     with pytest.raises(SystemExit, match="the loss is NaN"):
         list(extract(videos(tmp_path, [2]), "colour"))
+
+
+@pytest.mark.parametrize(("code", "status"), [(None, 1), (0, 1), (7, 7)])
+def test_exit_in_a_model_is_no_success_of_the_command(code, status, tmp_path: Path, recorder: Recorder) -> None:
+    recorder.before = lambda batch: sys.exit(code)
+    result = run_cli("extract", "colour", *videos(tmp_path, [2]), "-o", tmp_path / "out")
+    assert result.exit_code == status
+    assert ("test_batching.py, line" in result.output) == (not code)
 
 
 @pytest.mark.parametrize("field", ["preprocess", "collate", "postprocess"])

@@ -8,6 +8,7 @@ import logging
 import os
 import re
 import sys
+import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -80,6 +81,14 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
         sys.exit(EXIT_INTERRUPTED)
     except BrokenPipeError:  # standard output was closed, as by `head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        sys.exit(EXIT_FAILED)
+    except SystemExit as error:
+        caller, line = list(traceback.walk_tb(error.__traceback__))[-1]
+        package = caller.f_globals.get("__name__", "").partition(".")[0]
+        if error.code not in (None, EXIT_OK) or package in (PACKAGE, "click"):
+            raise
+        cause = f"{caller.f_code.co_filename}, line {line}: exit() has ended the command before it was finished"
+        _print_error(VideoFeaturesError(cause, hints=["raise an exception in the model instead"]), as_json=as_json)
         sys.exit(EXIT_FAILED)
     except Exception as error:
         _print_error(error, as_json=as_json)
