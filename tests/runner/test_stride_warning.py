@@ -5,7 +5,9 @@ import re
 import numpy as np
 import pytest
 
+from support.media.media_files import write_video
 from support.models import transparent_models
+from support.running import check_line
 from support.warning_lists import get_warnings
 from video_features import extract, load, plan
 
@@ -66,3 +68,22 @@ def test_run_warns_once(caplog, monkeypatch, is_loaded):
     outcomes = extract({"a": FRAMES[:10], "b": FRAMES[:10]}, feature, stack_size=2, source_fps=25, device="cpu")
     assert [outcome.status for outcome in outcomes] == ["done", "done"]
     assert len(list_warnings(caplog)) == 1
+
+
+@pytest.mark.parametrize(
+    ("arguments", "count"),
+    [
+        ("extract --config run.yml --dry-run", 0),
+        ("extract --config run.yml --dry-run --stack-size 2", 1),
+        ("extract --config run.yml --dry-run --stack-size 2 --step-size 16", 0),
+        ("config=run.yml dry_run=true", 0),
+        ("config=run.yml dry_run=true stack_size=2", 1),
+        ("extract --recipe xdviolence-i3d a.mp4 --dry-run --stack-size 12", 1),
+    ],
+)
+def test_stride_of_a_config_or_recipe_is_a_default_for_shorter_clips(arguments, count, caplog, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    write_video(tmp_path / "a.mp4", FRAMES[:40])
+    (tmp_path / "run.yml").write_text("feature_type: r21d\nvideo_paths: a.mp4\nstack_size: 8\nstep_size: 16\n")
+    check_line(arguments)
+    assert len(list_warnings(caplog)) == count

@@ -96,9 +96,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     with running_command(keys), handle_errors():
         if any(word in VERBOSE_FLAGS for word in words):
             enable_verbose_logging()
-        values = parse_dotlist([word for word in words if word not in VERBOSE_FLAGS])
+        pairs = [word for word in words if word not in VERBOSE_FLAGS]
+        values = parse_dotlist(pairs)
         dry_run = coerce("dry_run", values.pop("dry_run", False), bool)
-        request = dotlist_to_request(values)
+        request = dotlist_to_request(values).with_override_layer(dict(map(_split_pair, pairs)))
         return report_dry_run(request) if dry_run else run_and_report(request, with_logits=True)
 
 

@@ -139,6 +139,13 @@ def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) ->
 
 
 def _has_default_stride(request: Request, name: str) -> bool:
+    """Return whether the stride is the model's default, or comes from a config or recipe with another clip length."""
+    for layer in reversed(request.override_layers):
+        names = {key.removeprefix(f"{name}.") for key in layer}
+        if "step_size" in names:
+            break
+        if "stack_size" in names:
+            return True
     is_given = not request.given_settings.isdisjoint(["step_size", f"{name}.step_size"])
     return not is_given or read_shared(request.features[name]).step_size is None  # `null` selects the default
 

@@ -52,6 +52,7 @@ class Request:
             feature is omitted, unless the feature is a user's model (`CustomFeature`).
         given_settings: The settings that the user, a config or the recipe has set, such as `clip.batch_size`.
         loaded: The extractors that the caller has passed in place of a name, by name.
+        override_layers: The names of the settings that override the recipe, and of those that override the config.
     """
 
     features: dict[str, FeatureSettings]
@@ -62,6 +63,7 @@ class Request:
     feature_by_name: dict[str, str] = field(default_factory=dict)
     given_settings: frozenset[str] = field(default=frozenset(), compare=False)
     loaded: Mapping[str, LoadedExtractor] = field(default_factory=dict, compare=False)
+    override_layers: tuple[frozenset[str], ...] = field(default=(), compare=False)
 
     @classmethod
     def from_settings(
@@ -82,7 +84,7 @@ class Request:
         Raises:
             SettingsError: A name is unknown, a value is invalid, or no feature is given.
         """
-        settings = drop_empty_values(settings)
+        settings = overrides = drop_empty_values(settings)
         recipe = None if settings.get("recipe") is None else find_recipe(settings["recipe"])
         if features is None:
             if recipe is None:
@@ -124,7 +126,15 @@ class Request:
             loaded=loaded,
         )
         request._check_distinct_models()
-        return request
+        return request.with_override_layer(overrides)
+
+    def with_override_layer(self, settings: Mapping[str, Any]) -> Request:
+        """Note which settings the user has given on top of a recipe or a config."""
+        names = set(settings)
+        for owner, value in settings.items():
+            if isinstance(value, Mapping):
+                names.update(f"{owner}.{name}" for name in value)
+        return replace(self, override_layers=(*self.override_layers, frozenset(names)))
 
     def get_feature(self, name: str) -> str:
         return self.feature_by_name.get(name, name)
