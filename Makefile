@@ -38,7 +38,9 @@ PARALLEL := --dist loadscope --numprocesses logical --maxprocesses 3
 QUICK := -m "not slow and not downloads"
 # Idle threads of OpenBLAS spin, and starve the other test processes.
 ONE_BLAS_THREAD := OPENBLAS_NUM_THREADS=1
-PYTEST := $(ONE_BLAS_THREAD) $(BIN)/pytest $(PARALLEL)
+# Each target saves the results and durations of its tests.
+JUNIT = --junitxml build/junit/$@.xml
+PYTEST = $(ONE_BLAS_THREAD) $(BIN)/pytest $(PARALLEL) $(JUNIT)
 # Waiting threads of PyTorch sleep instead of spinning, so that the other test process can use the core.
 export OMP_WAIT_POLICY := PASSIVE
 # Python keeps the modules that it has compiled, although containers often turn that off: half the start of a process.
@@ -88,7 +90,7 @@ test-newest: | $(UV)
 	$(NEWEST)/bin/video-features demo -o $$(mktemp -d)
 	$(NEWEST)/bin/video-features doctor timm --model tf_efficientnet_lite0
 	$(NEWEST)/bin/video-features doctor timm shots
-	$(ONE_BLAS_THREAD) $(NEWEST)/bin/pytest $(PARALLEL) $(NEWEST_TESTS)
+	$(ONE_BLAS_THREAD) $(NEWEST)/bin/pytest $(PARALLEL) $(JUNIT) $(NEWEST_TESTS)
 
 # A second test process would spend most of its time compiling the same modules.
 smoke-newest:
@@ -121,7 +123,7 @@ test-windows: smoke-windows
 	$(ONE_BLAS_THREAD) $(WINDOWS)/python -m pytest $(PARALLEL) $(QUICK)
 
 smoke-windows: $(WINDOWS)/.ready
-	$(WINDOWS)/python -m pytest tests/platforms
+	$(WINDOWS)/python -m pytest $(JUNIT) tests/platforms
 
 # What depends on decoded pixels, without the large models: emulation reaches about 0.5 GFLOPS.
 test-arm: $(ARM)/.ready
@@ -189,4 +191,4 @@ $(ACTIONLINT):
 	micromamba create --yes --quiet --channel conda-forge --prefix $(CURDIR)/$@ actionlint shellcheck
 
 clean:
-	rm -rf $(VENV) $(NEWEST) $(LOWEST) $(WINDOWS) $(ARM) $(ACTIONLINT) dist site
+	rm -rf $(VENV) $(NEWEST) $(LOWEST) $(WINDOWS) $(ARM) $(ACTIONLINT) build dist site

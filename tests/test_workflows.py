@@ -23,9 +23,26 @@ pytestmark = pytest.mark.skipif(not WORKFLOWS, reason="the sdist has no workflow
 needs_make = pytest.mark.skipif(sys.platform == "win32" or not shutil.which("make"), reason="needs make and POSIX")
 
 
+def read_jobs(path):
+    return yaml.safe_load((ROOT / path).read_bytes())["jobs"]
+
+
+def iter_commands(jobs):
+    """Yield the commands of these jobs and of the workflows that they call, for each of a matrix's `targets`."""
+    for job in jobs:
+        if "uses" in job:
+            yield from iter_commands(read_jobs(job["uses"]).values())
+        for step in job.get("steps", []):
+            if step.get("run") == "make ${{ matrix.targets }}":
+                matrix = job["strategy"]["matrix"]
+                for targets in matrix.get("targets") or [entry["targets"] for entry in matrix["include"]]:
+                    yield f"make {targets}"
+            elif "run" in step:
+                yield step["run"]
+
+
 def list_commands():
-    jobs = [job for path in WORKFLOWS for job in yaml.safe_load(path.read_bytes())["jobs"].values()]
-    commands = {step["run"] for job in jobs for step in job["steps"] if "run" in step}
+    commands = {command for path in WORKFLOWS for command in iter_commands(read_jobs(path).values())}
     return sorted(command for command in commands if not command.startswith(INSTALLERS))
 
 
@@ -55,9 +72,12 @@ def test_weekly_matrix_lists_every_feature():
     assert name == "names" and json.loads(value) == registry.names() and {"i3d", "speech"} < set(json.loads(value))
 
 
-def test_release_waits_for_all_tests():
-    jobs = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_bytes())["jobs"]
-    assert "make test-all" in [step.get("run") for name in jobs["publish"]["needs"] for step in jobs[name]["steps"]]
+def test_what_ci_leaves_out_runs_weekly_and_before_a_release():
+    weekly, release = (read_jobs(f".github/workflows/{name}.yml") for name in ("weekly", "release"))
+    before_publishing = [release[name] for name in release["publish"]["needs"]]
+    for jobs in (weekly.values(), before_publishing):
+        words = " ".join(iter_commands(jobs)).split()
+        assert {"debian-packages", "test-all", "test-newest", "test-nfs", "smoke-image", "resolve"} <= set(words)
 
 
 @needs_make

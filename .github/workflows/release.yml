@@ -14,31 +14,19 @@ concurrency:
   group: release
 
 jobs:
-  test-all:
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
-    env:
-      INSTALLER: uv pip
-      UV_TORCH_BACKEND: cpu  # the small build of PyTorch
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.13"
-      - run: python -m pip install uv
-      - run: scripts/debian.sh ffmpeg
-      - run: make test-all
+  full:
+    uses: ./.github/workflows/full.yml
 
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       - run: make dist TAG="$GITHUB_REF_NAME"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist/
@@ -50,10 +38,10 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist/
@@ -62,14 +50,14 @@ jobs:
       - run: video-features doctor --published
 
   publish:
-    needs: [test-all, parity]
+    needs: [full, parity]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     environment: pypi
     permissions:
       id-token: write  # trusted publishing
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist/

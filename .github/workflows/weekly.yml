@@ -1,5 +1,5 @@
 # Catches what changes outside this repository: new releases of the dependencies, and checkpoints that move.
-# Also runs the whole sweeps, of which CI has a sample.
+# Also runs the checks that CI leaves out.
 name: Weekly
 
 on:
@@ -15,17 +15,8 @@ env:
   UV_TORCH_BACKEND: cpu  # the small build of PyTorch
 
 jobs:
-  test-all:
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.13"
-      - run: python -m pip install uv
-      - run: scripts/debian.sh ffmpeg
-      - run: make test-all
+  full:
+    uses: ./.github/workflows/full.yml
 
   features:
     runs-on: ubuntu-latest
@@ -33,8 +24,8 @@ jobs:
     outputs:
       names: ${{ steps.list.outputs.names }}
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       - run: python -m pip install uv
@@ -52,8 +43,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 40
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       - run: python -m pip install uv
@@ -65,8 +56,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       - run: python -m pip install uv
@@ -76,20 +67,10 @@ jobs:
     runs-on: macos-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       - run: python -m pip install uv
       - run: uv pip install --system .
       - run: video-features doctor --published --device cpu  # in a virtual machine, MPS may not be able to allocate memory
-
-  newest:
-    runs-on: ubuntu-latest
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.15"
-      - run: make test-newest
