@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import gc
-import json
 import os
 import re
 import subprocess
 import sys
 import wave
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import wraps
 from pathlib import Path
@@ -25,6 +24,7 @@ from torch import nn
 import video_features
 from support import cuda_stub
 from support.cuda_stub import Counters, get_own_counters
+from support.cuda_stub.fork_server import ForkServer
 from support.media.media_files import write_video
 from support.models import transparent_models
 from support.models.random_checkpoints import SMALL, save_random
@@ -47,10 +47,13 @@ GPU = Device("cuda", 0)
 GIB = 2**30
 WSL = {"wsl": 1, "mib": 8 * 1024, "spill_mib": 32 * 1024}
 ROW = np.zeros(4, np.float32)
-CALL_TEST = """
-import inspect, json, runpy, sys
-inspect.unwrap(runpy.run_path(sys.argv[1])[sys.argv[2]])(**json.loads(sys.argv[3]))
-"""
+SERVER = ForkServer(__file__)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def stop_server() -> Iterator[None]:
+    yield
+    SERVER.stop()
 
 
 @pytest.fixture(autouse=True)
@@ -73,12 +76,12 @@ def run_python(*arguments: Any, status: int = 0, **machine: int) -> tuple[str, l
 
 
 def on_stub(**machine: int) -> Callable[..., Any]:
-    """Run the decorated test in a new process, since the stub must be loaded before PyTorch."""
+    """Run the decorated test in another process, since the stub must be loaded before PyTorch."""
 
     def decorate(test: Callable[..., None]) -> Callable[..., None]:
         @wraps(test)
         def run(**parameters: Any) -> None:
-            run_python("-c", CALL_TEST, __file__, test.__name__, json.dumps(parameters), **machine)
+            SERVER.call(test.__name__, parameters, **machine)
 
         return run
 

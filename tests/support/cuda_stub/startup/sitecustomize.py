@@ -6,8 +6,7 @@ import sys
 
 import support.network_guard.sitecustomize  # noqa: F401, as Python imports only the first module of this name
 
-IS_WSL = os.environ.get("STUB_WSL", "0") != "0"
-DRIVER_FILES = {"/proc/driver/nvidia", "/dev/dxg"} if IS_WSL else {"/proc/driver/nvidia"}
+DRIVER_FILES = {"/proc/driver/nvidia"}
 real_stat, real_uname = os.stat, os.uname
 
 
@@ -18,6 +17,13 @@ def stat(path, **options):
 def wsl_uname():
     system, node, _, version, machine = real_uname()
     return os.uname_result((system, node, "6.6.87.2-microsoft-standard-WSL2", version, machine))
+
+
+def imitate_wsl_if_requested():
+    if os.environ.get("STUB_WSL", "0") != "0":
+        DRIVER_FILES.add("/dev/dxg")
+        os.uname = wsl_uname
+        os.environ["WSL_DISTRO_NAME"] = "Ubuntu"
 
 
 def trust_the_gpu(numpy):
@@ -46,8 +52,6 @@ os.stat = stat
 for supported in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
     supported.add(stat)
 sys.meta_path.insert(0, TorchImportHook())
-if IS_WSL:
-    os.uname = wsl_uname
-    os.environ["WSL_DISTRO_NAME"] = "Ubuntu"
+imitate_wsl_if_requested()
 if "STUB_CPUS" in os.environ:
     os.sched_getaffinity = lambda pid: set(range(int(os.environ["STUB_CPUS"])))
