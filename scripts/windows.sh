@@ -35,7 +35,11 @@ export HF_HUB_ETAG_TIMEOUT=600  # whatever the host has set must fit Windows' 32
 wine "$here/conda/python.exe" "$@" </dev/null 2>&1 | cat
 LAUNCHER
 chmod +x "$folder/python"
-"$folder/python" -c '' >/dev/null  # creates the Wine prefix
+# The first call creates the Wine prefix. That occasionally fails, and leaves a prefix without system libraries.
+if ! "$folder/python" -c '' >/dev/null; then
+    rm -rf "$folder/wine"
+    "$folder/python" -c ''
+fi
 WINEPREFIX=$folder/wine WINEDEBUG=-all wine winecfg -v win10
 # The share \\localhost\C$, which Windows has by default.
 mkdir -p "$folder/wine/dosdevices/unc/localhost"
