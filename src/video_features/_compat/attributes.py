@@ -69,6 +69,11 @@ def adapt_windows(windows: Any) -> None:
 
 
 def adapt_video_processor(video_processor: Any) -> None:
+    def with_weights(self: Any, built: list[Any]) -> list[Any]:
+        video_processor.obtain_weights(built, self.run, self.weights)
+        return built
+
+    video_processor.WorkerConfig.with_weights = with_weights
     add_method_aliases(video_processor.WorkerConfig, {"work": "create_processor"})
 
 

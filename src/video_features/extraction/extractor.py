@@ -447,11 +447,6 @@ class Extractor:
 
         return iter_pieces(source, create_pipeline, is_live=is_live)
 
-    def vf_run(self, source: MediaSource, cells: Mapping[str, Any] | None) -> Features | Exception:
-        """Return the features of an open source, or the error. `cells` is the video's row of the input table."""
-        (result,) = run_extractors(source, [self], cells)
-        return result
-
     @property
     def vf_is_deterministic(self) -> bool:
         """Whether a run may copy outputs between identical videos. A user's model may be random on purpose."""
@@ -721,7 +716,8 @@ def has_local_weights(extractor: Extractor) -> bool:
 
 
 def run_or_raise(extractor: Extractor, source: MediaSource, cells: Mapping[str, Any] | None = None) -> Features:
-    result = extractor.vf_run(source, cells)
+    """Return the features of an open source. `cells` is the video's row of the input table."""
+    (result,) = run_extractors(source, [extractor], cells)
     if isinstance(result, Exception):
         raise result
     return result

@@ -191,7 +191,7 @@ class DryRun:
             match_labels_by_stem(self._extractors)
         self._request = request
         self._folder = PredictedFolder(self._extractors, self._run, self._features)
-        self._mixed_settings = MixedSettingsNotice(self._folder.decider)
+        self._mixed_settings = MixedSettingsNotice(self._folder.context)
 
     @property
     def has_outputs(self) -> bool:
@@ -199,7 +199,7 @@ class DryRun:
 
     def iter_plans(self) -> Iterator[Plan]:
         """Yield a plan for each video. An extractor whose weights are unusable fails in every plan."""
-        groups = iter_named_tasks(self._videos, self._request, self._folders, self._folder.decider.known)
+        groups = iter_named_tasks(self._videos, self._request, self._folders, self._folder.context.known)
         for task in flatten_tasks(groups):
             if task.error is not None:
                 reasons = dict.fromkeys(self._names, task.failed_outcome("", task.error).reason)
@@ -253,7 +253,7 @@ class DryRun:
         outdated, pruned = [], []
         if self._run.overwrite:
             scope = PruneScope(index, self._folders, self._run)
-            outdated = decide_outdated_removals(index, scope, self._folder.decider)
+            outdated = decide_outdated_removals(index, scope, self._folder.context, self._folder.decider.moved_paths)
             index = self._simulate_removals(outdated, index)
         if self._run.prune:
             pruned = decide_removals(index, PruneScope(index, self._folders, self._run))

@@ -28,13 +28,13 @@ def prune_outputs(prepared: PreparedRun) -> int:
 
 def remove_outdated_outputs(prepared: PreparedRun) -> None:
     """Complete `overwrite`: remove the outputs with other settings that remain under former names of videos."""
-    known = prepared.decider.known
+    known = prepared.context.known
     # A run that has only skipped a few files does not list the output folder.
     if known is None or not (known.is_listed or prepared.inputs.folders) or not known.has_moved_videos():
         return
     index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
-    removals = decide_outdated_removals(index, scope, prepared.decider)
+    removals = decide_outdated_removals(index, scope, prepared.context, prepared.decider.moved_paths)
     if removals:
         _remove(prepared, removals, is_file_gone)
 
@@ -50,7 +50,7 @@ def write_recipe_files(prepared: PreparedRun) -> None:
     recipe = prepared.recipe
     if recipe is None or not isinstance(prepared.root, Path):
         return
-    count = write_benchmark_files(recipe, prepared.root, prepared.decider.provenance.values(), prepared.run)
+    count = write_benchmark_files(recipe, prepared.root, prepared.context.provenance.values(), prepared.run)
     if count:
         log.info("Wrote %s of %s into %s", pluralize(count, "file"), recipe.name, prepared.root / recipe.name)
 

@@ -80,7 +80,7 @@ class Job:
         if given & {"precision", "tf32"}:  # `fast` keeps these, also if they come from a saved config
             return
         gpus = [device for device in self.prepared.devices if device.type == "cuda"]
-        for extractor, gpu in product(self.prepared.decider.extractors, gpus):
+        for extractor, gpu in product(self.prepared.context.extractors, gpus):
             if is_fast(extractor.settings) or extractor.settings.tf32:
                 continue
             number_format = extractor.fast_choices.choose_format(gpu)
@@ -97,7 +97,7 @@ class Job:
         hint = Hint("may run faster here with {fast}, with practically the same results", fast=True)
         if self._has_suggested_fast or not can_follow(hint):
             return
-        for extractor in self.prepared.decider.extractors:
+        for extractor in self.prepared.context.extractors:
             if not is_fast(extractor.settings) and any(map(extractor.fast_choices.select_for, self.prepared.devices)):
                 log.info(Message("{} {}", extractor.name, hint))
                 return
@@ -112,15 +112,16 @@ class Job:
         # For a read-only folder, the error is returned. The scheduler raises it only if a video needs new outputs.
         write_error = None if run.retry_failed else register_run(prepared)
         is_writable = write_error is None
-        storage = prepared.decider.sink.storage
+        storage = prepared.context.sink.storage
         claims = None
         # Claims are locks that keep several jobs from extracting the same video. A run on Ray (`streams_list`) needs no
         # claims, because a single scheduler assigns all videos to the workers.
         if storage is not None and not run.streams_list:
             claims = storage.open_claims(run.claim_seconds)
         executor = choose_executor(prepared.worker_config, prepared.processor, observer)
-        notices = RunNotices(prepared.request, prepared.decider, has_benchmark=prepared.recipe is not None)
+        notices = RunNotices(prepared.request, prepared.context, has_benchmark=prepared.recipe is not None)
         scheduler = Scheduler(
+            prepared.context,
             prepared.decider,
             executor,
             claims,
@@ -134,8 +135,8 @@ class Job:
 
     def _process_videos(self, scheduler: Scheduler, notices: RunNotices, *, is_writable: bool) -> Iterator[Outcome]:
         """Yield the scheduler's outcomes. For a dataset format, finished videos are packed into shards meanwhile."""
-        decider, run = self.prepared.decider, self.prepared.run
-        packer = create_background_packer(decider.sink, decider.provenance.values(), run.claim_seconds)
+        context, run = self.prepared.context, self.prepared.run
+        packer = create_background_packer(context.sink, context.provenance.values(), run.claim_seconds)
         must_save_settings = is_writable
         with ExitStack() as stack:
             if self.root is not None:

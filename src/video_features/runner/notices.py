@@ -23,7 +23,8 @@ from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
 from .resume.mixed_settings import MixedSettingsNotice
-from .resume.update_decision import Decision, UpdateDecider, Verb
+from .resume.update_decision import Decision, Verb
+from .run_context import RunContext
 
 log = logging.getLogger(__name__)
 
@@ -36,17 +37,17 @@ class RunNotices:
             intended, and causes no warning.
     """
 
-    def __init__(self, request: Request, decider: UpdateDecider, *, has_benchmark: bool) -> None:
+    def __init__(self, request: Request, context: RunContext, *, has_benchmark: bool) -> None:
         self._run = request.run
-        self._provenance = decider.provenance
+        self._provenance = context.provenance
         self._has_benchmark = has_benchmark
         self._tails = DroppedTails()
         self._colors = ColorNotice()
         self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
-        self._mixed_settings = MixedSettingsNotice(decider)
+        self._mixed_settings = MixedSettingsNotice(context)
         self._without_checkpoint = {
             name
-            for name, one in decider.provenance.items()
+            for name, one in context.provenance.items()
             if one.code and not one.weights and not one.code.covers_weights
         }
         self._num_kept = 0

@@ -21,6 +21,7 @@ from ..storage.locks.claims import ClaimManager
 from .engines.base import Completed, Executor, Observer
 from .resume.output_updater import OutputUpdater
 from .resume.update_decision import Decision, UpdateDecider, Verb
+from .run_context import RunContext
 from .scheduling.health import RunHealth
 from .scheduling.outcome_log import OutcomeLog
 from .scheduling.outcome_order import OutcomeOrder
@@ -63,6 +64,7 @@ class Scheduler:
 
     def __init__(
         self,
+        context: RunContext,
         decider: UpdateDecider,
         executor: Executor,
         claims: ClaimManager | None,
@@ -74,23 +76,24 @@ class Scheduler:
     ) -> None:
         self.has_local_videos = False
         self.num_ended = 0
+        self._context = context
         self._decider = decider
         self._executor = executor
         self._observer = observer
         self._write_error = write_error  # set if the output folder is read-only
         self._on_decision = on_decision
-        self._updater = OutputUpdater(decider)
-        self._log = OutcomeLog(decider, run_log, is_read_only=write_error is not None)
+        self._updater = OutputUpdater(context, decider)
+        self._log = OutcomeLog(context, decider.legacy, run_log, is_read_only=write_error is not None)
         # Claims are locks on output names, which keep jobs that share a folder from extracting the same video.
-        self._claims = TaskClaims(claims, decider, self._log)
+        self._claims = TaskClaims(claims, context, self._log)
         self._copies = WaitingCopies()
         self._order = OutcomeOrder(keeps_order=executor.keeps_order)
         history = run_log
-        if run_log is not None and not run_log.has_read and decider.sink.root is not None:
+        if run_log is not None and not run_log.has_read and context.sink.root is not None:
             # A run that streams its video list has not read the log. `RunHealth` gets a separate reader, which it uses
             # only if a model fails.
-            history = RunLog(decider.sink.root)
-        self._health = RunHealth(decider.provenance, history, shares_videos=claims is not None)
+            history = RunLog(context.sink.root)
+        self._health = RunHealth(context.provenance, history, shares_videos=claims is not None)
         # The output names of the tasks in progress. Without claims, this keeps two tasks from writing to one name.
         self._running_names: set[str] = set()
         # By task index, the outcomes of the features that needed no extraction.
@@ -173,7 +176,7 @@ class Scheduler:
         return bool(self._deferred or self._claims.held_elsewhere or self._claims.busy_archives)
 
     def _look_up_all(self, groups: Iterable[Task | ArchiveTasks]) -> Generator[_LookedUp, None, None]:
-        storage = self._decider.sink.storage
+        storage = self._context.sink.storage
         concurrency = 1 if storage is None else storage.concurrency
         tasks = self._claims.claim_archives(groups) if self._write_error is None else flatten_tasks(groups)
         return map_concurrently(self._look_up_first, self._claims.skip_claimed(tasks), concurrency)
@@ -203,10 +206,10 @@ class Scheduler:
 
         Returns the decision and, if nothing has to be written, the task's outcomes by extractor name.
         """
-        sink = self._decider.sink
+        sink = self._context.sink
         # Outputs that another job has just written need no check for damage.
         if isinstance(sink, FileSink) and task.error is None and self._claims.is_done_elsewhere(task):
-            for provenance in self._decider.provenance.values():
+            for provenance in self._context.provenance.values():
                 sink.note_fresh(task.name, provenance)
         decision = self._decider.look_up(task)
         if decision.writes:
@@ -296,7 +299,7 @@ class Scheduler:
         unsettled = next(name for name in decision.actions if name not in settled)
         task = replace(decision.task, change=decision.get_change(unsettled))
         self._order.reserve(task)
-        if self._decider.sink.root is not None and not self._claims.is_enabled:
+        if self._context.sink.root is not None and not self._claims.is_enabled:
             self._running_names.add(task.name)
         self._finished_at_start[task.index] = settled
         if task.packed is not None:

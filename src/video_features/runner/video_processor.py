@@ -41,6 +41,7 @@ from ..runtimes.timing import timed
 from ..settings import FeatureSettings, RunSettings
 from ..weights import LocalWeights
 from .resume.update_decision import UpdateDecider
+from .run_context import RunContext
 
 log = logging.getLogger(__name__)
 
@@ -124,11 +125,6 @@ class WorkerConfig:
             match_labels_by_stem(extractors)
         return extractors
 
-    def with_weights(self, built: list[Extractor]) -> list[Extractor]:
-        """Download and verify the extractors' checkpoints, and return the extractors. See `obtain_weights`."""
-        obtain_weights(built, self.run, self.weights)
-        return built
-
     def create_processor(self, threads: int | None = None, device: str | None = None) -> VideoProcessor:
         """Build a processor that uses `threads` CPU threads, by default all. Its models are not loaded yet."""
         if threads is not None:
@@ -136,21 +132,24 @@ class WorkerConfig:
         if self.has_conversion_failed:
             disable_openvino()
         run = self.run
-        extractors = self.with_weights(self.build(device))
-        return VideoProcessor(UpdateDecider(extractors, create_sink(run), run), run)
+        extractors = self.build(device)
+        obtain_weights(extractors, run, self.weights)
+        context = RunContext.from_extractors(extractors, create_sink(run), run)
+        return VideoProcessor(UpdateDecider(context), run)
 
 
 class VideoProcessor:
     """Extracts features from one video after another, keeping the models in memory.
 
     Attributes:
-        decider: Finds the features that are already done. It also holds the extractors and the sink.
+        decider: Finds the features that are already done.
         batches: Holds the last windows of a video until the next video fills their batch.
         audio_passes: Keeps the decoded audio of recent files for their other time ranges. Close it after the last task.
     """
 
     @legacy_keywords({"bookkeeping": "decider"})
     def __init__(self, decider: UpdateDecider, run: RunSettings) -> None:
+        self.context = decider.context
         self.decider = decider
         self.batches = Batcher(across_videos=run.batch_across_videos)
         self.audio_passes = SharedPasses()
@@ -166,7 +165,7 @@ class VideoProcessor:
         if self._is_loaded:
             return
         with timed("loading networks"):  # a key of the JSON output of --profile
-            for extractor in self.decider.extractors:
+            for extractor in self.context.extractors:
                 models = ", ".join(stream.model for stream in extractor.all_streams())
                 if models:
                     runtime = describe_runtime(extractor.placement(device))
@@ -190,15 +189,15 @@ class VideoProcessor:
         """
         self._compute_thread.start_video(task.index, on_wait)
         task = task.identify_again()
-        video = VideoInProgress(task, self.decider)
+        video = VideoInProgress(task, self.context)
         decision = self.decider.look_up(task)
         # Features with nothing to write, such as finished features, get their outcomes without decoding.
         settled = {name: action for name, action in decision.actions.items() if not action.writes}
         video.outcomes = self.decider.to_outcomes(replace(decision, actions=settled))
-        extractors = [extractor for extractor in self.decider.extractors if extractor.name not in video.outcomes]
+        extractors = [extractor for extractor in self.context.extractors if extractor.name not in video.outcomes]
         try:
             if extractors:
-                with task.open(self.decider.run.source_fps) as source:
+                with task.open(self.context.run.source_fps) as source:
                     self._read(video, source, self._select_readable(video, source, extractors), on_progress)
                 video.confirm_identity()
                 # Release an archive member's data, unless it is a folder of frames, whose images are decoded later.
@@ -232,7 +231,7 @@ class VideoProcessor:
                 video.fail([extractor], error)
         for extractor, reason in without_track:
             # If no feature applies to the file, the file counts as failed.
-            if len(without_track) == len(self.decider.extractors):
+            if len(without_track) == len(self.context.extractors):
                 video.fail([extractor], MediaError(reason, hints=[reason.HINT]))
             else:
                 video.mark_not_applicable(extractor, reason)
@@ -266,7 +265,7 @@ class VideoProcessor:
         video.get_warnings = source.warnings.texts
         planner.read_first_pass()
         # The file's hash is needed only if the outputs are saved.
-        if self.decider.sink.root is not None:
+        if self.context.sink.root is not None:
             self._hash_if_mostly_read(video, source, readable, lambda: on_progress(video.finished_seconds, duration))
         for group in planner.iter_segmented_groups():
             self._read_segments(video, planner, group)
@@ -306,7 +305,7 @@ class VideoProcessor:
             read_seconds = None  # the entire video
             if segments:
                 read_seconds = sum(float((segment.end or track_end or 0) - segment.start) for segment in segments)
-            settings = self.decider.provenance[extractor.name].settings
+            settings = self.context.provenance[extractor.name].settings
             if reads_most_of_file(settings, source.identity.size_bytes, read_seconds, track_end):
                 video.task.fingerprint.compute_sha256(on_block)
 
@@ -315,7 +314,7 @@ class VideoProcessor:
     ) -> Pipeline | None:
         """Add an extractor's pipeline to `video` and return it. If it cannot start, record the failure instead."""
         name = extractor.name
-        staging = self.decider.sink.stage(video.task.name, self.decider.provenance[name], extractor.extras)
+        staging = self.context.sink.stage(video.task.name, self.context.provenance[name], extractor.extras)
         video.staging[name] = staging
         context = PipelineContext(staging, self.batches, video.task.video.columns, self._compute_thread)
         try:
@@ -346,7 +345,7 @@ class VideoInProgress:
         has_device_failed: Whether the device failed, after which this process cannot use it again.
     """
 
-    def __init__(self, task: Task, decider: UpdateDecider) -> None:
+    def __init__(self, task: Task, context: RunContext) -> None:
         self.task = task
         self.outcomes: dict[str, Outcome] = {}
         self.pipelines: dict[str, Pipeline] = {}
@@ -355,7 +354,7 @@ class VideoInProgress:
         self.duration_seconds: float | None = None
         self.get_warnings: Callable[[], tuple[str, ...]] = tuple
         self.has_device_failed = False
-        self._decider = decider
+        self._context = context
         self._digests: dict[str, str | None] = {}
         self._started_at = time.monotonic()
 
@@ -384,11 +383,11 @@ class VideoInProgress:
                 self.outcome(name)
         finally:
             self.cancel()
-        return [self.outcomes[extractor.name] for extractor in self._decider.extractors]
+        return [self.outcomes[extractor.name] for extractor in self._context.extractors]
 
     def confirm_identity(self) -> None:
         """Record the digests of the video file. Raises MediaError if the file has changed since decoding began."""
-        if self._decider.sink.root is not None and self.pipelines:
+        if self._context.sink.root is not None and self.pipelines:
             fingerprint = self.task.fingerprint
             self._digests = {"sha256": fingerprint.known_sha256, "sample_digest": fingerprint.sample_digest}
             self.task.check_unchanged()
@@ -417,7 +416,7 @@ class VideoInProgress:
         values = {stream.key: stream.make_empty_values() for stream in list_outputs(extractor.streams)}
         name = extractor.name
         shapes = {key: list(array.shape) for key, array in values.items()}
-        metadata = {**self._decider.provenance[name].as_json(), "shapes": shapes}
+        metadata = {**self._context.provenance[name].as_json(), "shapes": shapes}
         texts: list[str] | None = [] if extractor.has_texts else None
         features = Features(values, np.zeros(0), np.zeros(0), fps=np.nan, record=metadata, texts=texts)
         reason = failure_reason(error, self.task.video.shown)
@@ -435,13 +434,13 @@ class VideoInProgress:
 
     def _write(self, name: str) -> Outcome:
         """Wait for an extractor's embeddings, write them, and return its outcome: done or failed."""
-        feature = self._decider.provenance[name].feature
+        feature = self._context.provenance[name].feature
         pipeline = self.pipelines[name]
         result = pipeline.finish()  # the features, or the error that stopped the pipeline
         if isinstance(result, Features):
             try:
                 with timed("writing"):
-                    written = self._decider.sink.write(self.task.name, self._with_identity(result), self.staging[name])
+                    written = self._context.sink.write(self.task.name, self._with_identity(result), self.staging[name])
                 done = Outcome(self.task.location, feature, "done", "", written.features, written.files)
                 return replace(
                     done,
@@ -456,7 +455,7 @@ class VideoInProgress:
 
     def _with_identity(self, features: Features) -> Features:
         """Add the video's digests, former paths and name to the metadata, so that it is recognized after a move."""
-        if self._decider.sink.root is None:
+        if self._context.sink.root is None:
             return features
         current_path = features.record["source"]["path"]
         identity = {**self._digests, "former_paths": [path for path in self.task.former_paths if path != current_path]}

@@ -53,5 +53,5 @@ def choose_executor(config: WorkerConfig, processor: VideoProcessor, observer: O
     if config.run.engine == "ray":
         from .ray.ray_executor import RayExecutor
 
-        return RayExecutor(config, observer, on_worker_lost=processor.decider.remove_temporary_files)
+        return RayExecutor(config, observer, on_worker_lost=processor.context.remove_temporary_files)
     return create_local_executor(config, processor, observer)

@@ -17,5 +17,5 @@ def create_local_executor(
     `threads` limits the number of CPU threads if there is a single worker process.
     """
     if config.run.in_processes:
-        return ProcessExecutor(config, observer, processor.decider.remove_temporary_files, threads=threads)
+        return ProcessExecutor(config, observer, processor.context.remove_temporary_files, threads=threads)
     return ThreadExecutor(processor, choose_device(config.run.device), observer, config.max_in_progress)

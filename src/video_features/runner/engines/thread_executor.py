@@ -105,7 +105,7 @@ class ThreadExecutor:
 
     def _warn_if_stalled(self) -> None:
         """Warn once if the thread makes no progress. Unlike a process, a thread that hangs cannot be killed."""
-        limit = self._processor.decider.run.stall_limit_seconds
+        limit = self._processor.context.run.stall_limit_seconds
         hint = Hint("with {isolate}, a video that hangs fails, and the run continues", isolate=True)
         if is_converting():
             self._was_converting = True

@@ -17,7 +17,7 @@ from ...extraction import Extractor
 from ...inputs.tasks import flatten_tasks
 from ...media.video_spec import Video
 from ...messages import Hint
-from ...models.loading import warn_without_classes
+from ...models.loading import obtain_weights, warn_without_classes
 from ...outputs.base import Sink
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.run_log import RunLog
@@ -35,6 +35,7 @@ from ..request import Request
 from ..resume.known_videos import KnownVideos
 from ..resume.update_decision import UpdateDecider, Verb
 from ..resume.version_links import link_code_versions
+from ..run_context import RunContext
 from ..video_processor import VideoProcessor, WorkerConfig
 from .checks import (
     check_can_retry,
@@ -78,6 +79,7 @@ class PreparedRun:
     features: list[str]
     inputs: RunVideos
     devices: list[Device]
+    context: RunContext
     decider: UpdateDecider
     worker_config: WorkerConfig
     processor: VideoProcessor
@@ -92,7 +94,7 @@ class PreparedRun:
     @property
     def root(self) -> Location | None:
         """The output folder or URL, or None if no files are written."""
-        return self.decider.sink.root
+        return self.context.sink.root
 
 
 def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
@@ -119,13 +121,14 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         if checks_paths:
             check_inputs_before_download(request.videos, extractors)
         sink = _create_checked_sink(run, extractors)  # before the weights, which take longer to check
-        config.with_weights(extractors)  # called only to download and verify the checkpoints
+        obtain_weights(extractors, run, config.weights)
         # For users' own models, find which versions of their code count as the same model, and pass that to workers.
         link_code_versions(extractors, sink, run)
         tracked = {extractor.name: extractor.vf_tracked for extractor in extractors if extractor.vf_tracked is not None}
         config = replace(config, tracked=tracked)
         known_videos = None if sink.root is None else KnownVideos(run, features)
-        decider = UpdateDecider(extractors, sink, run, known_videos)
+        context = RunContext.from_extractors(extractors, sink, run, known_videos)
+        decider = UpdateDecider(context)
         _check_models(run, extractors, devices)
         if sink.root is None:  # nothing is saved
             check_needs_no_files(run, extractors)
@@ -133,12 +136,13 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         else:
             run_log = RunLog(sink.root)
 
-        inputs = RunVideos(request, folders, decider, run_log)
+        inputs = RunVideos(request, folders, context, run_log)
         prepared = PreparedRun(
             request=request,
             features=features,
             inputs=inputs,
             devices=devices,
+            context=context,
             decider=decider,
             worker_config=replace(config, has_several_videos=inputs.matches_labels_by_stem),
             processor=VideoProcessor(decider, run),

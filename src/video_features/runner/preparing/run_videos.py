@@ -32,7 +32,7 @@ from ..prune import check_can_prune, check_folders_have_videos
 from ..request import Request
 from ..resume.known_videos import KnownVideos
 from ..resume.output_names import OutputNames
-from ..resume.update_decision import UpdateDecider
+from ..run_context import RunContext
 
 
 class RunVideos:
@@ -47,13 +47,11 @@ class RunVideos:
         matches_labels_by_stem: Whether each label file applies only to the video with the same stem.
     """
 
-    def __init__(
-        self, request: Request, folders: list[Location], decider: UpdateDecider, run_log: RunLog | None
-    ) -> None:
+    def __init__(self, request: Request, folders: list[Location], context: RunContext, run_log: RunLog | None) -> None:
         """List the run's videos and count this job's share (`shard`). On Ray, the list is streamed instead."""
         self._request = request
         self._run = request.run
-        self._decider = decider
+        self._context = context
         self._run_log = run_log
         self.folders = folders
         self.shard: list[Video] | None = None
@@ -72,7 +70,7 @@ class RunVideos:
                 self.total = len(self.shard)
 
     def iter_tasks(self, *, warns: bool = True) -> Iterator[Task | ArchiveTasks]:
-        return iter_named_tasks(self.videos, self._request, self.folders, self._decider.known, warns=warns)
+        return iter_named_tasks(self.videos, self._request, self.folders, self._context.known, warns=warns)
 
     def list_with_members(self) -> list[Video] | None:
         """Return the videos, replacing each archive whose contents are known with its videos. None if streaming."""
@@ -106,7 +104,7 @@ class RunVideos:
         )
         if self._request.uses_columns:
             videos = check_distinct_rows(videos)
-        if get_label_files(self._decider.extractors):
+        if get_label_files(self._context.extractors):
             videos, lookahead = tee(videos)
             self._match_labels(lookahead)
         return videos
@@ -118,12 +116,12 @@ class RunVideos:
         if self.folders:
             possible_frame_folders = {video.key()[0] for video in videos if not video.path.endswith(VIDEO_SUFFIXES)}
             self.folders = [folder for folder in self.folders if str(folder) not in possible_frame_folders]
-        if get_label_files(self._decider.extractors):
+        if get_label_files(self._context.extractors):
             self._match_labels(videos)
-        check_segment_tables(self._decider.extractors, videos)
+        check_segment_tables(self._context.extractors, videos)
         if not self._run.retry_failed or self._run_log is None:
             return videos
-        failed = self._run_log.list_failed_videos(self._decider.provenance.values())
+        failed = self._run_log.list_failed_videos(self._context.provenance.values())
         self.has_unlisted_members = any(map(is_whole_archive, failed))
         return _select_retried(videos, failed, self._run)
 
@@ -131,7 +129,7 @@ class RunVideos:
         """With several videos, apply each label file only to the video with the same stem."""
         if has_several_videos(videos):
             self.matches_labels_by_stem = True
-            match_labels_by_stem(self._decider.extractors)
+            match_labels_by_stem(self._context.extractors)
 
 
 def _select_retried(given: Sequence[Video], failed: Sequence[Video], run: RunSettings) -> list[Video]:

@@ -16,9 +16,10 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import list_first_outputs
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state
+from ..run_context import RunContext
 from .conflicts import ASSUME_UNCHANGED_HINT, describe_settings_conflict, differs_only_in_code
 from .known_videos import open_run_index
-from .update_decision import Decision, UpdateDecider, Verb
+from .update_decision import Decision, Verb
 
 log = logging.getLogger(__name__)
 
@@ -45,8 +46,8 @@ class MixedSettingsNotice:
     differing outputs, so it warns at the end, and only if some remain. A run that skips every video never warns.
     """
 
-    def __init__(self, decider: UpdateDecider) -> None:
-        self._decider = decider
+    def __init__(self, context: RunContext) -> None:
+        self._context = context
         self._compared_names = set[str]()
         # The names of the extractors whose outputs `finish` must compare again.
         self._overwritten_names: list[str] = []
@@ -57,7 +58,7 @@ class MixedSettingsNotice:
 
         Warns if at least half of these outputs have other settings. `decision` has each extractor's action for a video.
         """
-        overwrites = self._decider.run.overwrite
+        overwrites = self._context.run.overwrite
         for name, action in decision.actions.items():
             if self._has_warned or name in self._compared_names or action.verb not in (Verb.EXTRACT, Verb.COPY):
                 continue
@@ -91,8 +92,8 @@ class MixedSettingsNotice:
 
     def _compare(self, name: str, *, is_at_end: bool = False) -> _Comparison:
         """Compare an extractor's settings with its saved outputs, or with a sample if the folder is not listed yet."""
-        known_videos, run = self._decider.known, self._decider.run
-        provenance = self._decider.provenance[name]
+        known_videos, run = self._context.known, self._context.run
+        provenance = self._context.provenance[name]
         if known_videos is None or run.output_path is None:  # there are no saved outputs to compare with
             return _Comparison()
         may_differ = list(PER_VIDEO_SETTINGS)

@@ -18,6 +18,7 @@ from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import OutputMetadata, SourceMetadata
 from ...results import Outcome
 from ...results.vectors import SEGMENTING_FEATURES
+from ..run_context import RunContext
 from .conflicts import SourceMatch
 from .update_decision import Action, Decision, UpdateDecider, Verb
 
@@ -39,9 +40,10 @@ def _needs_sha256(metadata: OutputMetadata) -> bool:
 class OutputUpdater:
     """Carries out the UPDATE and COPY actions for the scheduler, which reuse outputs that are already saved."""
 
-    def __init__(self, decider: UpdateDecider) -> None:
+    def __init__(self, context: RunContext, decider: UpdateDecider) -> None:
+        self._context = context
         self._decider = decider
-        self._sink = decider.sink
+        self._sink = context.sink
         self._unsaved_fingerprints = 0
 
     def carry_out(self, decision: Decision) -> dict[str, Outcome]:
@@ -52,7 +54,7 @@ class OutputUpdater:
         """
         task = decision.task
         outcomes = {}
-        for extractor in self._decider.extractors:
+        for extractor in self._context.extractors:
             name, action = extractor.name, decision.actions[extractor.name]
             try:
                 if action.verb is Verb.UPDATE:
@@ -67,9 +69,9 @@ class OutputUpdater:
                     outcomes[name] = task.failed_outcome(extractor.feature, error, name)
                 else:
                     log.warning("%s; extracting %s instead", error, escape_unprintable(task.location))
-        if self._decider.known is not None:
+        if self._context.known is not None:
             # If the video has moved, keep other videos from being matched to its old file.
-            self._decider.known.note_move(decision.updated_name, decision.origin)
+            self._context.known.note_move(decision.updated_name, decision.origin)
         return outcomes
 
     def _update_source(self, task: Task, name: str, action: Action) -> Action:
@@ -82,7 +84,7 @@ class OutputUpdater:
         source = metadata.source
         if action.match is not SourceMatch.SAME:
             source = self._describe_source(task, metadata, source.known_paths)
-        self._sink.update_source(task.name, self._decider.provenance[name], source)
+        self._sink.update_source(task.name, self._context.provenance[name], source)
         updated = self._decider.look_up(task).actions[name]
         return replace(action, output=updated.output) if updated.output is not None else updated
 
@@ -98,7 +100,7 @@ class OutputUpdater:
             if with_preview and storage is not None:
                 preview_path = OutputPaths.for_video(action.original_name, metadata.provenance).preview
                 preview = stack.enter_context(storage.open(preview_path))
-            metadata = metadata.updated(source, self._decider.provenance[name])
+            metadata = metadata.updated(source, self._context.provenance[name])
             written = write_copy(self._sink, task.name, features, metadata, preview)
         stored = self._sink.stored(task.name, written.features)
         feature, reason = metadata.provenance.feature, escape_unprintable(action.reason)
@@ -123,9 +125,9 @@ class OutputUpdater:
     def remember(self, task: Task, outcomes: Iterable[Outcome]) -> None:
         """Record a video's finished outputs so that its copies can reuse them, and fingerprint legacy outputs.
 
-        `_decider.known` finds saved outputs by their video's content. A fingerprint is a hash of that content.
+        `_context.known` finds saved outputs by their video's content. A fingerprint is a hash of that content.
         """
-        if self._decider.known is None or not task.is_local:
+        if self._context.known is None or not task.is_local:
             return
         for outcome in outcomes:
             if outcome.status not in ("done", "skipped") or outcome.features is None:
@@ -136,8 +138,8 @@ class OutputUpdater:
             source = self._decider.fingerprints.complete(SourceMetadata.from_json(metadata["source"]))
             if source.sample_digest is None and outcome.status == "skipped":  # a legacy output without a fingerprint
                 source = self._add_fingerprint(task, OutputMetadata.from_json(metadata))
-            model_label = self._decider.provenance[outcome.extractor_name].model_label
-            self._decider.known.add(task.name, model_label, source)
+            model_label = self._context.provenance[outcome.extractor_name].model_label
+            self._context.known.add(task.name, model_label, source)
 
     def _add_fingerprint(self, task: Task, metadata: OutputMetadata) -> SourceMetadata:
         fingerprints = self._decider.fingerprints

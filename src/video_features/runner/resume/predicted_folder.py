@@ -22,6 +22,7 @@ from ...settings import RunSettings
 from ...settings.parsing import get_model_name
 from ...storage import open_storage
 from ...storage.paths.locations import Location
+from ..run_context import RunContext
 from .known_videos import KnownVideos, list_run_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb
 from .version_links import link_code_versions
@@ -54,7 +55,8 @@ class PredictedFolder:
         # Record in each user-defined model which earlier versions of its code count as the same model.
         link_code_versions(extractors, sink, run, self._get_weights, is_dry_run=True)
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
-        self.decider = UpdateDecider(extractors, sink, run, known_videos, provenance)
+        self.context = RunContext(extractors, sink, run, known_videos, provenance)
+        self.decider = UpdateDecider(self.context)
 
     def _get_weights(self, extractor: Extractor) -> dict[str, WeightsMetadata]:
         label = f"{extractor.feature} {get_model_name(extractor.settings) or ''}".rstrip()
@@ -68,17 +70,17 @@ class PredictedFolder:
 
     def apply(self, decision: Decision, names: Collection[str]) -> None:
         """Simulate the decision's actions for the extractors in `names`."""
-        if not self.has_outputs or self.decider.known is None:
+        if not self.has_outputs or self.context.known is None:
             return
-        for extractor in self.decider.extractors:
+        for extractor in self.context.extractors:
             if extractor.name in names:
                 self._write(decision.task, extractor, decision.actions[extractor.name])
-        self.decider.known.note_move(decision.updated_name, decision.origin)
+        self.context.known.note_move(decision.updated_name, decision.origin)
 
     def _write(self, task: Task, extractor: Extractor, action: Action) -> None:
         """Simulate an action for a dry run: add its output to the listing, and remove the outputs that it replaces."""
         format = find_format(self._run.on_extraction or DEFAULT_FORMAT)
-        provenance = self.decider.provenance[extractor.name]
+        provenance = self.context.provenance[extractor.name]
         outputs = self._by_name[task.name, provenance.model_label]
         contents = _list_contents(format, extractor.extras)  # the kinds of files: features, predictions, preview
         for replaced in [output for output in outputs if _is_replaced_by(output, format)]:

@@ -6,12 +6,8 @@ per file. All other videos go through `decide_by_name`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-
-from ...extraction import Extractor
 from ...inputs.row_columns import add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
-from ...outputs.base import Sink
 from ...outputs.code_versions import lacks_link
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_names import ExtraFiles
@@ -21,8 +17,9 @@ from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...results import Outcome
 from ...settings import RunSettings
 from ..legacy import LegacyChecker
+from ..run_context import RunContext
 from .conflicts import describe_settings_conflict
-from .known_videos import KnownVideos, describes_task
+from .known_videos import describes_task
 
 ALREADY_EXTRACTED = "already extracted"
 
@@ -53,28 +50,20 @@ class FinishedOutputCheck:
 
 
 class UnchangedOutputs:
-    """Recognizes the videos that a run skips. See `UpdateDecider` for the arguments."""
+    """Recognizes the videos that a run skips."""
 
-    def __init__(
-        self,
-        extractors: Sequence[Extractor],
-        sink: Sink,
-        run: RunSettings,
-        known: KnownVideos | None,
-        provenance: Mapping[str, Provenance],
-        legacy: LegacyChecker,
-    ) -> None:
-        self._extractors = extractors
-        self._known = known
-        self._provenance = provenance
+    def __init__(self, context: RunContext, legacy: LegacyChecker) -> None:
+        self._extractors = context.extractors
+        self._known = context.known
+        self._provenance = context.provenance
         self._rules = {
-            extractor.name: FinishedOutputCheck(provenance[extractor.name], extractor.extras, run)
-            for extractor in extractors
+            extractor.name: FinishedOutputCheck(context.provenance[extractor.name], extractor.extras, context.run)
+            for extractor in context.extractors
         }
         # The fast path reads only cached metadata, which is not enough with `verify`, `source_fps` or extra files.
         # Setting `_sink` to None disables the fast path.
         is_plain_run = all(rule.is_applicable for rule in self._rules.values())
-        self._sink = sink if is_plain_run and isinstance(sink, FileSink | DatasetSink) else None
+        self._sink = context.sink if is_plain_run and isinstance(context.sink, FileSink | DatasetSink) else None
         self._legacy = legacy
 
     def skip(self, task: Task) -> list[Outcome] | None:

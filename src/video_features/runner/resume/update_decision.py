@@ -35,11 +35,11 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import cached_property
-from pathlib import Path, PurePath
+from pathlib import PurePath
 from typing import Any, cast
 
 from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError, escape_unprintable, is_access_error
@@ -66,10 +66,9 @@ from ...outputs.readers.videos.saved_videos import (
 )
 from ...outputs.sink_factory import create_sink
 from ...results import Change, Outcome
-from ...settings import RunSettings
-from ...storage.atomic_write import remove_stale_temporaries
 from ...storage.paths.locations import display_location
 from ..legacy import LegacyChecker, VideoProbe, find_legacy_defect
+from ..run_context import RunContext
 from .bare_arrays import find_array_mismatch, find_unverifiable_setting
 from .conflicts import (
     CONFLICT_HINTS,
@@ -78,7 +77,6 @@ from .conflicts import (
     describe_settings_conflict,
     describe_source_conflict,
 )
-from .known_videos import KnownVideos
 from .prune_scope import PruneScope, has_left_its_folder
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
 
@@ -175,36 +173,23 @@ class Decision:
 
 
 class UpdateDecider:
-    """Decides whether to skip, update, copy, extract or fail each output of a video, without loading any model.
+    """Decides whether to skip, update, copy, extract or fail each output of a video, without loading any model."""
 
-    Args:
-        known: The other videos in the output folder. Without it, only the outputs under a video's name count.
-        provenance: The settings and weights of each extractor, by name. By default, they are taken from the extractors,
-            which requires their checkpoint files.
-    """
-
-    def __init__(
-        self,
-        extractors: Sequence[Extractor],
-        sink: Sink,
-        run: RunSettings,
-        known: KnownVideos | None = None,
-        provenance: Mapping[str, Provenance] | None = None,
-    ) -> None:
-        self.extractors = extractors
-        self.sink = sink
-        self.run = run
-        self.known = known
-        self.provenance = provenance or {extractor.name: extractor.provenance() for extractor in extractors}
-        self.fingerprints = LegacyFingerprints(sink.storage)
-        self.legacy = LegacyChecker(run.source_fps)
-        self.unchanged = UnchangedOutputs(extractors, sink, run, known, self.provenance, self.legacy)
+    def __init__(self, context: RunContext) -> None:
+        self.context = context
+        self.extractors = context.extractors
+        self.provenance = context.provenance
+        self.fingerprints = LegacyFingerprints(context.sink.storage)
+        self.legacy = LegacyChecker(context.run.source_fps)
+        self.unchanged = UnchangedOutputs(context, self.legacy)
         self.moved_paths = set[str]()  # the current paths of the moved videos that get new outputs
 
     @property
     def reuses_copies(self) -> bool:
         """Whether a video may get the outputs of an identical video."""
-        return self.sink.root is not None and any(extractor.vf_is_deterministic for extractor in self.extractors)
+        if self.context.sink.root is None:
+            return False
+        return any(extractor.vf_is_deterministic for extractor in self.context.extractors)
 
     def decide(self, task: Task) -> Decision:
         decision = self.avoid_taken_name(self.look_up(task))
@@ -216,17 +201,17 @@ class UpdateDecider:
     def look_up(self, task: Task) -> Decision:
         """The first step of `decide`: judge by the outputs under the task's name. Any thread may call this."""
         if task.error is not None:
-            return Decision(task, dict.fromkeys(self.provenance, Action.conflict(task.error)))
-        source = task.source_metadata(self.run.source_fps)
+            return Decision(task, dict.fromkeys(self.context.provenance, Action.conflict(task.error)))
+        source = task.source_metadata(self.context.run.source_fps)
         actions = {}
-        for extractor in self.extractors:
+        for extractor in self.context.extractors:
             actions[extractor.name] = decide_by_name(
-                self.sink,
+                self.context.sink,
                 task.name,
-                self.provenance[extractor.name],
+                self.context.provenance[extractor.name],
                 source,
                 extractor.extras,
-                overwrite=self.run.overwrite,
+                overwrite=self.context.run.overwrite,
                 probe=self.legacy.create_probe(task, extractor),
                 content=task.fingerprint,
                 fingerprints=self.fingerprints,
@@ -242,38 +227,38 @@ class UpdateDecider:
             renamed = replace(task, name=task.spare_names[0], spare_names=task.spare_names[1:])
             return self.avoid_taken_name(self.look_up(renamed))
         # `v/2024/a.mp4`, given by itself, is named `a`. A run on all of `v` may have named it `2024/a`.
-        may_replace = self.run.overwrite and decision.has(Verb.EXTRACT)
-        if self.known is not None and (is_taken or may_replace):
-            name = self.known.find_qualified_name(task, only_if_changed=not is_taken)
+        may_replace = self.context.run.overwrite and decision.has(Verb.EXTRACT)
+        if self.context.known is not None and (is_taken or may_replace):
+            name = self.context.known.find_qualified_name(task, only_if_changed=not is_taken)
             if name is not None:
                 return self.look_up(replace(task, name=name))
         return decision
 
     def _reuse_other_outputs(self, decision: Decision) -> Decision:
         """The third step of `decide`: replace EXTRACT with COPY if the same content has outputs under another name."""
-        if self.known is None or not decision.has(Verb.EXTRACT) or not decision.task.is_local:
+        if self.context.known is None or not decision.has(Verb.EXTRACT) or not decision.task.is_local:
             return decision
         # `known` indexes the videos of the output folder. `origin` is this video's old file, if it was moved.
-        origin = self.known.find_origin(decision.task)
+        origin = self.context.known.find_origin(decision.task)
         former_paths = () if origin is None else tuple(origin.metadata.known_paths)
         task = replace(decision.task, former_paths=former_paths)
         actions = dict(decision.actions)
-        for extractor in self.extractors:
+        for extractor in self.context.extractors:
             action = actions[extractor.name]
             # With a segment table, identical files may have different segments, so their outputs are not reused.
             if action.verb is Verb.EXTRACT and extractor.table is None:
-                model_label = self.provenance[extractor.name].model_label
+                model_label = self.context.provenance[extractor.name].model_label
                 if extractor.vf_is_deterministic:
-                    names = self.known.list_names(task, model_label)
+                    names = self.context.known.list_names(task, model_label)
                 else:  # results may differ between calls: a renamed video keeps its outputs, but a copy is computed
-                    names = self.known.list_former_names(task, origin, model_label)
+                    names = self.context.known.list_former_names(task, origin, model_label)
                 actions[extractor.name] = self._choose_original(task, extractor, names, action)
         return Decision(task, actions, origin)
 
     def _choose_original(self, task: Task, extractor: Extractor, names: Iterable[str], extract: Action) -> Action:
         """Return a COPY of the first output among `names` that matches the video and the run, or else `extract`."""
-        provenance = self.provenance[extractor.name]
-        current = task.source_metadata(self.run.source_fps)
+        provenance = self.context.provenance[extractor.name]
+        current = task.source_metadata(self.context.run.source_fps)
         probe = self.legacy.create_probe(task, extractor)
         # Returned if nothing can be copied. A settings conflict may replace this action below.
         fallback = extract
@@ -285,7 +270,7 @@ class UpdateDecider:
                 conflict = describe_settings_conflict(stored.metadata, provenance, current)
                 if conflict:
                     # Renaming a video must not hide a settings conflict that it would have had under its old name.
-                    if task.former_paths and not self.run.overwrite:
+                    if task.former_paths and not self.context.run.overwrite:
                         fallback = Action.conflict(OutputError(conflict))
                     continue
                 original = stored.open()
@@ -312,13 +297,13 @@ class UpdateDecider:
 
         It verifies checksums, so that a damaged output is never copied and given a new, valid checksum.
         """
-        return create_sink(replace(self.run, verify=True))
+        return create_sink(replace(self.context.run, verify=True))
 
     def to_outcomes(self, decision: Decision) -> dict[str, Outcome]:
         """Return the outcomes of the SKIP, UPDATE and CONFLICT actions, by extractor name."""
         task, outcomes = decision.task, {}
         for name, action in decision.actions.items():
-            feature = self.provenance[name].feature
+            feature = self.context.provenance[name].feature
             # A CONFLICT has an error. SKIP and UPDATE have an existing output, and are both reported as skipped.
             if action.error is not None:
                 outcome = task.failed_outcome(feature, action.error, name)
@@ -331,19 +316,6 @@ class UpdateDecider:
             change = decision.get_change(name)
             outcomes[name] = replace(outcome, change=change) if change else outcome
         return outcomes
-
-    def list_sidecar_paths(self, task: Task) -> list[Path]:
-        """Return the local files, one per feature, that mark a video's outputs as complete."""
-        storage = self.sink.storage
-        if storage is None:
-            return []
-        names = (self.sink.record(task.name, provenance) for provenance in self.provenance.values())
-        paths = (storage.local_path(name) for name in names)
-        return [path for path in paths if path is not None]
-
-    def remove_temporary_files(self, tasks: Iterable[Task]) -> None:
-        """Clean up after a process that died while it worked on these tasks."""
-        remove_stale_temporaries(*(path for task in tasks for path in self.list_sidecar_paths(task)))
 
 
 def _with_known_paths(action: Action, saved: SourceMetadata, name: str) -> Action:
@@ -608,13 +580,15 @@ class Removal:
         return escape_unprintable(f"{names} ({features}): {self.source.path} {verb}")
 
 
-def decide_outdated_removals(index: OutputIndex, scope: PruneScope, decider: UpdateDecider) -> list[Removal]:
+def decide_outdated_removals(
+    index: OutputIndex, scope: PruneScope, context: RunContext, moved_paths: Collection[str]
+) -> list[Removal]:
     """Return what `overwrite` replaces besides a video's own outputs: those under its former names.
 
     An output is removed only if the video now has an output with the run's settings in its place. Also, the run must
     have extracted the video, or have scanned the folder that the video has left.
     """
-    run_settings = set(map(describe_settings, decider.provenance.values()))
+    run_settings = set(map(describe_settings, context.provenance.values()))
     moved = [position for position, output in enumerate(index.listing.outputs) if output.entry.former_paths]
     removals = []
     for video in index.listing.list_videos(moved):
@@ -625,7 +599,7 @@ def decide_outdated_removals(index: OutputIndex, scope: PruneScope, decider: Upd
             outdated = [output for output in originals if any(outdates(new, output) for new in written)]
             if not source.is_former or not outdated:
                 continue
-            if (video.path in decider.moved_paths and has_left_its_folder(source)) or scope.is_gone(source):
+            if (video.path in moved_paths and has_left_its_folder(source)) or scope.is_gone(source):
                 removals.append(Removal(source, gone=source, outputs=outdated, replacements=written))
     return removals
 

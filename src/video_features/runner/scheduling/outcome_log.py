@@ -10,8 +10,8 @@ from typing import Any
 from ...inputs.tasks import Task
 from ...outputs.run_log import LoggedOutcome, RunLog, outcome_to_log_entry
 from ...results import NOT_APPLICABLE, Outcome
-from ..legacy import LegacyOutputAudit
-from ..resume.update_decision import UpdateDecider
+from ..legacy import LegacyChecker, LegacyOutputAudit
+from ..run_context import RunContext
 
 # How long outcomes may be buffered. The scheduler flushes the outcomes of claimed videos at once.
 FLUSH_INTERVAL_SECONDS = 1.0
@@ -23,11 +23,13 @@ class OutcomeLog:
     Without a `run_log`, nothing is logged and look-ups find nothing. Methods that write may raise WriteError.
     """
 
-    def __init__(self, decider: UpdateDecider, run_log: RunLog | None, *, is_read_only: bool) -> None:
-        self._provenance = decider.provenance
+    def __init__(
+        self, context: RunContext, legacy: LegacyChecker, run_log: RunLog | None, *, is_read_only: bool
+    ) -> None:
+        self._provenance = context.provenance
         self._run_log = run_log
         self._is_read_only = is_read_only
-        self._legacy_audit = LegacyOutputAudit(decider.legacy, decider.extractors, decider.provenance, run_log)
+        self._legacy_audit = LegacyOutputAudit(legacy, context.extractors, context.provenance, run_log)
         self._pending_entries: list[dict[str, Any]] = []
         self._flushed_at = 0.0
 

@@ -19,7 +19,7 @@ from ...storage.locks.leases import REMINDER_SECONDS
 from ...storage.mounts import BUCKET_MOUNTS, get_mount_type
 from ...storage.paths.locations import canonical_location, display_location
 from ..resume.pending import get_claim_holder
-from ..resume.update_decision import UpdateDecider
+from ..run_context import RunContext
 from .outcome_log import OutcomeLog
 
 log = logging.getLogger(__name__)
@@ -39,14 +39,14 @@ class TaskClaims:
         busy_archives: The sequential archives that other processes were reading.
     """
 
-    def __init__(self, manager: ClaimManager | None, decider: UpdateDecider, outcome_log: OutcomeLog) -> None:
+    def __init__(self, manager: ClaimManager | None, context: RunContext, outcome_log: OutcomeLog) -> None:
         self.shares_folder = False  # becomes True once another process's claim (lock) is found
         self.busy_archives: list[ArchiveTasks] = []
         self._manager = manager  # None if this run does not coordinate with other jobs
-        self._decider = decider
+        self._context = context
         self._log = outcome_log
         # How many videos may be claimed before the first video is done.
-        self._limit: float = MAX_FIRST_CLAIMS * len(decider.run.device_names)
+        self._limit: float = MAX_FIRST_CLAIMS * len(context.run.device_names)
         self._held: dict[str, Claim] = {}  # by task name
         # The tasks that other processes have claimed, each with the paths of its claim files.
         self._held_elsewhere: dict[Task, list[Path]] = {}
@@ -75,7 +75,7 @@ class TaskClaims:
         if not self._has_checked_mount:
             self._has_checked_mount = True
             self._warn_on_bucket_mount()
-        sidecars = self._decider.list_sidecar_paths(task)  # an output is locked by the path of its metadata file
+        sidecars = self._context.list_sidecar_paths(task)  # an output is locked by the path of its metadata file
         claim = self._manager.claim(sidecars)
         if claim is None:
             self.shares_folder = True
@@ -106,7 +106,7 @@ class TaskClaims:
             # Claims are made on output names, so give the archive a placeholder name.
             name = f"archive-{short_hash(display_location(canonical_location(group.location)))}"
             placeholder_task = Task(Video(name), 0, name)
-            self._archive_claim = self._manager.claim(self._decider.list_sidecar_paths(placeholder_task))
+            self._archive_claim = self._manager.claim(self._context.list_sidecar_paths(placeholder_task))
             if self._archive_claim is None:  # another job has claimed the archive
                 self.shares_folder = True
                 self.busy_archives.append(group)
@@ -128,7 +128,7 @@ class TaskClaims:
         for task in tasks:
             # Look for claims only after another job has been seen in the output folder (`shares_folder`).
             if self._manager is not None and self.shares_folder and not self.is_done_elsewhere(task):
-                sidecars = self._decider.list_sidecar_paths(task)
+                sidecars = self._context.list_sidecar_paths(task)
                 if task.error is None and self._manager.is_claimed(sidecars):
                     self._held_elsewhere[task] = self._manager.list_claim_files(sidecars)
                     continue
@@ -158,8 +158,8 @@ class TaskClaims:
                 text, pluralize(len(self.busy_archives), "archive"), display_location(self.busy_archives[0].location)
             )
             return
-        for task, provenance in product(self._held_elsewhere, self._decider.provenance.values()):
-            holder = get_claim_holder(self._decider.sink, task.name, provenance)
+        for task, provenance in product(self._held_elsewhere, self._context.provenance.values()):
+            holder = get_claim_holder(self._context.sink, task.name, provenance)
             # A claim without a holder has just been released or has expired, so it is not worth reporting.
             if holder is not None:
                 self._reported_at = time.monotonic()
@@ -177,9 +177,9 @@ class TaskClaims:
 
     def _warn_on_bucket_mount(self) -> None:
         """Warn if the output folder is a mounted bucket, where caching hides one machine's claims from the others."""
-        root = self._decider.sink.root
+        root = self._context.sink.root
         # With `shard`, each machine has its own videos, so hidden claims do no harm.
-        if not isinstance(root, Path) or self._decider.run.shard:
+        if not isinstance(root, Path) or self._context.run.shard:
             return
         mount_type = get_mount_type(root)
         if mount_type in BUCKET_MOUNTS:

@@ -166,7 +166,7 @@ class RayWorker:
     def _without_arrays(self, completed: Completed) -> list[Outcome]:
         """Return the outcomes with lazy features, so that no arrays are sent to the driver."""
         assert self._processor is not None
-        sink, name = self._processor.decider.sink, completed.task.name
+        sink, name = self._processor.context.sink, completed.task.name
         return [  # empty features have no files
             replace(outcome, features=sink.stored(name, outcome.features)) if outcome.features else outcome
             for outcome in completed.outcomes

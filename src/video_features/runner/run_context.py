@@ -1,0 +1,52 @@
+"""What the parts of a run share: its settings, its extractors and the place of its outputs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from ..extraction import Extractor
+from ..inputs.tasks import Task
+from ..outputs.base import Sink
+from ..outputs.provenance import Provenance
+from ..settings import RunSettings
+from ..storage.atomic_write import remove_stale_temporaries
+from .resume.known_videos import KnownVideos
+
+
+@dataclass(frozen=True)
+class RunContext:
+    """The objects of one run in one process. Each worker process builds its own context.
+
+    Attributes:
+        known: The other videos in the output folder. Without it, only the outputs under a video's name count.
+        provenance: The settings and weights of each extractor, by name.
+    """
+
+    extractors: Sequence[Extractor]
+    sink: Sink
+    run: RunSettings
+    known: KnownVideos | None
+    provenance: Mapping[str, Provenance]
+
+    @classmethod
+    def from_extractors(
+        cls, extractors: Sequence[Extractor], sink: Sink, run: RunSettings, known: KnownVideos | None = None
+    ) -> RunContext:
+        """Take the provenance from the extractors, which requires their checkpoint files."""
+        provenance = {extractor.name: extractor.provenance() for extractor in extractors}
+        return cls(extractors, sink, run, known, provenance)
+
+    def list_sidecar_paths(self, task: Task) -> list[Path]:
+        """Return the local files, one per feature, that mark a video's outputs as complete."""
+        storage = self.sink.storage
+        if storage is None:
+            return []
+        names = (self.sink.record(task.name, provenance) for provenance in self.provenance.values())
+        paths = (storage.local_path(name) for name in names)
+        return [path for path in paths if path is not None]
+
+    def remove_temporary_files(self, tasks: Iterable[Task]) -> None:
+        """Clean up after a process that died while it worked on these tasks."""
+        remove_stale_temporaries(*(path for task in tasks for path in self.list_sidecar_paths(task)))
