@@ -1009,6 +1009,36 @@ def test_copies_and_given_ids_survive_random_commands(seed: int, tmp_path: Path)
     check_users_outputs(tmp_path, seed)
 
 
+def make_names_legacy() -> None:
+    for sidecar in Path("out/colour").rglob("*.json"):
+        metadata = json.loads(sidecar.read_text())
+        del metadata["source"]["default_name"]
+        sidecar.write_text(json.dumps(metadata))
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+@pytest.mark.parametrize(("old_id", "new_id"), [("a.avi", None), (None, "z"), ("a", "z")])
+def test_output_that_is_kept_after_a_rename_is_not_the_default(old_id, new_id, is_legacy) -> None:
+    write(v__a=1)
+    extract_colour([Video("v/a.avi", id=old_id)])
+    if is_legacy:
+        make_names_legacy()
+    Path("v/a.avi").rename("v/z.avi")
+    extract_colour([Video("v/z.avi", id=new_id)], frame_step=2, overwrite=True)
+    assert len(open_index("out").load("v/z.avi")) == 1  # one of two frames
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+def test_overwrite_spares_outputs_that_were_moved_aside(is_legacy) -> None:
+    write(v__a=1)
+    extract_colour()
+    if is_legacy:
+        make_names_legacy()
+    os.renames(Path("out/colour").rename("aside"), "out/colour/before")
+    extract_colour(frame_step=2, overwrite=True, recursive=True)
+    assert [len(np.load(f"out/colour/{name}_colour.npy")) for name in ("before/a", "a")] == [2, 1]
+
+
 @pytest.mark.parametrize("is_legacy", [False, True])
 @pytest.mark.parametrize(("copies", "id"), [("before", "s1"), ("v", "s1.cam2.avi")])
 def test_overwrite_removes_only_the_output_that_a_run_named(copies: str, id: str, is_legacy: bool) -> None:
@@ -1016,10 +1046,7 @@ def test_overwrite_removes_only_the_output_that_a_run_named(copies: str, id: str
     video = Path("v/a.avi").rename("v/s1.cam2.avi")
     extract_colour([Video(video), Video(video, id=id)])
     if is_legacy:
-        for sidecar in Path("out/colour").glob("*.json"):
-            metadata = json.loads(sidecar.read_text())
-            del metadata["source"]["default_name"]
-            sidecar.write_text(json.dumps(metadata))
+        make_names_legacy()
     shutil.copytree(shutil.copytree("out/colour", "backup"), f"out/colour/{copies}")
     video.rename("v/walk.avi")
     extract_colour(frame_step=2, overwrite=True)

@@ -17,7 +17,7 @@ from ...media.sources.image_folders import is_series_path
 from ...media.sources.image_series import NUMBER_FIELD
 from ...media.video_spec import Video
 from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names
-from ...outputs.readers.videos.name_origins import has_default_name
+from ...outputs.readers.videos.name_origins import find_given_id
 from ...outputs.readers.videos.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.atomic_write import short_hash
@@ -84,7 +84,7 @@ class OutputNames:
         self._assigned_names.add(name.casefold())
         if name in candidates:
             return replace(task, name=name, spare_names=tuple(candidates[candidates.index(name) + 1 :]))
-        has_earlier_id = not any(map(has_default_name, self._known.list_named_outputs(name)))
+        has_earlier_id = any(map(find_given_id, self._known.list_named_outputs(name)))
         return replace(task, name=name, spare_names=tuple(candidates), has_earlier_id=has_earlier_id)
 
     def _find_existing_name(self, task: Task, candidates: Sequence[str]) -> str | None:

@@ -18,12 +18,12 @@ from ...media.archives.archive import open_archive
 from ...media.file_kinds import IMAGE_SUFFIXES
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.videos.name_origins import get_relative_location
 from ...outputs.readers.videos.saved_videos import (
     FileState,
     SavedSource,
     get_file_state,
     get_fingerprint,
-    get_relative_location,
     split_path,
 )
 from ...settings import RunSettings

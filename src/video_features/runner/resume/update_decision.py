@@ -55,13 +55,12 @@ from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.videos.name_origins import has_default_name
+from ...outputs.readers.videos.name_origins import has_default_name, may_have_default_name
 from ...outputs.readers.videos.saved_videos import (
     FileState,
     SavedSource,
     can_replace,
     describe_settings,
-    get_relative_location,
     outdates,
 )
 from ...outputs.sink_factory import create_sink
@@ -595,19 +594,13 @@ def decide_outdated_removals(
         current = [output for source in video.sources if not source.is_former for output in source.outputs]
         written = [output for output in current if describe_settings(output.metadata.provenance) in run_settings]
         for source in video.sources:
-            originals = [output for output in source.outputs if not _may_be_legacy_copy(output)]
+            originals = filter(has_default_name, source.outputs)
             outdated = [output for output in originals if any(outdates(new, output) for new in written)]
             if not source.is_former or not outdated:
                 continue
             if (video.path in moved_paths and has_left_its_folder(source)) or scope.is_gone(source):
                 removals.append(Removal(source, gone=source, outputs=outdated, replacements=written))
     return removals
-
-
-def _may_be_legacy_copy(output: SavedOutput) -> bool:
-    """Return whether an output has no saved name, and its relative path shows that it was written in another folder."""
-    source = output.metadata.source
-    return source.default_name is None and get_relative_location(output) not in (None, source.path)
 
 
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
@@ -633,12 +626,10 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
             copy_paths = scope.find_files(source.metadata)
             if copy_paths is None:  # the folders cannot be read, so any file may still need these outputs
                 continue
-            candidates = source.outputs
             if not is_deleted:
                 copy_paths.add(video.path)  # the file under the new name counts as a copy
-                candidates = list(filter(has_default_name, candidates))
             outputs_by_copy = [_list_own_outputs(sources_by_path[path], source.metadata) for path in copy_paths]
-            _add_replaceable_outputs(removal, candidates, outputs_by_copy)
+            _add_replaceable_outputs(removal, outputs_by_copy, is_renamed=not is_deleted)
             if removal.outputs:
                 removals.append(removal)
     return removals
@@ -656,10 +647,13 @@ def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -
 
 
 def _add_replaceable_outputs(
-    removal: Removal, candidates: Iterable[SavedOutput], outputs_by_copy: Sequence[Sequence[SavedOutput]]
+    removal: Removal, outputs_by_copy: Sequence[Sequence[SavedOutput]], *, is_renamed: bool
 ) -> None:
-    """Add each candidate to the removal, if every existing copy of the gone file has an equivalent output."""
-    for output in candidates:
+    """Add each output of the gone file to the removal, if every existing copy of the file has an equivalent output."""
+    for output in removal.source.outputs:
+        if is_renamed and not may_have_default_name(output):
+            log.debug("Keeping %s (%s): it may be the user's copy or ID", output.name, output.feature)
+            continue
         replacements = []
         for own_outputs in outputs_by_copy:
             replacement = next((own for own in own_outputs if can_replace(own, output)), None)

@@ -34,7 +34,7 @@ from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import OWN_CODE_RUNTIME, Provenance, SourceMetadata
 from ..base import SavedOutput
-from .name_origins import find_output_root, has_default_name
+from .name_origins import find_given_id, find_output_root, get_relative_location, resembles_file_name
 
 log = logging.getLogger(__name__)
 
@@ -212,13 +212,6 @@ def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) 
 def split_path(path: str) -> list[str]:
     """Return the folders and the name in a path of any operating system."""
     return [part for part in re.split(r"[/\\]", path) if part not in ("", ".")]
-
-
-def get_relative_location(output: SavedOutput) -> str | None:
-    """Return where an output's video would be if the video and the output were moved together."""
-    relative = output.metadata.source.relative_path
-    folder = output.local_folder
-    return None if relative is None or folder is None else os.path.normpath(f"{folder}/{relative}")
 
 
 def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFingerprints) -> list[SavedVideo]:
@@ -525,7 +518,8 @@ def outdates(newer: SavedOutput, older: SavedOutput) -> bool:
     """Return whether `newer` has other settings, and would have replaced `older` if the video had kept its name."""
     if _get_output_kind(newer) == _get_output_kind(older) or _get_destination(newer) != _get_destination(older):
         return False
-    return has_default_name(newer) and has_default_name(older)
+    given_id = find_given_id(older)
+    return resembles_file_name(newer) if given_id is None else given_id == find_given_id(newer)
 
 
 def _get_destination(output: SavedOutput) -> Hashable:
@@ -628,6 +622,8 @@ def choose_outputs(
             if previous is output or not video.sources:
                 continue
             chosen, rejected = sorted([previous, output], key=lambda item: get_rank(item.metadata.provenance))
+            if chosen.metadata.source.default_name == "" and chosen.name in video.former_names:
+                chosen, rejected = rejected, chosen  # an ID from before a rename is kept, but is not the default
             video.outputs[label] = chosen
             if _get_output_kind(chosen) != _get_output_kind(rejected):
                 examples[label] = chosen, rejected
