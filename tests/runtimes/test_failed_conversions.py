@@ -59,6 +59,24 @@ def test_run_continues_in_pytorch_if_converting_kills_the_worker(devices, tmp_pa
     assert "to OpenVINO killed the worker" in warning and 'runtime="torch"' in warning
 
 
+KILL_WHILE_COMPILING = """
+import multiprocessing, openvino
+if multiprocessing.parent_process() and os.path.exists(FOLDER + "/small_node"):
+    openvino.Core.compile_model = lambda *arguments: os.kill(os.getpid(), 9)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.sweep
+@pytest.mark.skipif(os.name != "posix", reason="needs SIGKILL")
+def test_run_continues_in_pytorch_if_a_cached_model_does_not_fit(tmp_path):
+    model, videos = write_model_and_videos(tmp_path, while_converting="pass")
+    model.write_text(model.read_text() + KILL_WHILE_COMPILING)
+    check_colors(extract_all(videos, model, "first", isolate=True), "openvino")
+    (tmp_path / "small_node").touch()
+    check_colors(extract_all(videos, model, "second", isolate=True), "torch")
+
+
 @pytest.mark.slow
 def test_conversion_that_hangs_is_abandoned(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("video_features.runner.engines.process_executor.MAX_CONVERSION_SECONDS", 0)

@@ -224,8 +224,9 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         """Requeue a dead process's tasks. The crash counts against the task that it was decoding or waiting for."""
         suspect, was_ready = process.suspect, process.is_ready
         process.join(SHUTDOWN_SECONDS)  # so that its exit code is known
+        has_conversion_failed = self._has_died_of_conversion(process)
         cause = self._kill(process)
-        if process.conversion is not None and not process.conversion.is_cached:
+        if has_conversion_failed:
             self._abandon_conversion(process, f"killed the worker ({cause})")
             return
         if not was_ready:
@@ -244,6 +245,14 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
             log.warning(
                 "%s: the process reading it died (%s); retrying once", escape_unprintable(suspect.location), cause
             )
+
+    def _has_died_of_conversion(self, process: _WorkerProcess) -> bool:
+        if process.conversion is None:
+            return False
+        if not process.conversion.is_cached:
+            return True
+        # Every worker compiles while it decodes its first video, and a bad video must not slow down the whole run.
+        return process.may_lack_memory and self._is_retry(process.suspect)
 
     def _abandon_conversion(self, process: _WorkerProcess, cause: str) -> None:
         """Requeue the tasks of a process that has ended during a conversion, without blaming any of them."""
@@ -358,6 +367,11 @@ class _WorkerProcess(Worker):
     @property
     def is_alive(self) -> bool:
         return self._child is not None and bool(self._child.process.is_alive())
+
+    @property
+    def may_lack_memory(self) -> bool:
+        """Whether the process has ended with the signal that the system sends when memory runs out."""
+        return sys.platform != "win32" and bool(self._running.process.exitcode == -signal.SIGKILL)
 
     @property
     def channel(self) -> Channel:
