@@ -27,3 +27,10 @@ def test_other_columns_are_ignored(header, row, num_warnings, suffix, separator,
         csv.writer(file, delimiter=separator).writerows([header, row])
     assert [query.label for query in read_queries(path)] == ["a dog"]
     assert len(caplog.messages) == num_warnings
+
+
+@pytest.mark.parametrize("title", ["Query, by Bob;;", '"An unclosed title'])
+def test_title_is_not_taken_for_the_header(title, tmp_path):
+    path = tmp_path / "queries.csv"
+    path.write_text(f"{title}\nid;query;notes\n1;a dog;none\n")
+    assert [query.label for query in read_queries(path)] == ["a dog"]

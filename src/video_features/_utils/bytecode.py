@@ -1,8 +1,9 @@
 """Reads the bytecode of a user's functions."""
 
 import dis
+import inspect
 from collections.abc import Iterator
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from types import CodeType
 
 
@@ -12,6 +13,20 @@ def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from iter_instructions(constant)
+
+
+def iter_method_code(cls: type) -> Iterator[CodeType]:
+    """Yield the code of a class's methods and properties, including the inherited ones."""
+    for base in cls.__mro__:
+        for member in vars(base).values():
+            if isinstance(member, property):
+                member = member.fget
+            elif isinstance(member, cached_property):
+                member = member.func
+            elif isinstance(member, classmethod | staticmethod):
+                member = member.__func__
+            if inspect.isfunction(member):
+                yield getattr(inspect.unwrap(member), "__code__", member.__code__)
 
 
 def reads_name(code: CodeType, name: str) -> bool:

@@ -83,7 +83,10 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(EXIT_FAILED)
     except SystemExit as error:
-        caller, line = list(traceback.walk_tb(error.__traceback__))[-1]
+        calls = list(traceback.walk_tb(error.__traceback__))
+        caller, line = calls[-1]
+        if caller.f_globals.get("__name__") == "_sitebuiltins":  # the built-in `exit` or `quit`
+            caller, line = calls[-2]
         package = caller.f_globals.get("__name__", "").partition(".")[0]
         if error.code not in (None, EXIT_OK) or package in (PACKAGE, "click"):
             raise

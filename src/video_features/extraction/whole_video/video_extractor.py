@@ -12,10 +12,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from operator import methodcaller
 from pathlib import Path
-from types import FunctionType
 from typing import Any, Protocol
 
-from ..._utils.bytecode import reads_name
+from ..._utils.bytecode import iter_method_code, reads_name
 from ..._utils.capture_lock import gpu_work
 from ...errors import MediaError, NotApplicableError, UnexpectedError, error_message, strip_location
 from ...inputs.row_columns import RowColumns
@@ -192,14 +191,7 @@ class VideoExtractor(Extractor):
 
 def _uses_read_ahead(model: type) -> bool:
     """Return whether a method or a property of a class reads `read_ahead`."""
-    for cls in model.__mro__:
-        for member in vars(cls).values():
-            function = member.fget if isinstance(member, property) else member
-            if isinstance(function, FunctionType):
-                code = getattr(inspect.unwrap(function), "__code__", None)
-                if code is not None and reads_name(code, "read_ahead"):
-                    return True
-    return False
+    return any(reads_name(code, "read_ahead") for code in iter_method_code(model))
 
 
 def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> Any:

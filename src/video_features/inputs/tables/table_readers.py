@@ -12,7 +12,7 @@ import zipfile
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import chain, dropwhile, islice, repeat, tee
+from itertools import chain, dropwhile, islice, repeat
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -78,7 +78,7 @@ def read_text_table(file: str, columns: Collection[str], *, strict: bool = True)
 
     Args:
         columns: Lowercase names, one of which must be in the header. In CSV and .xlsx, the header is lowercased.
-        strict: Whether to refuse CSV with misplaced quotes.
+        strict: Whether to refuse CSV with misplaced quotes, or with cells after the last named column.
     """
     content = _read_if_binary_table(file)
     text = "" if content else read_text_file(file, file)
@@ -120,30 +120,26 @@ def _read_below_header(
 ) -> Iterator[TableRow]:
     """Return the CSV rows below the first line that has one of the lowercase `columns`."""
     lines = limit_line_length(lines)
+    head = list(islice(lines, MAX_PREAMBLE_LINES))
     skipped: list[str] = []
-    for _, line in islice(lines, MAX_PREAMBLE_LINES):
-        if not skipped:
-            line = _complete_quoted_cell(line, lines, separators[0])
-        text = line.strip(" \r\n").lower()
-        header = _split_header(text, separators)
-        if set(columns).isdisjoint(header.names):  # another separator may be part of a name: `query,notes; a; b`
-            header = _split_header(text, separators[0])
+    for count, (_, line) in enumerate(head, 1):
+        header = _split_header(line.strip(" \r\n").lower(), separators)
         # Below other lines, a lone word such as "image" may be one of the texts.
         may_be_header = len(header.names) > 1 or not skipped
-        if may_be_header and any(name in columns for name in header.names):
-            return _read_free_text_rows(header, lines, columns, strict=strict)
+        has_open_quote = line.count('"') % 2 == 1
+        if may_be_header and not has_open_quote and any(name in columns for name in header.names):
+            return _read_free_text_rows(header, chain(head[count:], lines), columns, strict=strict)
         if line.strip():
             skipped.append(line.strip())
-    if skipped:
-        raise SettingsError(f"expected JSON, or a header with {' or '.join(columns)}, found {short_repr(skipped[0])}")
-    return iter(())
-
-
-def _complete_quoted_cell(line: str, following: NumberedLines, separator: str) -> str:
-    """Return a CSV line, together with the following lines over which its quoted cells continue."""
-    texts, copies = tee(chain([line], (text for _, text in following)))
-    record = next(_iter_csv_records(texts, separator, 1, strict=False), None)
-    return line if record is None else "".join(islice(copies, record.first_line - 1, record.last_line))
+    if not skipped:
+        return iter(())
+    # A column's name may have line breaks, or other separators as in `query,who; when; why`.
+    for separator in separators:
+        for record in islice(_iter_csv_records((line for _, line in head), separator, 1, strict=False), 1):
+            header = _Header([cell.strip().lower() for cell in record.cells], separator)
+            if any(name in columns for name in header.names):
+                return _read_free_text_rows(header, chain(head[record.last_line :], lines), columns, strict=strict)
+    raise SettingsError(f"expected JSON, or a header with {' or '.join(columns)}, found {short_repr(skipped[0])}")
 
 
 def _read_free_text_rows(
@@ -154,7 +150,7 @@ def _read_free_text_rows(
         if header.names.count(name) > 1:
             log.warning("two columns are called %r; only the first is used", name)
     num_named = len(_without_trailing_blanks(header.names))
-    unnamed = [f"column {index + 1}" for index in range(num_named, len(header.names))]
+    unnamed = [] if strict else [f"column {index + 1}" for index in range(num_named, len(header.names))]
     header = _Header(header.names[:num_named] + unnamed, header.separator)
     has_warned = False
     for row in _read_csv_rows(header, lines, is_name=lambda cell: True, strict=strict):
