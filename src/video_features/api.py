@@ -307,7 +307,7 @@ def extract(
 
     def start(shows_progress: bool) -> Iterator[Outcome]:
         observer = ProgressObserver(job.total, on_long_run=job.suggest_fast) if shows_progress else None
-        return job.restore_order(job.outcomes(observer))
+        return job.prepared.inputs.restore_order(job.outcomes(observer))
 
     spellings = find_keyword_spellings(settings)  # so that messages name each setting as the caller did
     return Run("extract", start, job.root, num_features=len(job.names), progress=progress, spellings=spellings)

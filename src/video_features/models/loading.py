@@ -118,6 +118,26 @@ def build_extractors(
     return [connect_segments(name) for name in features]
 
 
+def build_run_extractors(
+    features: Mapping[str, FeatureSettings],
+    run: RunSettings,
+    feature_by_name: Mapping[str, str],
+    *,
+    device: str | None = None,
+    is_dry_run: bool = False,
+) -> list[Extractor]:
+    """Build the extractors of a run, in its main process or in a worker. `device` defaults to its first device."""
+    return build_extractors(
+        features,
+        predict=run.show_pred,
+        source_fps=run.source_fps,
+        column_map=run.column_map,
+        feature_by_name=feature_by_name,
+        device=device or run.device_names[0],
+        is_dry_run=is_dry_run,
+    )
+
+
 def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, is_dry_run: bool) -> Extractor:
     """Apply the settings that select layers, and find the output shapes that the family does not declare.
 

@@ -102,10 +102,6 @@ class Job:
                 log.info(Message("{} {}", extractor.name, hint))
                 return
 
-    def restore_order(self, outcomes: Iterator[Outcome]) -> Iterator[Outcome]:
-        """See `RunVideos.restore_order`."""
-        return self.prepared.inputs.restore_order(outcomes)
-
     def _run(self, observer: Observer) -> Iterator[Outcome]:
         """Register the run, schedule its videos, and finish it."""
         prepared, run = self.prepared, self.prepared.run

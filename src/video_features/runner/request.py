@@ -182,21 +182,13 @@ class Request:
         """Build the extractors, which still need `load_on`. A temporary model may run to find its output shapes."""
         from ..extraction.extractor import collect_findings  # keeps --help fast
         from ..extraction.probing.probe import probe_options
-        from ..models.loading import build_extractors
+        from ..models.loading import build_run_extractors
 
         run = self.run
         # `self.loaded` has the extractors that the user passed from `load`. Reuse their probe results and their models.
         known_findings = collect_findings([loaded.extractor for loaded in self.loaded.values()])
         with probe_options(known=known_findings, only_plans=is_dry_run or run.engine == "ray"):
-            extractors = build_extractors(
-                self.features,
-                predict=run.show_pred,
-                source_fps=run.source_fps,
-                column_map=run.column_map,
-                feature_by_name=self.feature_by_name,
-                device=run.device_names[0],
-                is_dry_run=is_dry_run,
-            )
+            extractors = build_run_extractors(self.features, run, self.feature_by_name, is_dry_run=is_dry_run)
         for extractor in extractors:
             if extractor.name in self.loaded:
                 self.loaded[extractor.name].lend_models(extractor)

@@ -33,10 +33,10 @@ def register_run(prepared: PreparedRun, *, replaces: bool = False) -> WriteError
     if prepared.run_log is None:
         return None
     videos = prepared.inputs.list_with_members()
-    decider = prepared.decider
-    provenances = list(decider.provenance.values())
+    context = prepared.context
+    provenances = list(context.provenance.values())
     # The additional files of each model, such as predictions and previews.
-    extras = {decider.provenance[extractor.name].model_label: extractor.extras for extractor in decider.extractors}
+    extras = {context.provenance[extractor.name].model_label: extractor.extras for extractor in context.extractors}
     metadata = RunMetadata(
         provenances,
         prepared.run,
@@ -62,7 +62,7 @@ def save_settings(prepared: PreparedRun) -> None:
     if prepared.run_log is None or prepared.run.retry_failed:
         return
     settings_by_name, left_to_fast = {}, {}
-    for extractor in prepared.decider.extractors:
+    for extractor in prepared.context.extractors:
         name, settings = _get_config_section(prepared.request, extractor)
         settings_by_name[name] = settings
         if is_fast(settings):  # note which values `--fast` chose, so that they are left out of the saved config

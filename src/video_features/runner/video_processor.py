@@ -28,7 +28,7 @@ from ..media.timeline.segments import Segment
 from ..messages import Message
 from ..models import registry
 from ..models.custom.base import CustomFeature, PackedSettings
-from ..models.loading import build_extractors, match_labels_by_stem, obtain_weights
+from ..models.loading import build_run_extractors, match_labels_by_stem, obtain_weights
 from ..outputs.buffers import Staging
 from ..outputs.provenance import TrackedModel
 from ..outputs.sink_factory import create_sink
@@ -104,16 +104,8 @@ class WorkerConfig:
 
     def build(self, device: str | None = None) -> list[Extractor]:
         """Build the extractors, which still need `load_on`. Test passes use `device`, or the run's first device."""
-        run = self.run
         settings = {name: self._unpack_settings(name) for name in self.by_feature}
-        extractors = build_extractors(
-            settings,
-            predict=run.show_pred,
-            source_fps=run.source_fps,
-            column_map=run.column_map,
-            feature_by_name=self.feature_by_name,
-            device=device or run.device_names[0],
-        )
+        extractors = build_run_extractors(settings, self.run, self.feature_by_name, device=device)
         # For a user's model, restore the run's decision on which other versions of its code count as the same model.
         for extractor in extractors:
             if extractor.vf_tracked is not None and extractor.name in self.tracked:

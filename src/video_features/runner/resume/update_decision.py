@@ -176,8 +176,6 @@ class UpdateDecider:
 
     def __init__(self, context: RunContext) -> None:
         self.context = context
-        self.extractors = context.extractors
-        self.provenance = context.provenance
         self.fingerprints = LegacyFingerprints(context.sink.storage)
         self.legacy = LegacyChecker(context.run.source_fps)
         self.unchanged = UnchangedOutputs(context, self.legacy)
