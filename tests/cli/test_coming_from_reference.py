@@ -95,12 +95,3 @@ def test_advice_for_device_ids_selects_those_gpus(tmp_path, caplog):
 def test_advice_for_unclear_device_ids_names_no_gpu(value, caplog):
     dotlist_to_request(parse_dotlist(["feature_type=r21d", "video_paths=a.mp4", f"device_ids={value}"]))
     assert get_warnings(caplog) == ["device_ids is ignored; to choose GPUs, replace it with devices"]
-
-
-def test_advice_for_a_timm_folder_has_the_syntax_of_the_command(tmp_path):
-    (tmp_path / "config.json").write_text('{"architecture": "resnet18", "pretrained_cfg": {}}')
-    assert "model_name=resnet18" in CliRunner().invoke(cli, [f"feature_type={tmp_path}"]).output
-    assert "--model resnet18" in CliRunner().invoke(cli, ["extract", str(tmp_path), "a.mp4"]).output
-    without_weights_option = CliRunner().invoke(cli, ["weights", "fetch", str(tmp_path)]).output
-    assert "timm checkpoint" in without_weights_option
-    assert "weights=" not in without_weights_option

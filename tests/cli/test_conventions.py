@@ -127,8 +127,8 @@ def test_each_option_has_a_keyword_of_its_name(words: str) -> None:
     function = get_function(words)
     keywords = set(inspect.signature(function).parameters)
     if "settings" in keywords:
-        feature = words.partition(" ")[2] or "embeddinggemma"
-        keywords.update(get_setting_names(registry.family(feature).Settings))
+        for feature in words.split()[1:] or ["clip", "embeddinggemma"]:
+            keywords.update(get_setting_names(registry.family(feature).Settings))
         keywords.update(get_setting_names(RunSettings))
     names = {list_long_names(option)[0] for option in iter_visible_options(words)}
     names -= PRINTING_OPTIONS | OTHER_FUNCTIONS.get(function.__name__, set())

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
+from ..models._library_folders import CONFIG_FILES, find_library_folder
 from ..models.registry import family, names
 from ..outputs.provenance import Provenance
 from ..results.vectors import SHOTS, SPEECH
@@ -45,8 +46,11 @@ def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:
             path = Path(weights.file)
             if verify_weights(path, Weights(path=path)) != weights.sha256:
                 raise SettingsError(f"{path} has changed since the {provenance.model_label} features were extracted")
-            if path.parent.resolve().name == provenance.model_name:  # a checkpoint folder
+            # A checkpoint may also lie in a plain folder that is named after its architecture.
+            if path.parent.resolve().name == provenance.model_name and _has_model_folder(provenance):
                 settings["model_name"] = str(path.parent)
+                if _needs_weights_setting(path, provenance):
+                    local_files[key] = weights.file
             else:
                 local_files[key] = weights.file
     if local_files and len(provenance.weights) > 1:  # one checkpoint per stream, as for I3D
@@ -54,6 +58,23 @@ def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:
     elif local_files:
         (settings["weights"],) = local_files.values()
     return settings
+
+
+def _has_model_folder(provenance: Provenance) -> bool:
+    """Return whether the model's name may be that of a folder, as opposed to an architecture."""
+    if "configuration" in provenance.settings:
+        return True
+    if provenance.feature in CONFIG_FILES:
+        return False
+    return provenance.model_name not in family(provenance.feature).list_models()
+
+
+def _needs_weights_setting(path: Path, provenance: Provenance) -> bool:
+    """Return whether a checkpoint in the model's folder must be given as `weights` to be loaded as before."""
+    if provenance.settings.get("weights_by_order"):
+        return True
+    folder = find_library_folder(provenance.feature, str(path.parent))
+    return folder is not None and folder.find_checkpoint() != folder.path / path.name
 
 
 def drop_timing_settings(feature: str, settings: dict[str, Any]) -> dict[str, Any]:

@@ -323,11 +323,12 @@ class Extractor:
         return host
 
     def __get_load_options(self, stream: Stream) -> LoadOptions:
-        # If the user replaces only some of a feature's checkpoints, `weights_key` applies only to the user's files.
+        # If the user replaces only some of a feature's checkpoints, the settings apply only to the user's files.
         keeps_published = bool(self.settings.weights) and stream.weights.path is None
         shared = read_shared(self.settings)
         return LoadOptions(
             key=None if keeps_published else shared.weights_key,
+            by_order=shared.weights_by_order and not keeps_published,
             predicts=stream.labels is not None,
             modules=shared.modules or (),
         )

@@ -36,12 +36,13 @@ from ..settings.column_map import ColumnMap, parse_column_map
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
 from ..settings.recipes.recipe import to_absolute_recipe
-from ..settings.shared import Group, get_shared, list_settings
+from ..settings.shared import Group, get_shared, is_set, is_shared, list_settings
 from ..settings.views import read_raw
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
 from . import registry
+from ._library_folders import CONFIG_FILES, find_library_folder
 from .custom.added_settings import apply_added_settings
 from .custom.base import CustomFeature
 from .custom.identity import tie_to_code, tie_to_results, track_model
@@ -51,6 +52,8 @@ from .lookup import suggesting_feature
 log = logging.getLogger(__name__)
 
 MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
+# Shared settings that are pickled only if they are set, which keeps the released bytes; see `LoadArguments`.
+PICKLED_ONLY_IF_SET = ("weights_by_order", "model_kwargs")
 
 
 class LoadArguments(NamedTuple):
@@ -180,7 +183,10 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
         changes["segments"] = str(_resolve_existing(Path(table)))
     model = read_raw(settings).model_name
     # `model_name` may be a checkpoint folder. If the family lists a model of that name, the listed model is meant.
-    if model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
+    if model and feature in CONFIG_FILES:
+        folder = find_library_folder(feature, model, registry.family(feature).list_models)
+        changes["model_name"] = model if folder is None else str(folder.path)
+    elif model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
         changes["model_name"] = str(absolute_path(Path(model).expanduser()))
     return replace(settings, **changes)
 
@@ -342,6 +348,9 @@ def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
     for item in extractors:
         settings = item.requested_settings or item.settings
         values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
+        for name in PICKLED_ONLY_IF_SET:
+            if is_shared(settings, name) and not is_set(settings, name):
+                del values[item.feature][name]
     fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table
     return pickle.dumps((extractor.name, values, run.device, run.show_pred, fingerprint))
 

@@ -32,6 +32,7 @@ from ..weights.adapters import ADAPTER_CONFIG, check_not_adapter
 from ..weights.hub_cache import is_hub_name, split_revision
 from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
+from ._library_folders import FOLDER_PREFIX, find_library_folder
 from ._transformers import OWN_MODEL_HINT, UnsupportedArchitectureError
 from .custom.base import CustomFeature
 from .custom.model_file import check_not_a_model_file, is_model_file
@@ -207,7 +208,8 @@ def is_input_path(name: str) -> bool:
     if is_model_file(name):
         return False
     if os.path.lexists(name):
-        return not _is_checkpoint_folder(name) and not _read_config(Path(name, ADAPTER_CONFIG))
+        is_model = _is_checkpoint_folder(name) or find_library_folder("clip", name) is not None
+        return not is_model and not _read_config(Path(name, ADAPTER_CONFIG))
     media_type = mimetypes.guess_type(name)[0] or ""
     return "://" in name or media_type.startswith(("video/", "audio/", "image/"))
 
@@ -312,6 +314,8 @@ def _find_model(name: str, *, use_hub: bool) -> Selection | None:
         return Selection(entry.feature, entry.model)
     if name.startswith(TIMM_PREFIX):
         return Selection("timm", name)
+    if find_library_folder("clip", name):
+        return _find_listed_model(name) or Selection("clip", name)
     # A plain word is probably a misspelled feature. Stop here, because listing all models can import PyTorch.
     if name.isalpha() or not name or is_input_path(name):
         return None
@@ -319,6 +323,10 @@ def _find_model(name: str, *, use_hub: bool) -> Selection | None:
         return listed
     if use_hub and "/" in name and is_hub_name(name):
         return _select_repository(name)
+    from .clip.open_clip_catalog import list_architectures  # keeps --help fast
+
+    if name in list_architectures():
+        return Selection("clip", name)
     return None
 
 
@@ -362,6 +370,7 @@ def _is_checkpoint_folder(name: str) -> bool:
 
 
 def _config_path(folder: str) -> Path:
+    folder = folder.removeprefix(FOLDER_PREFIX)
     return Path(os.path.expanduser(folder), CONFIG_FILE)  # noqa: PTH111  # no error for a bad `~user`
 
 
@@ -377,13 +386,9 @@ def _select_folder(name: str) -> Selection:
     config = _read_config(_config_path(name))
     if "pretrained_cfg" not in config:
         return Selection(_feature_for_config(name, config), name)
-    file = "model.safetensors" if _config_path(name).with_name("model.safetensors").exists() else "pytorch_model.bin"
-    hint = Hint(
-        "use the feature timm with {model_name} and {weights}",
-        model_name=config.get("architecture"),
-        weights=Path(name, file),
-    )
-    raise SettingsError(f"{name} is a timm checkpoint, which is loaded by architecture and file", hints=[hint])
+    if _find_owners(name, ["timm"]):  # the folder is named after an architecture
+        return Selection("timm", f"./{name}")
+    return Selection("timm", name)
 
 
 def _select_repository(name: str) -> Selection:

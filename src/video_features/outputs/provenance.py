@@ -520,6 +520,8 @@ def get_recorded_settings(settings: Any) -> dict[str, Any]:
 
 
 def _to_json_value(value: Any) -> Any:
+    if isinstance(value, dict):
+        return dict(value)  # PyYAML and `torch.load` reject a subclass
     if isinstance(value, tuple):
         return [_to_json_value(item) if isinstance(item, Path) else item for item in value]
     return str(absolute_path(value.expanduser())) if isinstance(value, Path) else value

@@ -192,7 +192,14 @@ class Request:
         for extractor in extractors:
             if extractor.name in self.loaded:
                 self.loaded[extractor.name].lend_models(extractor)
+            else:
+                self._warn_about_defaults(extractor.name)
         return extractors
+
+    def _warn_about_defaults(self, name: str) -> None:
+        warn = getattr(family(self.get_feature(name)), "vf_warn_about_defaults", None)  # legacy plug-ins lack it
+        if warn is not None:
+            warn(self.features[name], {setting.removeprefix(f"{name}.") for setting in self.given_settings})
 
     def _check_distinct_models(self) -> None:
         """Raise SettingsError if two of the requested names resolve to the same feature and model."""

@@ -9,6 +9,7 @@ from pathlib import Path
 from ..errors import WriteError
 from ..extraction import Extractor
 from ..media.video_spec import Video
+from ..models._library_folders import FOLDER_PREFIX
 from ..models.loading import with_absolute_paths
 from ..outputs.run_log import RunMetadata
 from ..settings import FeatureSettings
@@ -79,10 +80,10 @@ def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, Fe
     settings = extractor.settings
     model = read_raw(request.features[extractor.name]).model_name
     # For a model in a local folder, the extractor's settings have only the folder's name. Restore the full path.
-    if model and Path(model).expanduser().is_dir():
+    if model and Path(model.removeprefix(FOLDER_PREFIX)).expanduser().is_dir():
         settings = replace(settings, model_name=model)  # type: ignore[call-arg]
     settings = with_absolute_paths(request.get_feature(extractor.name), settings)
     # If the key is the model's path, it must become absolute too.
-    if key != extractor.feature and key == model:
+    if key != extractor.feature and model in (key, f"./{key}"):
         key = str(get_model_name(settings))
     return key, settings

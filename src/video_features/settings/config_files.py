@@ -28,6 +28,7 @@ SAVED_RUN_SETTINGS = (
     *("recipe", "output_path", "on_extraction", "layout"),
     *("input_root", "pattern", "recursive", "source_fps", "column_map", "show_pred"),
 )
+MAPPING_SETTINGS = ("column_map", "model_kwargs")  # a mapping under these keys is a value, and not a section
 LINE_WIDTH = 110
 
 
@@ -87,7 +88,8 @@ def _duplicate_keys(node: Any, name: str = "") -> Iterator[str]:
 def _flatten(document: dict[Any, Any], where: str) -> Iterator[tuple[str, Any]]:
     """Yield the values of nested mappings with dotted keys. Raises SettingsError for an empty `output_path`."""
     for key, value in document.items():
-        if isinstance(value, dict) and key not in ("column_map", "column-map"):  # its value is a mapping
+        setting = str(key).rpartition(".")[2].replace("-", "_")
+        if isinstance(value, dict) and setting not in MAPPING_SETTINGS:
             yield from ((f"{key}.{part}", inner) for part, inner in _flatten(value, where))
         else:
             if key == "output_path" and isinstance(value, str):

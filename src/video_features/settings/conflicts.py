@@ -49,6 +49,7 @@ CONFLICTS = (
     Excludes(STEPS, ("extraction_total",), "the frames of a clip", only_for_clips=True),
     Excludes(("extraction_fps", "frame_step", "keyframes"), ("extraction_total",), "the frames"),
     Excludes(("frame_step", "sampling"), ("keyframes",), "the frames"),
+    Needs(("weights_by_order",), ("weights",), "applies only to your own checkpoint", Hint("give it with {weights}")),
     Needs(("window", "anchor"), STEPS, "needs time steps", Hint("give {every} or {steps}")),
     Needs(
         ("min_gap_seconds", "max_gap_seconds"),

@@ -18,6 +18,7 @@ from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .conflicts import check_conflicts
 from .lengths import parse_length
+from .model_kwargs import ModelKwargs
 from .shared import Group, get_shared, is_set, keep_own_names, shared_settings
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
@@ -109,6 +110,15 @@ class FeatureSettings:
         "Which weights to load if the checkpoint has several sets, such as teacher or model_ema.",
         group=Group.WEIGHTS,
         metavar="KEY",
+        is_recorded_by_default=False,
+    )
+    weights_by_order: bool = setting(
+        False,
+        Message(
+            "Match the tensors of {weights} to the model by their order and shapes, if they have other names, as in "
+            "checkpoints of lightly, fastai and mmaction2."
+        ),
+        group=Group.WEIGHTS,
         is_recorded_by_default=False,
     )
     batch_size: int | None = setting(
@@ -278,6 +288,21 @@ def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, Re
     """
     implied, reduction = PER_MEANINGS.get(get_shared(settings, "per"), (None, None))
     return get_shared(settings, "segments") or implied, reduction
+
+
+@shared_settings
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class LibrarySettings(FeatureSettings):
+    """Settings of the families whose models timm or open_clip creates."""
+
+    model_kwargs: ModelKwargs | None = setting(
+        None,
+        "Arguments for the library's create_model, such as img_size=224 global_pool=avg for timm, or "
+        "force_image_size=256 for open_clip. Preprocessing follows the model's input size.",
+        group=Group.WEIGHTS,
+        metavar="NAME=VALUE…",
+        is_recorded_by_default=False,
+    )
 
 
 @shared_settings

@@ -18,6 +18,7 @@ from ..messages import Message, Setting
 from ..storage.paths.locations import Location, parse_location
 from .column_map import ColumnMap, parse_column_map
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
+from .model_kwargs import ModelKwargs, parse_model_kwargs
 from .sampling_choices import check_given_settings, explain_missing_setting
 from .usual_names import PYTHON_ADVICE, unknown_setting_message
 from .validation import get_type_hints, literal_values, union_members
@@ -67,6 +68,8 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
         raise SettingsError(Message("{} needs a value", name))
     if target_type is ColumnMap:  # which has its own error messages
         return parse_column_map(value) or None
+    if target_type is ModelKwargs:
+        return parse_model_kwargs(value) or None
     if target_type not in _CONVERTERS:
         supported = "int, float, bool, str, Path, a Literal, or tuple[X, ...] of int, float or str"
         raise SettingsError(

@@ -11,6 +11,7 @@ from dataclasses import dataclass, fields
 from typing import Any, Literal
 
 from .feature_settings import FeatureSettings, ModuleNames
+from .model_kwargs import ModelKwargs
 from .shared import get_shared
 from .visual_settings import Interpolation
 
@@ -20,6 +21,8 @@ class SharedSettings:
     """The values of shared settings. A setting that the family lacks, or has replaced with its own, has its default."""
 
     weights_key: str | None
+    weights_by_order: bool
+    model_kwargs: ModelKwargs | None
     modules: ModuleNames | None
     segments: str | None
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None

@@ -15,7 +15,15 @@ from .._utils.logs import log_and_ignore
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting
 from .file_sniffing import sniff_file, sniff_state_dict
-from .selection import LoadOptions, check_classifier_unused, is_within, select_backbone, unwrap_state_dict
+from .order_matching import OrderMatcher
+from .selection import (
+    BATCH_COUNTER,
+    LoadOptions,
+    check_classifier_unused,
+    is_within,
+    select_backbone,
+    unwrap_state_dict,
+)
 from .shards import is_checkpoint_index, tensors_by_shard
 
 if TYPE_CHECKING:
@@ -171,7 +179,7 @@ class ModelVariants:
         """Return a fragment such as ", but of resnet50" that names the variants that `state` fits, or "" if none."""
         from .meta_init import init_on_meta
 
-        meta_state = {name: tensor.to("meta") for name, tensor in state.items()}
+        meta_state = to_meta(state)
         matches = []
         for variant, build in self.models.items():
             # Some models cannot be built on the meta device.
@@ -197,12 +205,14 @@ def load_state_dict_strict(
     aliases: Aliases = NO_ALIASES,
     others: ModelVariants | None = None,
     classifier: Collection[str] = (),
+    published_order: Callable[[str], str] | None = None,
 ) -> None:
     """Load a state dict as strictly as PyTorch's `load_state_dict(strict=True)`, with a more helpful error.
 
     Every key and shape must match, unless a layer supports checkpoints of older PyTorch versions: BatchNorm, for
     example, loads without `num_batches_tracked`. The keys may share a prefix, such as `backbone.`, in which case
-    tensors without that prefix are ignored.
+    tensors without that prefix are ignored. If the user has set `weights_by_order`, tensors with other names are
+    matched by their order.
 
     Args:
         model: The model to load into.
@@ -213,13 +223,18 @@ def load_state_dict_strict(
         others: Other variants of the model. The error names the variants that `state` fits.
         classifier: The submodules that embeddings do not need, by their names in `state`, such as `["fc"]`. Their
             weights may be missing or have other shapes, unless their outputs are requested.
+        published_order: For `weights_by_order`, a sort key of the published names, if the original implementation
+            orders its tensors differently from `model`.
 
     Raises:
         WeightsError: A key is missing or unexpected, a shape differs, several prefixes fit, or one of the model's
             tensors contains NaN or infinity.
     """
     all_names = list(state)
-    prefix, state = select_backbone(state, get_backbone_shapes(model.state_dict(), classifier, published_name), path)
+    expected = {published_name(name): tensor for name, tensor in model.state_dict().items()}
+    shapes = get_backbone_shapes(model.state_dict(), classifier, published_name)
+    matcher = OrderMatcher(state, expected, shapes, published_order)
+    prefix, state = select_backbone(matcher.rename_if_requested(path), shapes, path)
     aliases = {prefix + alias: prefix + name for alias, name in aliases.items()}
 
     def saved_name(name: str) -> str:
@@ -239,18 +254,30 @@ def load_state_dict_strict(
         layout = sniff_state_dict(all_names, [saved_name(name) for name in model.state_dict()])
         if layout and not hint:
             backbone_problems += f"; it looks like a checkpoint of {layout}"
-        raise WeightsError(Message("{}: not the weights of this model{}; {}", path, hint, backbone_problems))
+        cause = Message("{}: not the weights of this model{}; {}", path, hint, backbone_problems)
+        # Other code, such as torchvision's S3D, may compute other values from tensors of the same shapes.
+        raise WeightsError(cause, hints=[] if hint or layout else matcher.suggest())
     # Only the classifier has failed to load. That is an error only if the run uses the classifier. The `modules`
     # setting may refer to it by its name in the checkpoint or in the model, so check both names.
     own_names = [name.rpartition(".")[0] for name in model.state_dict() if is_within(saved_name(name), ignored)]
     check_classifier_unused(path, [*classifier, *own_names], problems)
 
 
+def to_meta(state: StateDict) -> StateDict:
+    """Return the tensors without their values, for trying them on a model on the meta device."""
+    return {name: tensor.to("meta") for name, tensor in state.items()}
+
+
+def try_loading(model: torch.nn.Module, state: StateDict, classifier: Collection[str] = ()) -> str:
+    """Load the backbone's tensors that fit, and return a description of the others, or "" if there are none."""
+    return _load_matching(model, state, str, NO_ALIASES, classifier)
+
+
 def get_backbone_shapes(
     state: StateDict, classifier: Collection[str] = (), published_name: Callable[[str], str] = str
 ) -> dict[str, tuple[int, ...]]:
     """Return {checkpoint key: shape} for a model's required tensors: all but the classifier and batch counters."""
-    names = (name for name in state if not name.endswith("num_batches_tracked"))
+    names = (name for name in state if not name.endswith(BATCH_COUNTER))
     shapes = {published_name(name): tuple(state[name].shape) for name in names}
     return {name: shape for name, shape in shapes.items() if not is_within(name, classifier)}
 

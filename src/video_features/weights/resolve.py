@@ -219,7 +219,12 @@ def check_weights_path(weights: Weights, *, model: str, allows_folder: bool = Fa
     # For a name that is not UTF-8, prefer `reason`, which explains the encoding problem.
     if _is_absent(weights.path) and not NOT_UTF8.search(str(weights.path)):
         raise WeightsError(f"{model}: no such weights file: {weights.path}")
-    raise WeightsError(f"{model}: weights file {weights.path}: {reason}; give the path of a checkpoint file")
+    hints = []
+    if os.path.isdir(weights.path) and any(weights.path.glob("*config.json")):  # noqa: PTH112
+        hints.append("a folder that timm, open_clip or transformers has saved goes in place of the feature")
+    raise WeightsError(
+        f"{model}: weights file {weights.path}: {reason}; give the path of a checkpoint file", hints=hints
+    )
 
 
 def _is_absent(path: Path) -> bool:

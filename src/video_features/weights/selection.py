@@ -28,6 +28,7 @@ log = logging.getLogger(__name__)
 MAIN_WRAPPERS = ("state_dict", "model", "module", "model_state")  # DeepSpeed uses `module`
 ROOT_KEY = "."  # the `weights_key` that selects the tensors without a prefix
 COMPILE_WRAPPER = "_orig_mod"  # what torch.compile adds to the names of a model, or of each compiled block
+BATCH_COUNTER = "num_batches_tracked"  # of BatchNorm; optional in a checkpoint
 MAX_LISTED_CHOICES = 8
 NEAR_MISS = 0.8  # warn if another prefix scores above this fraction of the best prefix's score
 
@@ -42,11 +43,13 @@ class LoadOptions:
         key: The setting `weights_key`.
         predicts: Whether the classifier's predictions are used.
         modules: The submodules whose outputs are saved.
+        by_order: The setting `weights_by_order`.
     """
 
     key: str | None = None
     predicts: bool = False
     modules: Sequence[str] = ()
+    by_order: bool = False
 
     @contextmanager
     def apply(self) -> Iterator[None]:
@@ -60,6 +63,10 @@ class LoadOptions:
 
 DEFAULT_OPTIONS = LoadOptions()
 _options = ContextVar("load_options", default=DEFAULT_OPTIONS)
+
+
+def get_load_options() -> LoadOptions:
+    return _options.get()
 
 
 def unwrap_state_dict(saved: Any, path: Path, is_tensor: Callable[[Any], bool]) -> Any:
@@ -154,7 +161,7 @@ def select_backbone(
 
 
 def _ambiguous_prefix_error(path: Path, prefixes: Sequence[str]) -> WeightsError:
-    keys = [_to_key(prefix, prefixes) for prefix in prefixes]
+    keys = [to_weights_key(prefix, prefixes) for prefix in prefixes]
     return WeightsError(
         f"{path}: has several sets of weights for this model: {_join(keys)}",
         hints=[Hint("choose one, as in {weights_key}", weights_key=keys[-1])],
@@ -166,7 +173,7 @@ def _log_chosen_prefix(path: Path, best: str, scores: Mapping[str, int]) -> None
     near_misses = [prefix for prefix, score in scores.items() if NEAR_MISS * scores[best] < score < scores[best]]
     if near_misses:
         candidates = [best, *near_misses]
-        used, *unused = (_to_key(prefix, candidates) for prefix in candidates)
+        used, *unused = (to_weights_key(prefix, candidates) for prefix in candidates)
         log.warning("%s: using %s, because some tensors of %s do not fit this model", path, used, _join(unused))
     elif best:
         log.debug("%s: using the tensors under %s", path, best)
@@ -242,7 +249,7 @@ def _score_prefixes(state: Mapping[str, Any], shapes: Mapping[str, Sequence[int]
     num_tensors: Counter[str] = Counter()
     scores: Counter[str] = Counter()
     for name, tensor in state.items():
-        for prefix in _list_prefixes(name):
+        for prefix in list_prefixes(name):
             num_tensors[prefix] += 1
             name_in_model = name.removeprefix(prefix)
             if name_in_model in shapes:
@@ -252,15 +259,15 @@ def _score_prefixes(state: Mapping[str, Any], shapes: Mapping[str, Sequence[int]
     return {prefix: score for prefix, score in scores.items() if 2 * num_tensors[prefix] > len(shapes)}
 
 
-def _list_prefixes(name: str) -> list[str]:
+def list_prefixes(name: str) -> list[str]:
     """`a.b.c` → "", `a.`, `a.b.`"""
     return ["", *(name[: index + 1] for index, character in enumerate(name) if character == ".")]
 
 
-def _to_key(prefix: str, candidates: Sequence[str]) -> str:
+def to_weights_key(prefix: str, candidates: Sequence[str]) -> str:
     """Return the shortest `weights_key` that selects `prefix` but no other candidate, such as `teacher`."""
     others = [other for other in candidates if other != prefix]
-    unique = (start for start in _list_prefixes(prefix) if not any(other.startswith(start) for other in others))
+    unique = (start for start in list_prefixes(prefix) if not any(other.startswith(start) for other in others))
     given = (_options.get().key or "").removesuffix(".")
     return f"{given}.{next(unique, prefix)}".strip(".") or ROOT_KEY
 

@@ -215,13 +215,17 @@ def read_pickled_checkpoint(path: Path) -> Any:
 
 def read_pickled_array(path: Path, key: str) -> npt.NDArray[Any]:
     """Return one NumPy array of a dictionary that `torch.save` has written, and ignore the other entries."""
+    return to_tensor(read_without_tensors(path)[key], _no_storage).numpy()
+
+
+def read_without_tensors(path: Path) -> Any:
+    """Return what `torch.save` has written, with placeholders for tensors. Other files may raise any exception."""
     if zipfile.is_zipfile(path):
         with zipfile.ZipFile(path) as archive:
-            saved = unpickle(io.BytesIO(archive.read(_find_pickle(archive))))
-    else:
-        with path.open("rb") as file:
-            _magic_number, _version, _system, saved = (unpickle(file) for _ in range(4))
-    return to_tensor(saved[key], _no_storage).numpy()
+            return unpickle(io.BytesIO(archive.read(_find_pickle(archive))))
+    with path.open("rb") as file:
+        _magic_number, _version, _system, saved = (unpickle(file) for _ in range(4))
+    return saved
 
 
 def _find_pickle(archive: zipfile.ZipFile) -> str:

@@ -53,6 +53,8 @@ class EmbeddingSpace:
         provenance = metadata.provenance
         dim = get_vector_dim(metadata.shapes[get_array_key(output, searched_key)])
         settings = [provenance.settings.get(name) for name in ("model_name", *list_settings(Group.LAYERS))]
+        if "model_kwargs" in provenance.settings:
+            settings.append(provenance.settings["model_kwargs"])
         weight_hashes = provenance.get_compared_weights()
         shapes: list[object] = [shape[1:] for shape in metadata.shapes.values()]
         if metadata.is_from_own_model:  # the other axes may differ between videos, and are averaged

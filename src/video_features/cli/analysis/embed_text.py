@@ -12,15 +12,19 @@ from ...models.custom.arguments import open_feature
 from ...runner.request import Request
 from ...storage.paths.locations import display_location
 from ..completion import complete_feature, model_option
+from ..runs.option_groups import KeyValueCommand, KeyValueOption
 
 log = logging.getLogger(__name__)
 
 
-@click.command("embed-text", short_help="Embed texts for text-to-video search.")
+@click.command("embed-text", cls=KeyValueCommand, short_help="Embed texts for text-to-video search.")
 @click.argument("feature", shell_complete=complete_feature)
 @click.argument("texts", nargs=-1)
 @model_option("The model used with `extract`.")
 @click.option("--weights", metavar="FILE", help="The checkpoint used with `extract`, if any.")
+@click.option(
+    "--model-kwargs", cls=KeyValueOption, metavar="NAME=VALUE…", help="With clip: the arguments used with `extract`."
+)
 @click.option("--modality", metavar="NAME", help="With pe_av and embeddinggemma: the modality used with `extract`.")
 @click.option("--truncate-dim", metavar="N", help="With embeddinggemma: the embedding size used with `extract`.")
 @click.option(

@@ -28,14 +28,15 @@ from ...runner.request import Request, list_run_settings
 from ...runtimes.devices import assign_gpu_processes
 from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
+from ...settings.model_kwargs import ModelKwargs
 from ...settings.parsing import drop_empty_values, get_ordered_fields, get_setting_names, is_model_field
-from ...settings.validation import list_choices
+from ...settings.validation import get_type_hints, list_choices, union_members
 from ...settings.visual_settings import has_small_footprint
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
 from ..hidden_aliases import AliasedOption
 from .config import CLI_DEFAULTS, CONFIG_OPTION, ParsedConfig, load_config_file, prepend_features
-from .option_groups import PRECUT_HELP, GroupedCommand
+from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption
 from .run_job import report_dry_run, run_and_report
 
 # Options can also be spelled like the settings: --batch_size as well as --batch-size.
@@ -263,19 +264,26 @@ def _setting_options(
     complete = completion.get_setting_completer(field, choices, features)
     make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)
     names, aliases = _option_names(field.name, taken, is_model=is_model_field(field))
-    yield make_option(field.name, names, aliases, help=help, hidden=hidden)
+    takes_pairs = ModelKwargs in union_members(get_type_hints(cls)[field.name])
+    option_class = KeyValueOption if takes_pairs else AliasedOption
+    yield make_option(field.name, names, aliases, option_class=option_class, help=help, hidden=hidden)
     for part in field.metadata["parts"]:
         part_setting = f"{field.name}.{part}"
         yield make_option(part_setting, [to_option(part_setting)], [], hidden=True)
 
 
 def _make_option(
-    setting: str, names: list[str], aliases: list[str], prefix: str = "", **attributes: Any
+    setting: str,
+    names: list[str],
+    aliases: list[str],
+    prefix: str = "",
+    option_class: type[AliasedOption] = AliasedOption,
+    **attributes: Any,
 ) -> click.Option:
     """Return a setting's option. With the prefix `clip.`, `--fps` becomes `--clip.fps`."""
     # The prefix is added afterward, because click would split a declaration at the slash in a model's name.
     aliases = [alias.replace("--", to_option(prefix), 1) for alias in aliases]
-    option = AliasedOption([*names, "value"], aliases=aliases, **attributes)
+    option = option_class([*names, "value"], aliases=aliases, **attributes)
     option.name = prefix + setting
     option.opts = [name.replace("--", to_option(prefix), 1) for name in option.opts]
     option.secondary_opts = [flag.replace("--no-", to_option(f"no-{prefix}"), 1) for flag in option.secondary_opts]

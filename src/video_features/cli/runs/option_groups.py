@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 from functools import cache
 from typing import Any
 
 import click
 
 from ...settings.column_map import COLUMN_MAP_HELP
+from ...settings.model_kwargs import ENTRY_START
 from ...settings.shared import Group, list_settings
+from ..hidden_aliases import AliasedOption
 
 COMMON_GROUP = "Common options"
 MODEL_GROUP = "Model"  # this group also gets all settings that `GROUPS` does not list
@@ -52,7 +55,36 @@ PRECUT_HELP = (
 column_map_option = click.option("--column-map", metavar="KEY=COLUMN,…", help=COLUMN_MAP_HELP)
 
 
-class GroupedCommand(click.Command):
+class KeyValueOption(AliasedOption):
+    """An option of a `KeyValueCommand` that may be repeated. Its value is all of its words, joined by spaces."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, multiple=True, **kwargs)
+        self.callback = lambda context, option, words: " ".join(words) if words else None
+
+
+class KeyValueCommand(click.Command):
+    """A command in which a `KeyValueOption` takes all following NAME=VALUE words: `--model-kwargs a=1 b=2`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        names = {
+            name.replace("_", "-") for param in self.params if isinstance(param, KeyValueOption) for name in param.opts
+        }
+        repeated: list[str] = []  # with the option in front of each of its words
+        option = None
+        for word in args:
+            name = word.partition("=")[0]
+            if name.replace("_", "-") in names:
+                option = name
+            elif not ENTRY_START.match(word) or os.path.lexists(word):  # `year=2024/a.mp4` may be an input
+                option = None
+            elif option is not None and repeated[-1] != option:
+                repeated.append(option)
+            repeated.append(word)
+        return super().parse_args(ctx, repeated)
+
+
+class GroupedCommand(KeyValueCommand):
     """A command whose help lists the options under the titles of `GROUPS`."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:

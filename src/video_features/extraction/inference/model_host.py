@@ -23,6 +23,7 @@ from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
 from ...runtimes.fallbacks import suggest_plain_pytorch
 from ...runtimes.model_runner import ModelRunner
 from ...weights import LocalWeights, Weights
+from ...weights.load_warnings import cache_load_warnings
 from ...weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
 from ...weights.selection import LoadOptions
 from ..preprocessing.image_transform import ImageTransform
@@ -132,7 +133,7 @@ class ModelHost:
             placement = replace(placement, runtime="auto" if keeps_runtime else "torch", cuda_graphs=False)
         if self._is_tuned_for_cpu(placement):
             spec = replace(spec, build_model=self._build_tuned_model)
-        with gpu_work():
+        with gpu_work(), cache_load_warnings(self.local_weights.path, spec.key):
             self.runner = ModelRunner(spec, placement, zero_shot_head)
             device = getattr(self.runner.runtime, "preprocessing_device", None)
             if device is not None:

@@ -66,6 +66,7 @@ def load_resnet3d_checkpoint(
     published_name: Callable[[str], str] = str,
     from_blob_name: Callable[[str], str],
     others: ModelVariants,
+    published_order: Callable[[str], str] | None = None,
 ) -> None:
     """Load a PyTorch or Caffe2 checkpoint with `load_state_dict_strict`.
 
@@ -84,6 +85,7 @@ def load_resnet3d_checkpoint(
         published_name=lambda name: blobs.get(name) or published_name(name),
         others=others,
         classifier=classifier,
+        published_order=published_order,
     )
 
 

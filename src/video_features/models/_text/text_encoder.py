@@ -48,6 +48,7 @@ class TextEncoder:
         variant: A part of the cache key, which distinguishes encoders that are built from the same files.
         runtime: The `runtime` setting.
         weights_key: The `weights_key` setting.
+        weights_by_order: The `weights_by_order` setting.
 
     Attributes:
         name: How messages refer to the encoder.
@@ -66,14 +67,17 @@ class TextEncoder:
         variant: str,
         runtime: str,
         weights_key: str | None = None,
+        weights_by_order: bool = False,
     ) -> None:
         self.name = f"the text encoder of {name}"
         self._load_tower = load_tower
-        self._load_options = LoadOptions(weights_key)
+        self._load_options = LoadOptions(weights_key, by_order=weights_by_order)
         self._placement = Placement(CPU, "auto" if runtime in ("auto", "openvino") else "torch")
         digests = [get_file_digests(file, with_git_blob=False, reread=False).sha256 for file in files]
         # The key for the disk cache, which lets later runs skip loading the PyTorch text model (the tower).
-        self._key = json.dumps(["text", digests, weights_key, variant, code_digest(__name__), get_library_versions()])
+        self._key = json.dumps(
+            ["text", digests, weights_key, weights_by_order, variant, code_digest(__name__), get_library_versions()]
+        )
         calibration, self._padding = load_or_compute([self._key, "calibration and padding"], self._inspect_tower)
         self.calibration = Calibration(**calibration)
 

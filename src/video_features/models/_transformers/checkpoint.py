@@ -20,7 +20,7 @@ from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...settings import FeatureSettings
-from ...settings.views import read_raw
+from ...settings.views import read_raw, read_shared
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -196,7 +196,13 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
         digest.update(file.read_bytes())
     weights = select_weights(settings.weights, weights)
     return TransformersCheckpoint(
-        name, weights, files[0].parent, digest.hexdigest(), settings.runtime, settings.weights_key
+        name,
+        weights,
+        files[0].parent,
+        digest.hexdigest(),
+        settings.runtime,
+        settings.weights_key,
+        read_shared(settings).weights_by_order,
     )
 
 
@@ -219,6 +225,7 @@ class TransformersCheckpoint:
     digest: str  # SHA-256 of the config files' names and contents
     runtime: str = "auto"  # the runtime that runs the text encoder
     weights_key: str | None = None
+    weights_by_order: bool = False
 
     @property
     def display_name(self) -> str:
@@ -300,6 +307,7 @@ class TransformersCheckpoint:
             variant=" ".join([self.digest, *options]),
             runtime=self.runtime,
             weights_key=self.weights_key,
+            weights_by_order=self.weights_by_order,
         )
 
     def fetch_tokenizer(self) -> Path:

@@ -32,7 +32,8 @@ from ...extraction.layers.token_pooling import LayerTokens, capture_tensors, get
 from ...extraction.layers.tracing import find_layouts
 from ...extraction.predictions.zero_shot import Calibration
 from ...weights import StateDict, check_finite, read_checkpoint
-from ...weights.checkpoint import get_backbone_shapes
+from ...weights.checkpoint import get_backbone_shapes, to_meta
+from ...weights.order_matching import OrderMatcher
 from ...weights.selection import (
     check_classifier_unused,
     is_within,
@@ -105,17 +106,20 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
             setattr(config, name, None)
         state = dict(remove_compile_wrappers(read_checkpoint(path)))
         model, report = _load_state(config, state, path)
+        matcher = None
         # If the keys do not match, retry without the prefix that a training script may have added. The keys cannot be
         # compared before the first attempt, because transformers renames legacy keys while loading.
         if _describe_report(report, config.model_type, CLASSIFIER_MODULES):
-            selected = _select_model_tensors(model, state, path)
+            matcher = _create_order_matcher(model, state)
+            selected = _select_model_tensors(model, matcher.rename_if_requested(path), path)
             if selected.keys() != state.keys():
                 del model
                 state = selected
                 model, report = _load_state(config, state, path)
     problems = _describe_report(report, config.model_type, CLASSIFIER_MODULES)
     if problems:
-        raise WeightsError(f"{path}: not the weights of {type(model).__name__}; {problems}")
+        hints = matcher.suggest() if matcher else []
+        raise WeightsError(f"{path}: not the weights of {type(model).__name__}; {problems}", hints=hints)
     check_finite({name: tensor for name, tensor in state.items() if name not in report["unexpected_keys"]}, path)
     # Any remaining mismatch is in the classifier, which the check above ignored.
     classifier_problems = _describe_report(report, config.model_type)
@@ -141,6 +145,12 @@ def _load_state(config: Any, state: StateDict, path: Path) -> tuple[Any, dict[st
         )
     except (RuntimeError, ValueError) as error:
         raise WeightsError(f"{path}: not the weights of this model; {one_line_message(error)}") from error
+
+
+def _create_order_matcher(model: Any, state: StateDict) -> OrderMatcher:
+    expected = to_meta(model.state_dict())  # so that the model can be freed
+    names = get_backbone_shapes(expected, CLASSIFIER_MODULES)
+    return OrderMatcher(state, expected, {name for name in names if not _is_unused(name, model.config.model_type)})
 
 
 def _select_model_tensors(model: Any, state: StateDict, path: Path) -> StateDict:

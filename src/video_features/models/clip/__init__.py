@@ -9,23 +9,29 @@ whose open_clip config asks for it.
 
 from __future__ import annotations
 
+import logging
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from ...errors import SettingsError
+from ..._utils.logs import log_and_ignore
+from ...errors import SettingsError, WeightsError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil, normalize_embeddings
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
-from ...messages import Message
+from ...messages import Hint, Message, either
 from ...settings import setting
+from ...settings.feature_settings import LibrarySettings
+from ...settings.model_kwargs import ModelKwargs
+from ...settings.views import read_shared
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.resolve import resolve_weights
 from ...weights.selection import LoadOptions
 from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
+from .._library_folders import OPEN_CLIP_WEIGHT_FILES, LibraryFolder, find_library_folder
 from .._library_transforms import build_image_transform
 from .._patches import PATCH_STRUCTURE, PatchSettings, select_patch_layers
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
@@ -36,10 +42,12 @@ from .open_clip_catalog import (
     build_open_clip_transform,
     check_text_library,
     describe_clip,
+    find_tag_with_own_preprocessing,
     get_repository_license,
     get_weights_location,
     inspect_open_clip_model,
     list_alternative_models,
+    list_architectures,
     list_open_clip_models,
     split_model_name,
 )
@@ -49,6 +57,8 @@ if TYPE_CHECKING:
     from torch import nn
 
     from .._text.text_tower import TextTower
+
+log = logging.getLogger(__name__)
 
 PAPER = Paper(
     key="radford2021learning",
@@ -82,13 +92,14 @@ CARD = ModelCard(
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(PatchSettings):
+class Settings(PatchSettings, LibrarySettings):
     model_name: str = setting(
         "ViT-B/32",
         Message(
             "Model: OpenAI's RN50, RN101, RN50x4, RN50x16, RN50x64, ViT-B/32, ViT-B/16, ViT-L/14 or ViT-L/14@336px; "
-            "open_clip's MODEL/PRETRAINED, such as ViT-B-32/laion2b_s34b_b79k; "
-            "or {}, for a checkpoint in OpenAI's format given with {weights}.",
+            "open_clip's MODEL/PRETRAINED, such as ViT-B-32/laion2b_s34b_b79k; or a folder that open_clip has saved. "
+            "With {weights}, also an architecture of open_clip, such as ViT-B-32, or {} for a checkpoint in OpenAI's "
+            "format.",
             CUSTOM,
         ),
         metavar="NAME",
@@ -113,6 +124,12 @@ class Settings(PatchSettings):
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        kwargs = read_shared(self).model_kwargs
+        if kwargs and self.model_name == CUSTOM:
+            hint = Hint("name an architecture of open_clip, as in {model_name}", model_name="ViT-B-32-quickgelu")
+            raise SettingsError(Message("{model_name} takes no {model_kwargs}", model_name=CUSTOM), hints=[hint])
+        if kwargs and self.preprocessing == HERO:
+            raise SettingsError(Message("{preprocessing} cannot be combined with {model_kwargs}", preprocessing=HERO))
         if self.preprocessing == HERO and (self.model_name not in HERO_SIDES or self.resize or self.crop_size):
             raise SettingsError(
                 Message(
@@ -129,7 +146,7 @@ class Settings(PatchSettings):
 
     @property
     def is_small(self) -> bool:
-        return self.model_name.startswith("ViT-B")
+        return self.model_name.startswith("ViT-B") and not self.model_kwargs
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
@@ -144,22 +161,42 @@ class Clip(FrameModel):
     Settings = Settings
     settings: _Settings
     info: ClipInfo
+    vf_folder: LibraryFolder | None = None
 
     def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+        folder = find_library_folder("clip", settings.model_name, lambda: [CUSTOM, *self.list_models()])
+        if folder is not None:
+            self.vf_folder = folder
+            settings = replace(settings, model_name=folder.get_recorded_name(settings.weights))
         super().__init__(settings, predict=predict)
-        self.model_name = name = settings.model_name
+        self.model_name = settings.model_name
+        name = self.__library_name
         self.is_custom = settings.weights is not None  # the user's own checkpoint, under any model name
         weights = self.select_checkpoint()
         if name == CUSTOM:  # the architecture is inferred from the tensor shapes
             self.info = _inspect_openai_checkpoint(resolve_weights(weights, model=name), settings.weights_key)
         else:
-            self.info = inspect_open_clip_model(name)
-            check_text_library(name, self.info, predict=False)
+            self.info = _inspect_model(name, self.__kwargs, self.__config_sha256)
+            check_text_library(self.model_name, self.info, predict=False)
         self.dimension = self.info["embedding_size"]
         if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
-            patch_info = _inspect_patches(name, settings, weights)
-            self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, name)
-        self.tolerates_bf16 = name in BF16_MODELS and not self.is_custom and settings.pool is None
+            patch_info = _inspect_patches(name, self.__config_sha256, settings, weights)
+            self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, self.model_name)
+        is_published = not self.is_custom and not self.__kwargs
+        self.tolerates_bf16 = name in BF16_MODELS and is_published and settings.pool is None
+
+    @property
+    def __library_name(self) -> str:
+        """The model's name or, for a folder, `local-dir:PATH`."""
+        return self.model_name if self.vf_folder is None else self.vf_folder.library_name
+
+    @property
+    def __config_sha256(self) -> str:
+        return "" if self.vf_folder is None else self.vf_folder.hash_config()
+
+    @property
+    def __kwargs(self) -> Mapping[str, Any]:
+        return read_shared(self.settings).model_kwargs or ModelKwargs()
 
     @staticmethod
     @disk_cached("open_clip_torch", unless=lambda: "open_clip" in sys.modules)
@@ -172,8 +209,16 @@ class Clip(FrameModel):
             raise SettingsError(
                 Message("clip {model_name} needs {weights}, in OpenAI's format", model_name=CUSTOM, weights="PATH")
             )
+        if folder := find_library_folder("clip", model_name, cls.list_models):
+            return folder.locate_weights()
         location = get_weights_location(model_name)
         tag = split_model_name(model_name)[1]
+        if not tag:
+            published = [name for name in cls.list_models() if name.startswith(f"{model_name}/")]
+            hints = [Hint("give your checkpoint with {weights}")]
+            if published:
+                hints.append(Hint("name published weights, as in {model_name}", model_name=published[0]))
+            raise SettingsError(f"clip {model_name} is an architecture without weights", hints=[either(*hints)])
         paper = PAPER.url if tag == "openai" else ""
         weights = Weights(trained_on=tag, paper=paper, dependencies=list_text_files(model_name))
         if not location["repository"]:
@@ -183,10 +228,28 @@ class Clip(FrameModel):
         weights = replace(weights, repository=repository, license=get_repository_license(repository))
         if filename:
             return replace(weights, filenames=(str(Path(filename).with_suffix(".safetensors")), filename))
-        return replace(weights, filenames=("open_clip_model.safetensors", "open_clip_pytorch_model.bin"))
+        return replace(weights, filenames=OPEN_CLIP_WEIGHT_FILES)
+
+    @classmethod
+    def vf_warn_about_defaults(cls, settings: _Settings, given: Container[str]) -> None:
+        name, kwargs = settings.model_name, read_shared(settings).model_kwargs or ModelKwargs()
+        if settings.weights is None or name == CUSTOM:
+            return
+        if name in OPENAI_ARCHITECTURES:
+            if kwargs.keys().isdisjoint(["force_quick_gelu", "quick_gelu"]):
+                _warn_about_quick_gelu(name, settings.weights, is_default="model_name" not in given)
+        elif "/" not in name and name in list_architectures() and not find_library_folder("clip", name):
+            tag = find_tag_with_own_preprocessing(name)
+            if tag and "mean" not in given and not any(key.startswith("image_") for key in kwargs):
+                hint = Hint("if you have fine-tuned those, name them, as in {model_name}", model_name=f"{name}/{tag}")
+                log.warning(
+                    Message(
+                        "{} uses open_clip's default preprocessing, unlike its published weights", name, hints=[hint]
+                    )
+                )
 
     def select_checkpoint(self) -> Weights:
-        return Weights(path=self.settings.weights) if self.is_custom else self.published_weights(self.model_name)
+        return Weights(path=self.settings.weights) if self.is_custom else self.published_weights(self.__library_name)
 
     def get_transform(self) -> Callable[[Any], Any]:
         transform, preprocessing = self.info["transform"], self.info["preprocessing"]
@@ -198,6 +261,8 @@ class Clip(FrameModel):
 
     def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
+        if self.vf_folder is not None:
+            fields["configuration"] = self.__config_sha256
         if self.settings.normalize:
             fields["postprocess"] = normalize_embeddings
             fields["is_normalized"] = True
@@ -224,7 +289,7 @@ class Clip(FrameModel):
     def load_text_encoder(self, path: Path) -> TextEncoder:
         self._check_tokenizer()
         load_tower = partial(self._load_text_tower, path)
-        variant = f"{self.model_name} {self.is_custom}"
+        variant = f"{self.model_name} {self.is_custom} {self.__kwargs} {self.__config_sha256}"
         return TextEncoder(
             self.model_name,
             load_tower,
@@ -232,28 +297,82 @@ class Clip(FrameModel):
             variant=variant,
             runtime=self.settings.runtime,
             weights_key=self.settings.weights_key,
+            weights_by_order=read_shared(self.settings).weights_by_order,
         )
 
     def _check_tokenizer(self) -> None:
-        if self.model_name != CUSTOM:
+        if self.__library_name != CUSTOM:
             check_text_library(self.model_name, self.info, predict=True)
 
     def _load_text_tower(self, path: Path) -> TextTower:
         from .modeling_clip import ClipTextTower
 
-        tokenizer_folder = None if self.model_name == CUSTOM else fetch_tokenizer(self.model_name)
-        return ClipTextTower(*self._load_clip(path), tokenizer_folder)
+        tokenizer_folder = None if self.__library_name == CUSTOM else fetch_tokenizer(self.__library_name)
+        return ClipTextTower(*self._load_clip(path), tokenizer_folder, self.__kwargs.get("force_context_length"))
 
     def _load_clip(self, path: Path) -> tuple[Any, str]:
         """Return the open_clip model, and the name of the architecture whose tokenizer it uses."""
         from .modeling_clip import load_open_clip, load_openai
 
-        name = self.model_name
+        name = self.__library_name
         if name == CUSTOM:
             return load_openai(path), OPENAI_ARCHITECTURES["ViT-B/32"]
-        architecture, tag = split_model_name(name)
+        architecture, _ = split_model_name(name)
         others = list_alternative_models(name) if self.is_custom else {}
-        return load_open_clip(name, architecture, tag, path, is_custom=self.is_custom, others=others), architecture
+        # open_clip's own loader would ignore `weights_key`.
+        is_custom = self.is_custom or (self.vf_folder is not None and self.settings.weights_key is not None)
+        return load_open_clip(name, path, is_custom=is_custom, kwargs=self.__kwargs, others=others), architecture
+
+
+def _inspect_model(name: str, kwargs: Mapping[str, Any], config_sha256: str) -> ClipInfo:
+    """Describe a model from open_clip's catalog, or else by creating it. The result is cached on disk."""
+    _, tag = split_model_name(name)
+    if tag and not kwargs:
+        return inspect_open_clip_model(name)
+
+    @disk_cached("open_clip_torch", "timm", "torchvision")
+    def inspect_created(name: str, kwargs: Mapping[str, Any], config_sha256: str) -> ClipInfo:
+        from .modeling_clip import inspect_created_model
+
+        return inspect_created_model(name, kwargs)
+
+    return inspect_created(name, kwargs, config_sha256)
+
+
+def _warn_about_quick_gelu(name: str, path: Path, *, is_default: bool) -> None:
+    """Warn if a training checkpoint gets QuickGELU from one of OpenAI's names, which the user may not have meant."""
+    architecture = OPENAI_ARCHITECTURES[name]
+    if name == architecture:  # RN50 is also open_clip's name for the architecture with GELU
+        gelu = Hint("{model_kwargs}", model_kwargs="force_quick_gelu=False")
+    elif is_default:
+        gelu = Hint("{model_name}", model_name=architecture)
+    else:
+        return
+    if _is_training_checkpoint(path):
+        hint = Hint(
+            "give {} for GELU, open_clip's default, or {model_name} to keep QuickGELU",
+            gelu,
+            model_name=f"{architecture}-quickgelu",
+        )
+        log.warning(
+            Message("{}: runs as {}, with QuickGELU, but does not record its activation", path, name, hints=[hint])
+        )
+
+
+def _is_training_checkpoint(path: Path) -> bool:
+    """Return whether a file has a nested state dict, as open_clip's training saves it and published files do not."""
+
+    @disk_cached("torch")
+    def has_nested_state(sha256: str) -> bool:
+        from ...weights.unpickler import read_without_tensors
+
+        with log_and_ignore(Exception, log, "%s was not written by torch.save", path):
+            return "state_dict" in read_without_tensors(path)
+        return False
+
+    with log_and_ignore(WeightsError, log, "Not inspecting %s", path):  # loading reports it
+        return has_nested_state(resolve_weights(Weights(path=path), model="clip").sha256)
+    return False
 
 
 def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipInfo:
@@ -276,12 +395,12 @@ def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipIn
     return inspect_checkpoint(weights.sha256, key)
 
 
-def _inspect_patches(name: str, settings: Settings, weights: Weights) -> dict[str, Any]:
+def _inspect_patches(name: str, config_sha256: str, settings: Settings, weights: Weights) -> dict[str, Any]:
     """Return how the model's layers arrange their patch tokens. The result is cached on disk.
 
     For the model name "custom", the architecture is inferred from the checkpoint `weights`.
     """
-    path, sha256 = None, ""
+    path, sha256 = None, config_sha256
     if name == CUSTOM:
         file = resolve_weights(weights, model=name)
         path, sha256 = file.path, file.sha256
@@ -289,15 +408,15 @@ def _inspect_patches(name: str, settings: Settings, weights: Weights) -> dict[st
     # `sha256` is passed only so that it becomes part of the cache key.
     @disk_cached("open_clip_torch", "torch")
     def patch_shapes(
-        architecture: str, sha256: str, key: str | None, all_layers: bool, crop_size: int | None
+        name: str, kwargs: Mapping[str, Any], sha256: str, key: str | None, all_layers: bool, crop_size: int | None
     ) -> dict[str, Any]:
         from .modeling_clip import inspect_clip_patches
 
         with LoadOptions(key).apply():
-            return inspect_clip_patches(name, architecture, path, all_layers, crop_size)
+            return inspect_clip_patches(name, kwargs, path, all_layers, crop_size)
 
-    architecture, _ = split_model_name(name)
-    return patch_shapes(architecture, sha256, settings.weights_key, settings.selection.has_layers, settings.crop_size)
+    kwargs = read_shared(settings).model_kwargs or ModelKwargs()
+    return patch_shapes(name, kwargs, sha256, settings.weights_key, settings.selection.has_layers, settings.crop_size)
 
 
 def _get_prompts(texts: tuple[str, ...] | None) -> dict[str, str]:

@@ -6,6 +6,7 @@ https://arxiv.org/abs/2103.00020. The implementation is https://github.com/mlfou
 
 from __future__ import annotations
 
+import inspect
 import logging
 import math
 from collections import Counter
@@ -24,12 +25,14 @@ from open_clip.factory import load_checkpoint
 from open_clip.model import CLIP
 from open_clip.pretrained import get_pretrained_cfg
 from open_clip.tokenizer import HFTokenizer
+from open_clip.utils import to_2tuple
 from torch import Tensor, nn
 
-from ...errors import WeightsError, one_line_message
+from ...errors import SettingsError, WeightsError, one_line_message
 from ...extraction.layers.token_pooling import get_first_tensor
 from ...extraction.predictions.heads import TwoPassClassifier, WithHead
 from ...extraction.predictions.zero_shot import Calibration
+from ...messages import Hint, to_message
 from ...weights import (
     ModelVariants,
     StateDict,
@@ -38,19 +41,33 @@ from ...weights import (
     read_checkpoint,
     unreadable_checkpoint_error,
 )
+from ...weights.checkpoint import get_backbone_shapes, to_meta, try_loading
 from ...weights.meta_init import build_without_init
 from ...weights.selection import select_backbone, strip_prefix
+from .._library_folders import FOLDER_PREFIX
+from .._library_kwargs import (
+    GENERAL_KWARGS_HINT,
+    check_not_reserved,
+    explain_rejected_kwargs,
+    list_grid_sides,
+    suggest_kwargs,
+)
 from .._patches.modeling_patches import FeatureMap, PatchEncoder, inspect_patches
 from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_open_clip_tokenizer
 from .._text.text_tower import TextTower
-from .open_clip_catalog import get_text_config
+from .._transformers import OWN_MODEL_HINT
+from .open_clip_catalog import ClipInfo, describe_clip, get_pretrained_config, get_text_config, split_model_name
 from .text_files import fetch_text_config
+
+log = logging.getLogger(__name__)
 
 DEFAULT_VIT_WIDTH = 768  # for configs without a width
 HEAD_WIDTH = 64  # per attention head, in all OpenAI models
 RESNET_STRIDE = 32  # input pixels per position of the last feature map
 OPENAI_COMMON_KEYS = ("visual.conv1.weight", "token_embedding.weight", "text_projection")  # in all architectures
 OPENAI_METADATA_KEYS = ("input_resolution", "context_length", "vocab_size")  # in OpenAI's checkpoints, but not weights
+# The arguments that `create_model_and_transforms` has in addition to those of `create_model`.
+PREPROCESSING_KWARGS = ("image_mean", "image_std", "image_interpolation", "image_resize_mode")
 
 
 class ImageEncoder(nn.Module):
@@ -92,21 +109,66 @@ def read_clip_maps(
 
 
 def inspect_clip_patches(
-    name: str, architecture: str, path: Path | None, all_layers: bool, crop_size: int | None
+    name: str, kwargs: Mapping[str, Any], path: Path | None, all_layers: bool, crop_size: int | None
 ) -> dict[str, Any]:
     """Build the image encoder, and return the token layouts that `inspect_patches` finds for it.
 
     If `path` is given, the architecture is inferred from that checkpoint, which must be in OpenAI's format.
     """
-    if path is not None:
-        clip = load_openai(path)
-    else:
-        options = _get_text_options(name, architecture)
-        with _suppress_random_weights_warning(), torch.device("meta"):
-            clip = open_clip.create_model(architecture, device="meta", **options).eval()
+    clip = _create_on_meta_device(name, kwargs) if path is None else load_openai(path)
     size = crop_size or clip.visual.image_size
     height, width = (size, size) if isinstance(size, int) else size
     return inspect_patches(clip.visual, read_clip_maps, (3, height, width), all_layers)
+
+
+def inspect_created_model(name: str, kwargs: Mapping[str, Any]) -> ClipInfo:
+    """Describe a model by creating it without weights. Raises SettingsError if open_clip rejects `kwargs`."""
+    pretrained = get_pretrained_config(name)
+    architecture, _ = split_model_name(name)
+    label = name.removeprefix(FOLDER_PREFIX)
+    try:
+        clip = _create_on_meta_device(name, {})
+        config = open_clip.get_model_config(architecture)
+        preprocessing = clip.visual.preprocess_cfg | pretrained
+    except (RuntimeError, LookupError, TypeError, ValueError, AttributeError, AssertionError) as error:
+        raise WeightsError(
+            f"{label}: its config describes no image model of open_clip {open_clip.__version__} "
+            f"({one_line_message(error)})",
+            hints=["correct the config, or upgrade open_clip_torch"],
+        ) from error
+    preprocessing |= {key.removeprefix("image_"): kwargs[key] for key in PREPROCESSING_KWARGS if key in kwargs}
+    del preprocessing["size"]  # follows the model
+    with explain_rejected_kwargs(label, kwargs):
+        if kwargs:
+            clip = _create_on_meta_device(name, kwargs)
+        traits = getattr(clip, "traits", None)  # since open_clip 4
+        if not pretrained and getattr(traits, "requires_naflex_data", False):
+            raise SettingsError(f"{label} needs NaFlex preprocessing, which clip does not have", hints=[OWN_MODEL_HINT])
+        embedding_size = kwargs.get("embed_dim", config["embed_dim"])
+        return describe_clip(embedding_size, clip.visual.image_size, preprocessing, get_text_config(architecture))
+
+
+def _create_model(name: str, kwargs: Mapping[str, Any], **options: Any) -> Any:
+    """Create a model without loading weights. `kwargs` come from the user, and `options` from this module."""
+    # Of the function's own parameters, only `force_…` describe the model. Unknown names go to the model's class.
+    reserved = [key for key in inspect.signature(open_clip.create_model).parameters if not key.startswith("force_")]
+    check_not_reserved(kwargs, [*reserved, "pretrained_hf", "jit"])
+    architecture, tag = split_model_name(name)
+    options |= _get_text_options(name, architecture)
+    # open_clip only warns about an activation that does not match the weights.
+    options["force_quick_gelu"] = get_pretrained_cfg(architecture, tag).get("quick_gelu", False)
+    options |= {key: value for key, value in kwargs.items() if key not in PREPROCESSING_KWARGS}
+    with _suppress_random_weights_warning():
+        return open_clip.create_model(architecture, load_weights=False, **options)
+
+
+def _create_on_meta_device(name: str, kwargs: Mapping[str, Any]) -> Any:
+    """Create the model on the meta device, which allocates no weights. Falls back to the CPU."""
+    try:
+        with torch.device("meta"):
+            return _create_model(name, kwargs, device="meta").eval()
+    except RuntimeError:  # some of timm's image encoders compute with tensors in their constructors
+        return build_without_init(partial(_create_model, name, kwargs)).eval()
 
 
 def _get_text_options(name: str, architecture: str) -> dict[str, Any]:
@@ -119,26 +181,30 @@ def _get_text_options(name: str, architecture: str) -> dict[str, Any]:
     return options
 
 
-def _load_tokenizer(architecture: str, folder: Path | None) -> Any:
+def _load_tokenizer(architecture: str, folder: Path | None, context_length: int | None) -> Any:
     """Load a transformers tokenizer from `folder`, or open_clip's built-in tokenizer if `folder` is None.
 
     `open_clip.get_tokenizer` is avoided for a transformers tokenizer, because it would contact the Hub.
     """
     if folder is None:
-        return open_clip.get_tokenizer(architecture)
+        return open_clip.get_tokenizer(architecture, context_length)
     config = get_text_config(architecture)
     options = {name: config[name] for name in ("context_length", "tokenizer_mode") if name in config}
     options |= config.get("tokenizer_kwargs", {})
+    if context_length is not None:
+        options["context_length"] = context_length
     return HFTokenizer(str(folder), **options | {"trust_remote_code": False})
 
 
 class ClipTextTower(TextTower):
     """The text encoder of an open_clip model. It does not normalize. `architecture` selects the tokenizer."""
 
-    def __init__(self, clip: Any, architecture: str, tokenizer_folder: Path | None = None) -> None:
+    def __init__(
+        self, clip: Any, architecture: str, tokenizer_folder: Path | None = None, context_length: int | None = None
+    ) -> None:
         super().__init__()
         self.clip = clip
-        self._tokenizer = _load_tokenizer(architecture, tokenizer_folder)
+        self._tokenizer = _load_tokenizer(architecture, tokenizer_folder, context_length)
 
     def forward(self, tokens: list[Tensor]) -> tuple[Tensor, Tensor | None]:
         text_model = getattr(self.clip, "text", self.clip)
@@ -179,39 +245,72 @@ class ClipTextTower(TextTower):
 
 def load_open_clip(
     name: str,
-    architecture: str,
-    tag: str,
     path: Path,
     *,
     is_custom: bool,
+    kwargs: Mapping[str, Any] = MappingProxyType({}),
     others: Mapping[str, str] = MappingProxyType({}),
 ) -> Any:
-    """Load the open_clip model `architecture` with the settings of the pretrained `tag`. `name` is for errors.
+    """Create an open_clip model with the user's `kwargs`, and load a checkpoint.
 
-    With `is_custom`, `path` is the user's own checkpoint. `others` maps other model names to their architectures. If
-    the checkpoint belongs to one of those models, the error names that model.
+    With `is_custom`, `path` is the user's own checkpoint, which must fit exactly. Otherwise, open_clip may adapt the
+    weights to `kwargs`. `others` maps other model names to their architectures. If the checkpoint belongs to one of
+    those models, the error names that model.
     """
-    # open_clip only warns about an activation that does not match the weights.
-    quick_gelu = get_pretrained_cfg(architecture, tag).get("quick_gelu", False)
-    options = {**_get_text_options(name, architecture), "force_quick_gelu": quick_gelu}
-    with _suppress_random_weights_warning():  # the weights are loaded below
-        clip = build_without_init(partial(open_clip.create_model, architecture, **options))
-    if is_custom:
-        state = convert_state_dict(clip, _read_weights(path))
-        load_state_dict_strict(clip, state, path, others=ModelVariants("model_name", _find_candidates(state, others)))
+    clip = build_without_init(partial(_create_model, name, kwargs))
+    if not is_custom and _load_with_library(clip, path):
         return clip
+    state = convert_state_dict(clip, _read_weights(path))
+    candidates = {} if kwargs else _find_candidates(state, others)  # they are built without `kwargs`
+    try:
+        load_state_dict_strict(clip, state, path, others=ModelVariants("model_name", candidates))
+    except WeightsError as error:
+        shapes = get_backbone_shapes(clip.state_dict())
+        prefix, selected = select_backbone(state, shapes, path)
+        selected = strip_prefix(selected, prefix)
+        if get_backbone_shapes(selected).items() <= shapes.items():  # incomplete or not finite: no argument helps
+            raise
+        hints = _suggest_kwargs(name, kwargs, clip, to_meta(selected))
+        if not hints and not to_message(error).hints:
+            hints = [GENERAL_KWARGS_HINT]
+        raise WeightsError(to_message(error, hints=hints)) from None
+    return clip
+
+
+def _load_with_library(clip: Any, path: Path) -> bool:
+    """Load a checkpoint with open_clip's own function, and return whether it fits."""
     try:
         load_checkpoint(clip, str(path))
-    except (RuntimeError, KeyError) as error:
-        raise WeightsError(f"{path}: not the weights of {name}; {one_line_message(error)}") from error
+    except (RuntimeError, KeyError, AssertionError) as error:
+        log.debug("open_clip cannot load %s: %s", path, one_line_message(error))
+        return False
     except Exception as error:  # not a checkpoint; the libraries raise many exception types
         raise unreadable_checkpoint_error(path, error) from error
     check_finite(clip.state_dict(), path)
-    return clip
+    return True
+
+
+def _suggest_kwargs(name: str, kwargs: Mapping[str, Any], clip: Any, state: StateDict) -> list[Hint]:
+    """Return a hint if the checkpoint fits with another image size or context length."""
+    expected = clip.state_dict()
+    change = {}
+    own_sides = list_grid_sides(strip_prefix(expected, "visual."))
+    saved_sides = list_grid_sides(strip_prefix(state, "visual."))
+    if own_sides and saved_sides and own_sides != saved_sides:
+        height, _ = to_2tuple(clip.visual.image_size)
+        patch_size = height // own_sides[0]
+        change["force_image_size"] = patch_size * saved_sides[0]
+    for key in ("positional_embedding", "text.positional_embedding"):
+        if key in state and key in expected and state[key].shape != expected[key].shape:
+            change["force_context_length"] = len(state[key])
+    return suggest_kwargs(
+        kwargs, [change], lambda changed: not try_loading(_create_on_meta_device(name, changed), state)
+    )
 
 
 def _find_candidates(state: StateDict, architectures: Mapping[str, str]) -> dict[str, Callable[[], Any]]:
     """Return {model name: factory} for the architectures whose main dimensions match the checkpoint."""
+    state = strip_prefix(state, "module.") or state  # from distributed training
     projection, first_conv = state.get("text_projection"), state.get("visual.conv1.weight")
     if projection is None or first_conv is None:
         return {}

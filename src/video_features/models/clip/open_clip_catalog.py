@@ -13,6 +13,7 @@ from ...messages import Message
 from ...runtimes.fallbacks import Conversion
 from ...settings import unknown_name_message
 from ...weights import disk_cached
+from .._library_folders import FOLDER_PREFIX, find_library_folder
 from .._library_transforms import describe_transform
 
 # OpenAI's model names → open_clip's architectures. open_clip tags the weights `openai`.
@@ -74,8 +75,18 @@ def list_open_clip_models() -> list[str]:
     return [*OPENAI_ARCHITECTURES, *names]
 
 
+@disk_cached("open_clip_torch", unless=lambda: "open_clip" in sys.modules)
+def list_architectures() -> list[str]:
+    """Return open_clip's architectures for images, whether or not they have published weights."""
+    import open_clip
+
+    return [name for name in open_clip.list_models() if "vision_cfg" in open_clip.get_model_config(name)]
+
+
 def split_model_name(name: str) -> tuple[str, str]:
-    """Return open_clip's architecture name and pretrained tag."""
+    """Return open_clip's model name and pretrained tag. A plain architecture and a folder have the tag ""."""
+    if name.startswith(FOLDER_PREFIX):
+        return name, ""
     if name in OPENAI_ARCHITECTURES:
         return OPENAI_ARCHITECTURES[name], "openai"
     architecture, _, tag = name.partition("/")
@@ -92,6 +103,9 @@ def list_alternative_models(name: str) -> dict[str, str]:
     if name in OPENAI_ARCHITECTURES:
         return OPENAI_ARCHITECTURES
     _, own_tag = split_model_name(name)
+    if not own_tag:  # keep the activation that the user has chosen
+        has_quick_gelu = name.endswith("-quickgelu")
+        return {other: other for other in list_architectures() if other.endswith("-quickgelu") == has_quick_gelu}
     pairs = [split_model_name(other) for other in list_open_clip_models()]  # (architecture, tag)
     pairs.sort(key=lambda pair: (pair[0].endswith("-quickgelu"), pair[1] != own_tag))
     tags: dict[str, str] = {}
@@ -109,11 +123,11 @@ def get_weights_location(name: str) -> dict[str, str]:
 
     A location that the model does not have is "".
     """
-    config = _get_pretrained_config(name)
+    config = get_pretrained_config(name)
     text = get_text_config(split_model_name(name)[0])
     return {
-        "url": config["url"],
-        "repository": config["hf_hub"],
+        "url": config.get("url", ""),
+        "repository": config.get("hf_hub", ""),
         "text_model": text.get("hf_model_name", ""),
         "tokenizer": text.get("hf_tokenizer_name", ""),
     }
@@ -126,12 +140,16 @@ def get_text_config(architecture: str) -> dict[str, Any]:
     return config.get("text_cfg") or config.get("multimodal_cfg", {})  # MaMMUT's text encoder is its decoder
 
 
-def _get_pretrained_config(name: str) -> dict[str, Any]:
-    """Return open_clip's entry for the weights: location, preprocessing and activation."""
+def get_pretrained_config(name: str) -> dict[str, Any]:
+    """Return open_clip's entry for the weights: location, preprocessing and activation. Empty without a tag."""
     import open_clip
 
     names = list_open_clip_models()
     if name not in names:
+        if name in list_architectures() or (name.startswith(FOLDER_PREFIX) and find_library_folder("clip", name)):
+            return {}
+        if "/" not in name:
+            names = [*OPENAI_ARCHITECTURES, *list_architectures()]
         raise SettingsError(
             unknown_name_message(Message("clip {model_name}"), name, names, see="video-features models clip")
         )
@@ -142,11 +160,23 @@ def _get_pretrained_config(name: str) -> dict[str, Any]:
 def inspect_open_clip_model(name: str) -> ClipInfo:
     import open_clip
 
-    pretrained = _get_pretrained_config(name)
+    pretrained = get_pretrained_config(name)
     architecture, _ = split_model_name(name)
     config = open_clip.get_model_config(architecture)
     image_size = config["vision_cfg"]["image_size"]
     return describe_clip(config["embed_dim"], image_size, pretrained, get_text_config(architecture))
+
+
+@disk_cached("open_clip_torch")
+def find_tag_with_own_preprocessing(architecture: str) -> str | None:
+    """Return one of an architecture's pretrained tags, if none of them uses open_clip's default preprocessing."""
+    import open_clip
+    from open_clip.transform import PreprocessCfg, merge_preprocess_dict
+
+    default = merge_preprocess_dict(PreprocessCfg(), {})
+    tags = open_clip.list_pretrained_tags_by_model(architecture)
+    published = [merge_preprocess_dict(default, open_clip.get_pretrained_cfg(architecture, tag)) for tag in tags]
+    return tags[0] if tags and default not in published else None
 
 
 def describe_clip(

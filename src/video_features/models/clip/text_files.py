@@ -11,6 +11,7 @@ from pathlib import Path
 from ...weights import Weights
 from ...weights.hub_download import download_if_exists
 from ...weights.resolve import fetch_command, find_local_weights, resolve_weights
+from .._library_folders import FOLDER_PREFIX
 from .open_clip_catalog import get_weights_location
 
 CONFIG_FILE = "config.json"
@@ -31,7 +32,13 @@ def fetch_text_config(name: str) -> Path | None:
 def fetch_tokenizer(name: str) -> Path | None:
     """Return the folder with the model's tokenizer, or None if it is built into open_clip."""
     tokenizer = _locate_tokenizer(name)
-    return None if tokenizer is None else _fetch(tokenizer, name)
+    if tokenizer is None:
+        return None
+    if name.startswith(FOLDER_PREFIX):
+        folder = Path(name.removeprefix(FOLDER_PREFIX))
+        if any((folder / file).is_file() for file in VOCABULARY_FILES):
+            return folder
+    return _fetch(tokenizer, name)
 
 
 def _locate_text_config(name: str) -> Weights | None:

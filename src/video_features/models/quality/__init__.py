@@ -52,7 +52,7 @@ STEPS_PER_SECOND = 5
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weights_key")):
+class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weights_key", "weights_by_order")):
     is_small = True
     audio_stream: str | None = setting(
         None,

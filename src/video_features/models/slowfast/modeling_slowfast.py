@@ -45,7 +45,12 @@ def load(path: Path, name: str, architectures: Mapping[str, Mapping[str, Any]]) 
     model = build_without_init(factories[name])
     variants = ModelVariants("model_name", factories)
     blocks.load_resnet3d_checkpoint(
-        model, path, published_name=to_pytorchvideo_name, from_blob_name=from_pyslowfast_name, others=variants
+        model,
+        path,
+        published_name=to_pytorchvideo_name,
+        from_blob_name=from_pyslowfast_name,
+        others=variants,
+        published_order=_get_pytorchvideo_position,
     )
     return WithHead(model, model.fc)
 
@@ -60,7 +65,14 @@ def load_slow(path: Path, *, is_from_cache: bool = False) -> nn.Module:
             f"{path}: has {len(bias)} classes, so it is not the Kinetics-400 checkpoint of that name",
             hints=["move it out of the cache, and run again"],
         )
-    load_state_dict_strict(model, state, path, published_name=to_slow_name, classifier=[to_slow_module("fc")])
+    load_state_dict_strict(
+        model,
+        state,
+        path,
+        published_name=to_slow_name,
+        classifier=[to_slow_module("fc")],
+        published_order=_get_pytorchvideo_position,
+    )
     return WithHead(model, model.fc)
 
 
@@ -210,6 +222,12 @@ def to_pytorchvideo_module(module: str) -> str:
         case [stage, block, part] if part in PYTORCHVIDEO_BLOCK_NAMES:
             return f"blocks.{stage}.{prefix}.res_blocks.{block}.{PYTORCHVIDEO_BLOCK_NAMES[part]}"
     return module
+
+
+def _get_pytorchvideo_position(name: str) -> str:
+    """Return a sort key for pytorchvideo's names. Its tensors are ordered by stage, pathway, block and branch."""
+    branch = re.split(r"[._](?:conv|norm|proj)", name)[0]  # within a branch, the order is the same as ours
+    return re.sub(r"\d+", lambda number: number[0].zfill(2), branch)
 
 
 def to_slow_name(name: str) -> str:

@@ -1,7 +1,7 @@
 """timm: image embeddings from any model in the PyTorch Image Models library, one per frame.
 
-Models, weights and each model's evaluation transform (on PIL images) come from timm. A model is named as in timm, or
-by its repository on the Hugging Face Hub: `hf-hub:OWNER/NAME[@REVISION]`.
+Models, weights and each model's evaluation transform (on PIL images) come from timm. A model is named as in timm, by a
+folder that timm has saved, or by its repository on the Hugging Face Hub: `hf-hub:OWNER/NAME[@REVISION]`.
 
     timm   float32 (N, D): the pooled features, as after `reset_classifier(0)`. With `pool`, the patch tokens instead:
            mean (N, D), cls (N, D) or tokens (N, h, w, D)
@@ -14,19 +14,24 @@ from __future__ import annotations
 import logging
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ...errors import SettingsError
+from ..._utils.logs import log_and_ignore
+from ...errors import SettingsError, VideoFeaturesError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil
-from ...messages import Message
+from ...messages import Hint, Message
 from ...settings import setting, unknown_name_message
+from ...settings.feature_settings import LibrarySettings
+from ...settings.views import read_shared
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.resolve import fetch_command, find_packaged_file, resolve_weights
+from .._library_folders import CONFIG_FILES, FOLDER_PREFIX, TIMM_WEIGHT_FILES, LibraryFolder, find_library_folder
+from .._library_kwargs import explain_rejected_kwargs
 from .._library_transforms import build_image_transform, describe_transform, get_input_size
 from .._patches import PATCH_STRUCTURE, PatchSettings, select_patch_layers
 from ..base import FrameModel
@@ -61,22 +66,30 @@ CARD = ModelCard(
 )
 
 HUB_PREFIX = "hf-hub:"
-CONFIG_FILE = "config.json"
-WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
+CONFIG_FILE = CONFIG_FILES["timm"]
+
+
+class _Architecture(NamedTuple):
+    """The arguments of `timm.create_model`. The hash of a folder's config makes them a complete cache key."""
+
+    name: str
+    kwargs: dict[str, Any]
+    config_sha256: str
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(PatchSettings):
+class Settings(PatchSettings, LibrarySettings):
     model_name: str = setting(
         "",
-        "Model (required), such as resnet50.a1_in1k, or hf-hub:OWNER/NAME[@REVISION] for a repository on the Hugging "
-        "Face Hub. `video-features models timm` lists timm's own models.",
+        "Model (required): a name such as resnet50.a1_in1k, a folder that timm has saved, or "
+        "hf-hub:OWNER/NAME[@REVISION] for a repository on the Hugging Face Hub. `video-features models timm` lists "
+        "timm's own models.",
         metavar="NAME",
     )
 
     @property
     def is_small(self) -> bool:
-        return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None
+        return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None and not self.model_kwargs
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
@@ -90,22 +103,33 @@ class Timm(FrameModel):
     structure = PATCH_STRUCTURE
     Settings = Settings
     settings: _Settings
+    vf_folder: LibraryFolder | None = None
 
     def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+        folder = find_library_folder("timm", settings.model_name, self.list_models)
+        if folder is not None:
+            settings = replace(settings, model_name=folder.get_recorded_name(settings.weights))
         super().__init__(settings, predict=predict)
         name = settings.model_name
-        if self.published_weights(name).path and settings.weights is None:
-            log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
-        self.timm_name, self.configuration = name, ""  # `configuration` is the hash of a Hub model's config file
-        if name.startswith(HUB_PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
+        self.timm_name, self.configuration = name, ""  # `configuration` is the hash of the model's config file
+        if folder is not None:
+            self.vf_folder = folder
+            self.timm_name, self.configuration = folder.library_name, folder.hash_config()
+        elif name.startswith(HUB_PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
             config = _fetch_hub_config(name)
-            self.timm_name, self.configuration = f"local-dir:{config.path.parent}", config.sha256
-        self.info = _inspect_model(self.timm_name)
+            self.timm_name, self.configuration = f"{FOLDER_PREFIX}{config.path.parent}", config.sha256
+        elif self.published_weights(name).path and settings.weights is None:
+            log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
+        self.info = _inspect_model(self.__architecture)
         self.dimension = tuple(self.info["shape"])
         if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
             size = get_input_size(self.get_transform(), self.info["data"]["input_size"][1:])
-            patch_info = _inspect_patches(self.timm_name, settings.selection.has_layers, list(size))
+            patch_info = _inspect_patches(self.__architecture, settings.selection.has_layers, list(size))
             self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, name)
+
+    @property
+    def __architecture(self) -> _Architecture:
+        return _Architecture(self.timm_name, read_shared(self.settings).model_kwargs or {}, self.configuration)
 
     @staticmethod
     @disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
@@ -122,6 +146,8 @@ class Timm(FrameModel):
             )
         if model_name.startswith(HUB_PREFIX):
             return _locate_hub_weights(model_name)
+        if folder := find_library_folder("timm", model_name, cls.list_models):
+            return folder.locate_weights()
         info = _inspect_weights(model_name)
         weights = Weights(license=info["license"], paper=info["paper"], trained_on=info["tag"])
         if info["architecture"] == "tf_efficientnet_lite0":  # an installed package may provide these weights
@@ -132,6 +158,25 @@ class Timm(FrameModel):
             return replace(weights, repository=info["repository"], filenames=tuple(info["filenames"]))
         return replace(weights, url=info["url"], has_unique_name=not _is_user_registered(model_name))
 
+    @classmethod
+    def vf_warn_about_defaults(cls, settings: _Settings, given: Container[str]) -> None:
+        """Warn if the checkpoint lies beside a config with other preprocessing than the model's name implies."""
+        folder = None if settings.weights is None else find_library_folder("timm", str(settings.weights.parent))
+        if folder is None or "mean" in given or settings.model_name not in cls.list_models():
+            return
+        with log_and_ignore(VideoFeaturesError, log, "Ignoring the config in %s", folder.path):
+            saved = _inspect_model(_Architecture(folder.library_name, {}, folder.hash_config()))
+            used = _inspect_model(_Architecture(settings.model_name, read_shared(settings).model_kwargs or {}, ""))
+            if saved["data"] != used["data"]:
+                hint = Hint("to use that config, give {model_name}", model_name=folder.path)
+                config = folder.path / CONFIG_FILE
+                log.warning(Message("{} has other preprocessing than {}", config, settings.model_name, hints=[hint]))
+
+    def select_checkpoint(self) -> Weights:
+        if self.vf_folder is None:
+            return super().select_checkpoint()
+        return self.vf_folder.locate_weights() if self.settings.weights is None else Weights(path=self.settings.weights)
+
     def get_transform(self) -> Callable[[Any], Any]:
         info = self.info
         return build_image_transform(info["transform"], lambda: from_pil(_build_transform(info["data"])), self.settings)
@@ -141,7 +186,7 @@ class Timm(FrameModel):
             raise SettingsError(
                 Message("{show_pred}: {} has no classifier, so there is nothing to predict", self.model_name)
             )
-        return _get_labels(self.timm_name)
+        return _get_labels(self.__architecture)
 
     def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "configuration": self.configuration}
@@ -153,7 +198,14 @@ class Timm(FrameModel):
         from .._patches.modeling_patches import PatchEncoder
         from .modeling_timm import build_feature_model, load, read_timm_maps
 
-        model = load(self.timm_name, checkpoint, packaged_name=lite0.to_package_name)
+        is_custom = self.settings.weights is not None
+        model = load(
+            self.timm_name,
+            self.__architecture.kwargs,
+            checkpoint,
+            is_custom=is_custom,
+            packaged_name=lite0.to_package_name,
+        )
         selection = self.settings.selection
         if selection.modules:  # the user may have selected the classifier, so do not remove it
             return WithHead(model, nn.Identity())
@@ -196,41 +248,43 @@ def _inspect_weights(name: str) -> dict[str, Any]:
         "license": config.license or "",
         "paper": papers if isinstance(papers, str) else ", ".join(papers),
         "repository": config.hf_hub_id or "",
-        "filenames": [config.hf_hub_filename] if config.hf_hub_filename else list(WEIGHT_FILES),
+        "filenames": [config.hf_hub_filename] if config.hf_hub_filename else list(TIMM_WEIGHT_FILES),
         "url": config.url or "",
     }
 
 
-@disk_cached("timm", "torch", "torchvision", unless=_is_user_registered)
-def _inspect_model(name: str) -> dict[str, Any]:
+@disk_cached("timm", "torch", "torchvision", unless=lambda architecture: _is_user_registered(architecture.name))
+def _inspect_model(architecture: _Architecture) -> dict[str, Any]:
     """Return a timm model's number of classes, preprocessing and output shape, without loading its weights."""
-    import timm.data
+    from .modeling_timm import create_empty_model, get_data_config, infer_timm_output_shape
 
-    from .modeling_timm import create_empty_model, infer_timm_output_shape
-
-    model = create_empty_model(name)
-    data_config = timm.data.resolve_model_data_config(model)
+    name, kwargs, _ = architecture
+    with explain_rejected_kwargs(name.removeprefix(FOLDER_PREFIX), kwargs):
+        model = create_empty_model(name, kwargs)
+        data_config = get_data_config(model, kwargs)
+        shape = infer_timm_output_shape(model, data_config["input_size"])
     return {
         "classes": getattr(model, "num_classes", 0),
         "data": data_config,
         "transform": describe_transform(_build_transform(data_config)),
-        "shape": infer_timm_output_shape(model, data_config["input_size"]),
+        "shape": shape,
     }
 
 
-@disk_cached("timm", "torch", unless=lambda name, *others: _is_user_registered(name))
-def _inspect_patches(name: str, all_layers: bool, size: list[int]) -> dict[str, Any]:
+@disk_cached("timm", "torch", unless=lambda architecture, *others: _is_user_registered(architecture.name))
+def _inspect_patches(architecture: _Architecture, all_layers: bool, size: list[int]) -> dict[str, Any]:
     from .._patches.modeling_patches import inspect_patches
     from .modeling_timm import create_empty_model, read_timm_maps
 
-    return inspect_patches(create_empty_model(name), read_timm_maps, (3, *size), all_layers)
+    model = create_empty_model(architecture.name, architecture.kwargs)
+    return inspect_patches(model, read_timm_maps, (3, *size), all_layers)
 
 
-@disk_cached("timm", "torch", unless=_is_user_registered)
-def _get_labels(name: str) -> list[str]:
+@disk_cached("timm", "torch", unless=lambda architecture: _is_user_registered(architecture.name))
+def _get_labels(architecture: _Architecture) -> list[str]:
     from .modeling_timm import create_empty_model, get_timm_labels
 
-    return get_timm_labels(create_empty_model(name))
+    return get_timm_labels(create_empty_model(architecture.name, architecture.kwargs))
 
 
 def _build_transform(data_config: dict[str, Any]) -> Any:
@@ -246,7 +300,7 @@ def _locate_hub_weights(model_name: str) -> Weights:
         expected = f"{HUB_PREFIX}OWNER/NAME or {HUB_PREFIX}OWNER/NAME@REVISION"
         raise SettingsError(Message("timm {model_name}: expected {}", expected, model_name=model_name))
     repository, revision = split_revision(name)
-    return Weights(repository=repository, revision=revision, filenames=WEIGHT_FILES, companions=(CONFIG_FILE,))
+    return Weights(repository=repository, revision=revision, filenames=TIMM_WEIGHT_FILES, companions=(CONFIG_FILE,))
 
 
 def _fetch_hub_config(model_name: str) -> LocalWeights:

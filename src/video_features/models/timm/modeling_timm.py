@@ -7,25 +7,32 @@ import difflib
 import inspect
 import itertools
 import logging
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
+from types import MappingProxyType
+from typing import Any, NamedTuple
 
 import timm
 import timm.data
 import torch
+from timm.layers import SelectAdaptivePool2d, to_2tuple
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from ..._utils.logs import log_and_ignore
 from ...errors import WeightsError, one_line_message
 from ...extraction.predictions.heads import TwoPassClassifier, WithHead
-from ...messages import Message
+from ...messages import Hint, Message
 from ...weights import ModelVariants, check_finite, load_state_dict_strict, read_checkpoint
-from ...weights.checkpoint import StateDict, get_backbone_shapes
+from ...weights.checkpoint import StateDict, get_backbone_shapes, try_loading
+from ...weights.load_warnings import warn_about_checkpoint
 from ...weights.meta_init import build_without_init
-from ...weights.selection import has_component, is_within, select_backbone, strip_prefix
+from ...weights.order_matching import OrderMatcher
+from ...weights.selection import check_classifier_unused, has_component, is_within, select_backbone, strip_prefix
+from .._library_folders import FOLDER_PREFIX
+from .._library_kwargs import GENERAL_KWARGS_HINT, check_not_reserved, list_grid_sides, suggest_kwargs
 from .._patches.modeling_patches import FeatureMap, PatchEncoder
 
 log = logging.getLogger(__name__)
@@ -33,17 +40,26 @@ log = logging.getLogger(__name__)
 # If a checkpoint does not fit the model, it is compared with up to this many other models, so that the error can name
 # the right model. Each comparison takes about 0.05 s.
 MAX_CANDIDATES = 20
+# The arguments of timm's factories that load files, or choose where and in what form a model is built.
+RESERVED_KWARGS = {
+    *inspect.signature(timm.create_model).parameters,
+    *inspect.signature(timm.models.build_model_with_cfg).parameters,
+    *("features_only", "pruned", "device", "dtype"),
+} - {"scriptable", "exportable", "no_jit"}
+CONVERSION_ERRORS = (RuntimeError, LookupError, ValueError, TypeError, AttributeError, AssertionError)
+
+Kwargs = Mapping[str, Any]
 # Swin's ImageNet-22k checkpoints follow Google's list of 21,843 classes, but its last two classes take the places of
 # two that have no images: data/imagenet22k_dataset.py of microsoft/Swin-Transformer at f82860bfb522.
 SWIN_MOVED_CLASSES = {9205: 21841, 15027: 21842}  # {index of the logit: index in Google's list}
 
 
-def create_empty_model(name: str) -> Any:
+def create_empty_model(name: str, kwargs: Kwargs = MappingProxyType({})) -> Any:
     """Create the model without weights. Raises WeightsError for a `local-dir:` config that timm cannot use."""
     try:
-        return _create_on_meta_device(name)
+        return _create_on_meta_device(name, kwargs)
     except (RuntimeError, KeyError, TypeError, ValueError, AttributeError) as error:
-        if timm.is_model(name):
+        if kwargs or timm.is_model(name):
             raise
         raise WeightsError(
             f"{name.partition(':')[2]}: config.json describes no model of timm {timm.__version__} "
@@ -51,13 +67,30 @@ def create_empty_model(name: str) -> Any:
         ) from error
 
 
-def _create_on_meta_device(name: str) -> Any:
+def _create_model(name: str, kwargs: Kwargs, **options: Any) -> Any:
+    """Call `timm.create_model`. `kwargs` come from the user, and `options` from this module."""
+    check_not_reserved(kwargs, RESERVED_KWARGS)
+    model = timm.create_model(name, **copy.deepcopy(dict(kwargs)), **options)  # a model may change a list
+    if "num_classes" in kwargs:  # or the labels would be those of the published classifier
+        model.pretrained_cfg["num_classes"] = kwargs["num_classes"]
+    return model
+
+
+def _create_on_meta_device(name: str, kwargs: Kwargs) -> Any:
     """Create the model on the meta device, which allocates no weights. Falls back to the CPU."""
     try:
         with torch.device("meta"):
-            return timm.create_model(name, pretrained=False).eval()
+            return _create_model(name, kwargs).eval()
     except RuntimeError:  # some models compute with tensors in their constructors, as did many in old versions of timm
-        return timm.create_model(name, pretrained=False).eval()
+        return _create_model(name, kwargs).eval()
+
+
+def get_data_config(model: Any, kwargs: Kwargs) -> dict[str, Any]:
+    """Return the model's preprocessing. timm's own function ignores the argument `img_size`."""
+    config: dict[str, Any] = timm.data.resolve_model_data_config(model)
+    if "img_size" in kwargs:
+        config["input_size"] = (3, *to_2tuple(kwargs["img_size"]))
+    return config
 
 
 def infer_timm_output_shape(model: Any, input_size: tuple[int, int, int]) -> tuple[int, ...]:
@@ -68,29 +101,137 @@ def infer_timm_output_shape(model: Any, input_size: tuple[int, int, int]) -> tup
         return tuple(headless(torch.zeros(1, *input_size)).shape[1:])
 
 
-def load(name: str, path: Path, *, packaged_name: Callable[[str], str] = str) -> Any:
+def load(name: str, kwargs: Kwargs, path: Path, *, is_custom: bool, packaged_name: Callable[[str], str] = str) -> Any:
     """Load a checkpoint in timm's format, in a format that timm can convert, or in EfficientNet-PyTorch's.
 
-    For EfficientNet-PyTorch's format, `packaged_name` maps timm's keys to the file's keys.
+    For EfficientNet-PyTorch's format, `packaged_name` maps timm's keys to the file's keys. `is_custom` says that the
+    file is the user's own. Otherwise, timm adapts the weights to `kwargs`, such as another `img_size`.
     """
     state = read_checkpoint(path)
-    model = build_without_init(partial(timm.create_model, name, pretrained=False))
+    model = build_without_init(partial(_create_model, name, kwargs))
     if has_component(state, "_conv_stem"):  # EfficientNet-PyTorch's format
         load_state_dict_strict(model, state, path, published_name=packaged_name, classifier=["_fc"])
         return model
     classifier = _find_classifier(model)
     shapes = get_backbone_shapes(model.state_dict(), classifier)
+    matcher = OrderMatcher(state, model.state_dict(), shapes)
+    state = matcher.rename_if_requested(path)
     prefix, selected = select_backbone(state, shapes, path)
-    selected = strip_prefix(selected, prefix)
-    has_timm_keys = get_backbone_shapes(selected, classifier).keys() == shapes.keys()
-    if has_timm_keys:
-        load_state_dict_strict(model, selected, path, others=_find_candidates(name), classifier=classifier)
-        return model
-    # Try the original keys first, because timm recognizes some formats by their prefix, such as CLIP's `visual.`.
-    if prefix:
-        with log_and_ignore(WeightsError, log, "Removing the prefix %s", prefix):
-            return _load_converted(name, state, path)
-    return _load_converted(name, selected, path)
+    # The original keys come first, because timm recognizes some formats by their prefix, such as CLIP's `visual.`.
+    states = [state, strip_prefix(selected, prefix)] if prefix else [selected]
+    loader = _CheckpointLoader(name, path, states, is_custom=is_custom)
+    result = loader.load(model, kwargs)
+    if result.problems:
+        hints = loader.suggest_kwargs(model, kwargs)
+        other_model = ""
+        if is_custom and not hints:  # another name with the same tensors may have other preprocessing
+            other_model = _find_candidates(name, kwargs).hint(states[-1], ignored=classifier)
+        if not hints and not other_model:
+            hints = matcher.suggest() or [GENERAL_KWARGS_HINT]
+        label = name.removeprefix(FOLDER_PREFIX)
+        raise WeightsError(
+            Message("{}: not the weights of {}{}; {}", path, label, other_model, result.problems), hints=hints
+        )
+    if result.is_resampled and is_custom:
+        _, height, width = get_data_config(model, kwargs)["input_size"]
+        hints = loader.suggest_kwargs(model, kwargs) or [Hint("give the img_size of the training with {model_kwargs}")]
+        warning = Message(
+            "timm has resampled its position or patch embeddings to run at {} × {} pixels, so the features differ from "
+            "those in training",
+            height,
+            width,
+            hints=hints,
+        )
+        warn_about_checkpoint(path, warning)
+    return result.model
+
+
+class _LoadResult(NamedTuple):
+    model: Any
+    problems: str = ""  # the tensors that differ
+    is_resampled: bool = False
+
+
+class _CheckpointLoader:
+    """Loads one checkpoint into the model `name`. `states` has its tensors with their prefix, if any, and without."""
+
+    def __init__(self, name: str, path: Path, states: list[StateDict], *, is_custom: bool) -> None:
+        self._name = name
+        self._path = path
+        self._states = states
+        self._is_custom = is_custom
+
+    def load(self, model: Any, kwargs: Kwargs) -> _LoadResult:
+        """Load the tensors into `model`, which was created with `kwargs`, or into a new model if timm converts them."""
+        classifier = _find_classifier(model)
+        state = self._states[-1]
+        shapes = get_backbone_shapes(model.state_dict(), classifier)
+        has_timm_keys = get_backbone_shapes(state, classifier).keys() == shapes.keys()
+        adapts_published = bool(kwargs) and not self._is_custom
+        if adapts_published or not has_timm_keys:
+            for candidate in self._states:
+                with log_and_ignore(CONVERSION_ERRORS, log, "timm cannot load %s", self._path):
+                    return self._load_converted(candidate, kwargs, classifier)
+        if not has_timm_keys:  # timm may have failed only because of the classifier
+            state = _convert_names(model, state)
+        try:
+            load_state_dict_strict(model, state, self._path, classifier=classifier)
+        except WeightsError:
+            problems = try_loading(model, state, classifier)
+            if not problems:
+                raise
+            return _LoadResult(model, problems)
+        return _LoadResult(model)
+
+    def _load_converted(self, state: StateDict, kwargs: Kwargs, classifier: list[str]) -> _LoadResult:
+        """Let timm load `state` as the pretrained weights. Raises one of `CONVERSION_ERRORS` if it does not fit."""
+        if not state:  # timm would download the published weights instead
+            raise LookupError("no tensors")
+        overlay = {"state_dict": dict(state), "custom_load": False, "source": ""}
+        if self._is_custom and "num_classes" in kwargs:  # or timm would drop the classifier, and ignore unexpected keys
+            overlay["num_classes"] = kwargs["num_classes"]
+        create_model = partial(_create_model, self._name, kwargs, pretrained=True, pretrained_cfg_overlay=overlay)
+        with _LoadRecorder() as recorder:
+            model = build_without_init(create_model)
+        model.pretrained_cfg.pop("state_dict", None)  # do not keep a second copy of the weights alive
+        loaded = model.state_dict(keep_vars=True)
+        missing = [key for key, tensor in loaded.items() if id(tensor) not in recorder.targets]
+        if not all(is_within(key, classifier) for key in missing):
+            raise LookupError(missing[0])
+        if missing:
+            check_classifier_unused(self._path, classifier, f"missing: {missing[0]}")
+        check_finite(model.state_dict(), self._path)
+        return _LoadResult(model, is_resampled=recorder.has_resampled(state, loaded))
+
+    def suggest_kwargs(self, model: Any, kwargs: Kwargs) -> list[Hint]:
+        """Return a hint if the tensors fit as they are with another input size or pooling."""
+        state = self._states[-1]
+        sizes: list[Kwargs] = [{}]
+        patch_size = getattr(getattr(model, "patch_embed", None), "patch_size", None)
+        if patch_size is not None:
+            sizes += [{"img_size": side * to_2tuple(patch_size)[0]} for side in list_grid_sides(state)]
+        pooling = {}
+        # A vision transformer that averages its tokens has `fc_norm` in place of `norm`.
+        if has_component(state, "fc_norm") != has_component(model.state_dict(), "fc_norm"):
+            pooling["global_pool"] = "avg" if has_component(state, "fc_norm") else "token"
+
+        def fits(changed: Kwargs) -> bool:
+            result = self.load(build_without_init(partial(_create_model, self._name, changed)), changed)
+            return not result.problems and not result.is_resampled
+
+        return suggest_kwargs(kwargs, [{**size, **pooling} for size in sizes], fits)
+
+
+def _convert_names(model: Any, state: StateDict) -> StateDict:
+    """Convert a checkpoint in the model's original format with timm's function, if that resizes no tensor."""
+    with log_and_ignore(CONVERSION_ERRORS, log, "Keeping the checkpoint's names"), _LoadRecorder() as recorder:
+        entrypoint = timm.model_entrypoint(model.pretrained_cfg["architecture"])
+        converted: StateDict = sys.modules[entrypoint.__module__].checkpoint_filter_fn(dict(state), model)
+        names = model.state_dict().keys()
+        is_closer = len(names ^ converted.keys()) < len(names ^ state.keys())
+        if is_closer and not recorder.has_resampled(state, converted):
+            return converted
+    return state
 
 
 def _find_classifier(model: Any) -> list[str]:
@@ -111,46 +252,23 @@ def _copy_without_classifier(model: Any) -> Any:
     return remove_classifier(copy.deepcopy(model, tensors))
 
 
-def _load_converted(name: str, state: StateDict, path: Path) -> Any:
-    """Load a checkpoint in the model's original format, which timm converts. Raises WeightsError if it does not fit."""
-    # Make timm load `state` as the pretrained weights, instead of downloading them.
-    overlay = {"state_dict": state, "custom_load": False, "source": ""}
-    create_model = partial(timm.create_model, name, pretrained=True, pretrained_cfg_overlay=overlay)
-    try:
-        with _CopyRecorder() as recorder:
-            model = build_without_init(create_model)
-    except (RuntimeError, KeyError, ValueError) as error:
-        hint = _find_candidates(name).hint(state)
-        raise WeightsError(
-            Message("{}: not the weights of {}{}; {}", path, name, hint, one_line_message(error))
-        ) from error
-    # timm loads some models with `strict=False`, so look for tensors that nothing was copied into.
-    missing = [key for key, tensor in model.state_dict(keep_vars=True).items() if id(tensor) not in recorder.targets]
-    if missing:
-        hint = _find_candidates(name).hint(state)
-        raise WeightsError(
-            Message("{}: not the weights of {}{}; missing: {} …", path, name, hint, ", ".join(missing[:3]))
-        )
-    check_finite(model.state_dict(), path)
-    model.pretrained_cfg.pop("state_dict", None)  # do not keep a second copy of the weights alive
-    return model
-
-
-def _find_candidates(name: str) -> ModelVariants:
+def _find_candidates(name: str, kwargs: Kwargs) -> ModelVariants:
     """Return the models that a checkpoint may belong to if it does not fit the model `name`.
 
     These are the most similarly named models from the same source file of timm, with the shortest names first.
     """
-    if not timm.is_model(name):  # a Hub repository, whose config defines the architecture
+    if not timm.is_model(name):  # a folder or a Hub repository, whose config defines the architecture
         return ModelVariants("model_name", {})
     module = timm.model_entrypoint(name).__module__.rpartition(".")[2]
     models = timm.list_models(module=module)
     similar = difflib.get_close_matches(name.partition(".")[0], models, n=MAX_CANDIDATES, cutoff=0)
-    return ModelVariants("model_name", {other: partial(timm.create_model, other) for other in sorted(similar, key=len)})
+    return ModelVariants(
+        "model_name", {other: partial(_create_model, other, kwargs) for other in sorted(similar, key=len)}
+    )
 
 
-class _CopyRecorder(TorchFunctionMode):
-    """Records which tensors `load_state_dict` fills in this thread.
+class _LoadRecorder(TorchFunctionMode):
+    """Records which tensors `load_state_dict` fills in this thread, and whether timm resamples any of them.
 
     timm loads some models with `strict=False`, so missing tensors would otherwise go unnoticed.
     """
@@ -158,13 +276,22 @@ class _CopyRecorder(TorchFunctionMode):
     def __init__(self) -> None:
         super().__init__()
         self.targets: dict[int, Tensor] = {}  # by id, which stays unique while the tensor is alive
+        self._has_interpolated = False
+
+    def has_resampled(self, original: StateDict, converted: StateDict) -> bool:
+        # timm resamples some tables of relative positions without `interpolate`.
+        tables = [key for key in original.keys() & converted.keys() if key.endswith("relative_position_bias_table")]
+        return self._has_interpolated or any(original[key].shape != converted[key].shape for key in tables)
 
     def __torch_function__(
         self, function: Callable[..., Any], types: Any, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None
     ) -> Any:
         if getattr(function, "__name__", "") in ("copy_", "module_load"):
             self.targets[id(args[0])] = args[0]
-        return function(*args, **(kwargs or {}))
+        result = function(*args, **(kwargs or {}))
+        if function is nn.functional.interpolate and result.shape != args[0].shape:
+            self._has_interpolated = True
+        return result
 
 
 def read_timm_maps(
@@ -193,7 +320,12 @@ def build_feature_model(model: Any, *, predict: bool, patches: PatchEncoder | No
 
 def remove_classifier(model: Any) -> Any:
     """Remove the model's classifier, in place."""
-    if hasattr(model, "reset_classifier"):  # the vision towers of language models have no classifier
+    if not hasattr(model, "reset_classifier"):  # the vision towers of language models have no classifier
+        return model
+    pooling = getattr(model, "global_pool", None)
+    if isinstance(pooling, SelectAdaptivePool2d) and pooling.pool_type != "avg":
+        model.reset_classifier(0, pooling.pool_type)  # older versions of timm default to avg
+    else:
         model.reset_classifier(0)
     return model
 

@@ -1,0 +1,78 @@
+"""Model folders that timm and open_clip have saved: a config file, and a checkpoint beside it."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Callable, Container
+from dataclasses import dataclass
+from pathlib import Path
+
+from .._utils.log_once import log_once
+from ..errors import WeightsError
+from ..messages import Hint, Message
+from ..weights import Weights
+
+FOLDER_PREFIX = "local-dir:"  # marks a folder in both libraries' model names
+CONFIG_FILES = {"timm": "config.json", "clip": "open_clip_config.json"}  # by feature
+TIMM_WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
+OPEN_CLIP_WEIGHT_FILES = ("open_clip_model.safetensors", "open_clip_pytorch_model.bin")
+WEIGHT_FILES = {"timm": TIMM_WEIGHT_FILES, "clip": OPEN_CLIP_WEIGHT_FILES}
+CHECKPOINT_SUFFIXES = (".safetensors", ".bin", ".pth")
+
+
+@dataclass(frozen=True)
+class LibraryFolder:
+    feature: str
+    path: Path
+
+    @property
+    def library_name(self) -> str:
+        return f"{FOLDER_PREFIX}{self.path}"
+
+    def get_recorded_name(self, weights: Path | None) -> str:
+        """Return the model's name in the metadata: the folder's name, if the checkpoint's path gives its location."""
+        if weights is None or weights.parent.resolve() == self.path:
+            return self.path.name
+        return str(self.path)
+
+    def hash_config(self) -> str:
+        config = self.path / CONFIG_FILES[self.feature]
+        try:
+            return hashlib.sha256(config.read_bytes()).hexdigest()
+        except OSError as error:
+            raise WeightsError(f"{config}: cannot be read ({error.strerror})") from error
+
+    def find_checkpoint(self) -> Path | None:
+        """Return the file with the library's standard name, or else the folder's only checkpoint."""
+        for name in WEIGHT_FILES[self.feature]:
+            if (self.path / name).is_file():
+                return self.path / name
+        files = [file for file in self.path.glob("*") if file.suffix in CHECKPOINT_SUFFIXES]
+        return files[0] if len(files) == 1 else None
+
+    def locate_weights(self) -> Weights:
+        checkpoint = self.find_checkpoint()
+        if checkpoint is None:
+            raise WeightsError(
+                f"{self.path}: has no {' or '.join(WEIGHT_FILES[self.feature])}",
+                hints=[Hint("give its checkpoint with {weights}")],
+            )
+        return Weights(path=checkpoint)
+
+
+def find_library_folder(
+    feature: str, name: str, list_models: Callable[[], Container[str]] = tuple
+) -> LibraryFolder | None:
+    """Return the folder that a model name means, if any. A listed model of the same name takes precedence."""
+    if not name or feature not in CONFIG_FILES:
+        return None
+    # Unlike `Path`, these functions raise no error for an unknown `~user` or an unreadable folder.
+    path = Path(os.path.expanduser(name.removeprefix(FOLDER_PREFIX)))  # noqa: PTH111
+    if not os.path.isfile(path / CONFIG_FILES[feature]):  # noqa: PTH113
+        return None
+    if name in list_models():
+        hint = Hint("for the folder, give {model_name}", model_name=f"./{name}")
+        log_once(Message("using the {} model {}, and not the folder of that name", feature, name, hints=[hint]))
+        return None
+    return LibraryFolder(feature, path.resolve())
