@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
@@ -46,6 +46,7 @@ from ..settings import (
 )
 from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name, get_model_setting
+from ..settings.views import read_shared
 from ..weights import Weights, select_weights
 from ._legacy_plugins import add_predict_keyword
 
@@ -197,6 +198,10 @@ class ModelFamily(ABC):
             kind = Message("{} {}", cls.name, Setting(get_model_setting(cls.Settings) or "model"))
             see = f"video-features models {cls.name}"
             raise SettingsError(unknown_name_message(kind, model_name, cls.list_models(), see=see))
+
+    @classmethod  # noqa: B027
+    def vf_warn_about_defaults(cls, settings: Any, given: Container[str]) -> None:
+        """Warn if a default may not suit the user's checkpoint. `given` names the settings that the user has set."""
 
     @classmethod
     def build(cls, settings: Any, *, predict: bool) -> Extractor:
@@ -424,7 +429,8 @@ def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> li
     is_measured = all(stream.model in FP16_MODELS.get(model.name, ()) for stream in streams)
     settings: FeatureSettings = model.settings
     selection = OutputSelection.from_settings(settings, redeclared=streams[0].vf_structure.redeclared)
-    if is_measured and not settings.weights and selection == OutputSelection(pool=model.vf_default_pool):
+    is_published = not settings.weights and not read_shared(settings).model_kwargs
+    if is_measured and is_published and selection == OutputSelection(pool=model.vf_default_pool):
         formats.append("fp16")
     return formats
 
