@@ -40,6 +40,7 @@ from .models import registry
 from .models.base import ModelFamily
 from .models.custom.arguments import open_models
 from .models.custom.base import CustomFeature
+from .models.custom.model_file import is_model_file
 from .models.loading import load_extractor, with_absolute_paths
 from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
@@ -560,7 +561,7 @@ def plan(
 
 @overload
 def embed_text(
-    feature: str | Extractor,
+    feature: str | PathLike[str] | type[ModelFamily] | Extractor,
     texts: str | Sequence[str],
     *,
     pool: Literal["tokens"],
@@ -574,7 +575,7 @@ def embed_text(
 ) -> list[npt.NDArray[np.float32]]: ...
 @overload
 def embed_text(
-    feature: str | Extractor,
+    feature: str | PathLike[str] | type[ModelFamily] | Extractor,
     texts: str | Sequence[str],
     *,
     pool: Literal["mean", "cls", "embedding", "step"] | None = ...,
@@ -588,7 +589,7 @@ def embed_text(
 ) -> npt.NDArray[np.float32]: ...
 @names_keywords_as_written
 def embed_text(
-    feature: str | Extractor,
+    feature: str | PathLike[str] | type[ModelFamily] | Extractor,
     texts: str | Sequence[str],
     *,
     model: str = DEFAULT,
@@ -603,8 +604,9 @@ def embed_text(
     """Embed texts into the same space as a feature's video or audio embeddings.
 
     Args:
-        feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP. You can also pass
-            an extractor from `load`, which brings its settings and keeps the text encoder in memory between calls.
+        feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP, or the file or
+            class of your own model with `embed_texts`. You can also pass an extractor from `load`, which brings its
+            settings and keeps the text encoder in memory between calls.
         texts: One or more non-empty strings.
         pool: Pass "tokens" to get the text encoder's last hidden state instead of its embedding.
         output: A .npy file to also save the embeddings to. With `pool="tokens"`, shorter texts are padded with zeros;
@@ -639,7 +641,8 @@ def embed_text(
         normalize=normalize,
         precision=precision,
     )
-    (extractor,) = _create_request([feature], settings).build_extractors()
+    request = _create_request([feature], settings)
+    (extractor,) = request.build_extractors()
     # If the caller passed a loaded extractor, use it. The extractor built above only validated the arguments.
     if isinstance(feature, Extractor):
         extractor = feature
@@ -652,7 +655,7 @@ def embed_text(
     if output is not None:
         guard.check(output)  # before the model is loaded
     warn_about_file_names(texts)
-    embedder = TextEmbedder(extractor)
+    embedder = TextEmbedder(extractor, request.run.device)
     embeddings = embedder.embed_tokens(texts) if pool == "tokens" else embedder(texts)
     if output is not None:
         save_text_embeddings(embeddings, output, guard)
@@ -683,9 +686,9 @@ def _check_not_swapped(feature: object, texts: object) -> None:
     if isinstance(texts, Extractor):
         raise SettingsError("the arguments are swapped: the extractor comes first, as in embed_text(extractor, texts)")
     if isinstance(feature, str):  # a name has no spaces, unless it is the path of a checkpoint folder
-        looks_like_text = " " in feature.strip() and not is_input_path(feature)
+        looks_like_text = " " in feature.strip() and not is_model_file(feature) and not is_input_path(feature)
     else:
-        looks_like_text = not isinstance(feature, Extractor)
+        looks_like_text = not isinstance(feature, Extractor | type | PathLike)
     if looks_like_text and isinstance(texts, str) and texts in list_names():
         raise SettingsError(f"the arguments are swapped: the feature comes first, as in embed_text({texts!r}, texts)")
 

@@ -195,7 +195,7 @@ def test_late_response_does_not_replace_the_page(open_page: Any) -> None:
 def test_same_query_image_can_be_chosen_twice(open_page: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "video_features.analysis.search.queries.embed_image_query",
-        lambda saved, content: (np.eye(32)[int(content)], []),
+        lambda saved, content, model: (np.eye(32)[int(content)], []),
     )
     page = open_page()
     page.locator("#by-image:enabled").wait_for()
@@ -212,7 +212,7 @@ def test_urls_are_stable_and_state_survives_a_reload(
 ) -> None:
     monkeypatch.setattr(
         "video_features.analysis.search.queries.embed_image_query",
-        lambda saved, content: (np.eye(32)[int(content)], []),
+        lambda saved, content, model: (np.eye(32)[int(content)], []),
     )
     folder = tmp_path / "out"
     shutil.copytree(run, folder)

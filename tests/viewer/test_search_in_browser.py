@@ -166,7 +166,7 @@ def test_near_duplicate_in_a_long_video_is_opened_in_detail(open_page: Any, tmp_
 def test_hit_of_an_image_search(open_page: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "video_features.analysis.search.queries.embed_image_query",
-        lambda saved, content: (np.eye(32)[int(content)], []),
+        lambda saved, content, model: (np.eye(32)[int(content)], []),
     )
     page = open_page()
     page.locator("#by-image:enabled").wait_for()

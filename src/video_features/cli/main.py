@@ -110,6 +110,9 @@ for command in COMMANDS:
 )
 @column_map_option
 @click.option(
+    "--feature", metavar="NAME|FILE", help="The feature to search first, or your model's Python file, to embed queries."
+)
+@click.option(
     "-o",
     "--output",
     cls=AliasedOption,
@@ -126,6 +129,7 @@ def view(
     host: str,
     segments: tuple[str, ...],
     column_map: str | None,
+    feature: str | None,
     output: str | None,
     video: str | None,
 ) -> None:
@@ -139,6 +143,8 @@ def view(
         from ..viewer.static_export import export_viewer
 
         check_not_empty(Setting("output"), output)
+        if feature is not None:
+            raise SettingsError(Message("{feature} does not apply to {output}, because an exported page has no search"))
         target = parse_location(output)
         if not isinstance(target, Path):
             raise SettingsError(Message("{output}: expected a local folder; upload the page afterward", output=target))
@@ -152,7 +158,7 @@ def view(
         if open_browser:
             click.launch(address)
 
-    serve(folder, host=host, port=port, announce=announce, segments=segments, column_map=column_map)
+    serve(folder, host=host, port=port, announce=announce, segments=segments, column_map=column_map, feature=feature)
 
 
 @cli.command(short_help="List the benchmark recipes, or describe one.")

@@ -28,6 +28,7 @@ from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.inference.fast_mode import FP16_MODELS, FastChoices, select_formats, select_replaceable
 from ..extraction.layers.selection import ModelStructure, OutputSelection
+from ..extraction.own_text_encoder import OwnTextLoader, find_embed_texts
 from ..extraction.stream import UNKNOWN_SHAPE
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
@@ -83,6 +84,9 @@ class _DefaultStructure:
 
 class ModelFamily(ABC):
     """A family of models. The class describes the family, and an instance is one model with its settings.
+
+    To support search by text, define `embed_texts(self, model, texts)`, which returns one vector per text, (texts, D).
+    Its argument `model` is the result of `build_model` or, for a `VideoModel`, of `load_model`.
 
     Attributes:
         name: The feature's name, as in `video-features extract NAME`. An entry point must have the same name.
@@ -229,6 +233,9 @@ class ModelFamily(ABC):
         fields = self.get_stream_fields()
         if self.predicts and "labels" not in fields:
             fields["labels"] = self.get_labels()
+        embed_texts = find_embed_texts(self)
+        if embed_texts is not None:
+            fields.setdefault("load_text_encoder", OwnTextLoader(embed_texts, self.build_model))
         return [self.stream_class(**fields)]
 
     def get_stream_fields(self) -> StreamFields:

@@ -16,7 +16,9 @@ from os import PathLike
 
 from .._utils.logs import log_and_ignore
 from ..analysis.search.folder_items import FeatureItem, FolderItems, VideoItem, format_title
+from ..analysis.search.query_model import QueryModel, open_query_model
 from ..analysis.search.search_index import SearchIndex
+from ..analysis.search.spoken_words import list_searched_texts
 from ..errors import OutputError, SettingsError, VideoFeaturesError
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.layouts.discovery import list_outputs
@@ -42,10 +44,15 @@ class FolderContents:
     Args:
         previous: An earlier snapshot of the same folder. Videos and features keep their ids.
         limit: Stop after this many outputs, to open a large run quickly. `is_complete` is then False.
+        feature: The feature to search first, or a model file, as for `search`. Later snapshots inherit it.
     """
 
     def __init__(
-        self, path: str | PathLike[str], previous: FolderContents | None = None, limit: int | None = None
+        self,
+        path: str | PathLike[str],
+        previous: FolderContents | None = None,
+        limit: int | None = None,
+        feature: str | None = None,
     ) -> None:
         """Take a snapshot of an output folder, listing at most `limit` outputs.
 
@@ -53,6 +60,12 @@ class FolderContents:
         """
         self.root: Location = parse_location(path)
         self._ids: dict[str, dict[Hashable, int]] = previous._ids if previous else {"videos": {}, "features": {}}
+        self.feature: str | None
+        self._query_model: QueryModel | None
+        if previous is None:
+            self.feature, self._query_model = open_query_model(feature, path)
+        else:
+            self.feature, self._query_model = previous.feature, previous._query_model
         outputs = list_outputs(self.root, limit=limit)
         self.is_complete = len(outputs) != limit  # a listing that reaches the limit may have been cut short
         self.index = OutputIndex(self.root, outputs)
@@ -64,6 +77,8 @@ class FolderContents:
         if self.is_complete:
             if previous is None or not previous.is_complete:  # warn only for the first complete snapshot
                 self.index.warn_about_missing()
+                if self.feature is not None and not any(item.output.matches(self.feature) for item in items.features):
+                    log.warning("%s has no outputs of %r", self.index.name, self.feature)
             self._add_run_log(self.index)
         if not self._by_key:
             raise OutputError(
@@ -95,9 +110,14 @@ class FolderContents:
             spaces.setdefault(item.space, []).append(item)
         return spaces
 
-    @property
+    @cached_property
     def transcripts(self) -> list[FeatureItem]:
-        return self._items.transcripts
+        """The outputs in which words are searched."""
+        return list_searched_texts(self._items, self.feature)
+
+    def get_query_model(self, item: FeatureItem) -> QueryModel | None:
+        """Return the model that the user has passed for an output, if any."""
+        return self._query_model if item.output.matches(self.feature) else None
 
     def state(self) -> object:
         """Return a value that is equal for snapshots with the same content."""

@@ -80,8 +80,9 @@ class ViewerApi:
             self._watcher.refresh()
         if version == known_version:
             return {"version": version}
-        # Take one feature per embedding space, with visual models first.
+        # Take one feature per embedding space, with the requested feature first, and then visual models.
         searchable = sorted((group[0] for group in contents.spaces.values()), key=lambda item: not item.is_visual)
+        searchable.sort(key=lambda item: not item.output.matches(contents.feature))
         return {
             "version": version,
             "server": self._server_id,
@@ -90,6 +91,7 @@ class ViewerApi:
             "videos": [video_summary(video) for video in contents.videos.values()],
             "searchable": list(_searchable_payload(searchable)),
             "has_speech": bool(contents.transcripts),
+            "has_other_texts": any(item.output.feature != SPEECH for item in contents.transcripts),
         }
 
     def silent_videos(self) -> list[int]:

@@ -15,6 +15,7 @@ from .._utils.hints import render
 from ..analysis.search import queries
 from ..analysis.search.folder_items import FeatureItem
 from ..analysis.search.indexed_output import get_step_times
+from ..analysis.search.query_model import QueryModel
 from ..analysis.search.ranking import SearchHit, rank_hits
 from ..analysis.search.search_index import IndexEntry
 from ..analysis.search.spoken_words import compile_phrase, find_phrase_in_all
@@ -46,12 +47,15 @@ class SearchApi:
     def list_text_searchable(self) -> list[int]:
         """Return one feature id for each model that supports text search. The first call may take seconds."""
         groups = self._watcher.contents.spaces.values()
-        return [group[0].id for group in groups if queries.supports_text_search(group[0])]
+        return [group[0].id for group in groups if self._supports_text_search(group[0])]
+
+    def _supports_text_search(self, item: FeatureItem) -> bool:
+        return queries.supports_text_search(item, self._watcher.contents.get_query_model(item))
 
     def needs_loading(self, feature_id: int, kind: str) -> bool:
         """Return whether a search by "text" or "image" has to load its model first."""
         item = self._watcher.contents.get_features(feature_id)
-        has_model = queries.supports_text_search(item) if kind == "text" else item.is_visual
+        has_model = self._supports_text_search(item) if kind == "text" else item.is_visual
         return has_model and self._loaded_spaces.get(kind) != item.space
 
     def find_similar(self, feature_id: int, params: Mapping[str, str], image: bytes = b"") -> JsonObject:
@@ -68,9 +72,10 @@ class SearchApi:
         """
         contents = self._watcher.contents
         item = contents.get_features(feature_id)
+        model = contents.get_query_model(item)
         index = self._watcher.get_index(item.space)
         # A model without a text encoder is searched by the names of its predicted classes.
-        is_by_class = "class" in params or ("text" in params and not queries.supports_text_search(item))
+        is_by_class = "class" in params or ("text" in params and not self._supports_text_search(item))
         if not is_by_class:
             query, warnings = self._embed_query(item, params, image)
         wants_quick_response = "first" in params
@@ -80,6 +85,9 @@ class SearchApi:
         entries = index.entries()
         state: JsonObject = {"indexed": progress, "is_final": contents.is_complete and progress == 1}
         if is_by_class:
+            missing_model = queries.explain_missing_model(item)
+            if model is None and missing_model is not None:
+                state["missing_model"] = render(missing_model)
             return state | _class_results_payload(item, entries, params, is_final=state["is_final"])
         queries.check_query_vector(item, query)
         state["warnings"] = warnings
@@ -88,7 +96,7 @@ class SearchApi:
             entries = index.snapshot.shortlist(query, SHORTLIST_ROWS)
             state["is_final"] = False
         is_by_text = "text" in params and not image
-        return state | _similarity_results_payload(item, entries, query, is_by_text=is_by_text)
+        return state | _similarity_results_payload(item, model, entries, query, is_by_text=is_by_text)
 
     def score_video(
         self, feature_id: int, video_id: int, params: Mapping[str, str], image: bytes = b""
@@ -122,13 +130,14 @@ class SearchApi:
     def _embed_query(self, item: FeatureItem, params: Mapping[str, str], image: bytes) -> tuple[Vectors, list[str]]:
         """Return the query's embedding, and the warnings to display with its results."""
         if image or "text" in params:
+            model = self._watcher.contents.get_query_model(item)
             with self._model_lock:
                 if image:
-                    embedding, warnings = queries.embed_image_query(item, image)
+                    embedding, warnings = queries.embed_image_query(item, image, model)
                     self._loaded_spaces["image"] = item.space
                     return embedding, warnings
-                warning = queries.describe_truncation(item, params["text"])
-                embedding = queries.embed_text_queries(item, [params["text"]])[0]
+                warning = queries.describe_truncation(item, params["text"], model)
+                embedding = queries.embed_text_queries(item, [params["text"]], model)[0]
                 self._loaded_spaces["text"] = item.space
                 return embedding, [warning] if warning else []
         if not {"start", "end"} <= params.keys():
@@ -153,7 +162,7 @@ def _class_results_payload(
 
 
 def _similarity_results_payload(
-    item: FeatureItem, entries: Sequence[IndexEntry], query: Vectors, *, is_by_text: bool
+    item: FeatureItem, model: QueryModel | None, entries: Sequence[IndexEntry], query: Vectors, *, is_by_text: bool
 ) -> JsonObject:
     """Return the hits that are most similar to a query embedding, and a similarity curve for each of their videos."""
     ranked = rank_hits(entries, query[None])[0]
@@ -161,7 +170,7 @@ def _similarity_results_payload(
     spans = [hit_payload(best, alike) for best, *alike in groups]
     payload: JsonObject = {"spans": spans}
     # Some models, such as SigLIP, can convert the similarity to a text into the probability of a match.
-    to_probability = queries.load_probability_function(item) if is_by_text else None
+    to_probability = queries.load_probability_function(item, model) if is_by_text else None
     if to_probability:
         for span, (best, *_) in zip(spans, groups, strict=True):
             span["probability"] = to_probability(best.score)

@@ -36,16 +36,17 @@ def serve(
     announce: Callable[[str], object],
     segments: Sequence[str | PathLike[str]] = (),
     column_map: str | None = None,
+    feature: str | None = None,
 ) -> None:
     """Serve the viewer until interrupted, and pass its URL to `announce`.
 
     Unless `host` is a loopback address, the URL includes an access token. The default port is the first free one from
-    8642. Each of the `segments` files is displayed as a lane on the timeline.
+    8642. Each of the `segments` files is displayed as a lane on the timeline. `feature` is as for `search`.
 
     Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError if the folder has neither
     outputs nor a logged run.
     """
-    with prepare_server(folder, host=host, port=port, segments=segments, column_map=column_map) as (
+    with prepare_server(folder, host=host, port=port, segments=segments, column_map=column_map, feature=feature) as (
         url,
         server,
         listener,
@@ -66,6 +67,7 @@ def prepare_server(
     port: int | None = None,
     segments: Sequence[str | PathLike[str]] = (),
     column_map: str | None = None,
+    feature: str | None = None,
 ) -> Iterator[tuple[str, Server, socket.socket]]:
     """Yield the URL, the server (not yet running) and its listening socket."""
     try:
@@ -77,7 +79,7 @@ def prepare_server(
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     # List all outputs at once if there are segment tables, because their paths are checked against all videos.
     limit = None if segments else INITIAL_OUTPUTS
-    api = ViewerApi(FolderContents(folder, limit=limit), segments, column_map)
+    api = ViewerApi(FolderContents(folder, limit=limit, feature=feature), segments, column_map)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):

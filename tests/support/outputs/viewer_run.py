@@ -141,5 +141,6 @@ def text_encoder(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr("video_features.analysis.search.queries._text_encoder", lambda key: Embedder())
     monkeypatch.setattr(
-        "video_features.analysis.search.queries.supports_text_search", lambda saved: saved.output.feature == "clip"
+        "video_features.analysis.search.queries.supports_text_search",
+        lambda saved, model=None: saved.output.feature == "clip",
     )

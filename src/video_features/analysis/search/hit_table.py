@@ -110,7 +110,7 @@ def _group_by_query(hits: Sequence[Hit]) -> Iterator[tuple[str, list[Hit]]]:
 
 def _tabulate(hits: Sequence[Hit]) -> tuple[list[str], list[list[str]]]:
     """Return the headers and the cells for the hits of one query."""
-    extra_columns = [name for name in ("probability", "sentence") if name in hits[0].columns]
+    extra_columns = [name for name in ("probability", "sentence", "step", "text") if name in hits[0].columns]
     is_spoken = "sentence" in extra_columns  # spoken words have no best frame
     time_columns = ["start", "end"] if is_spoken else ["start", "end", "best"]
     rows = []
@@ -124,9 +124,9 @@ def _tabulate(hits: Sequence[Hit]) -> tuple[list[str], list[list[str]]]:
 
 
 def _format_extra(value: str | float) -> str:
-    """Format a sentence or a probability."""
-    if isinstance(value, str):
-        return value
+    """Format a text, the index of a time step, or a probability."""
+    if isinstance(value, str | int):
+        return " ".join(str(value).split())
     return f"{value:.1%}" if value >= 0.001 else "<0.1%"
 
 

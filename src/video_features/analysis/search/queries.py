@@ -1,6 +1,8 @@
 """Choose the saved features that a query can be compared with, and embed the query in their space.
 
 A query image is read as extraction would read it, so that the same pixels give the same embedding.
+
+The argument `model` is the model that the user has passed. Without it, only an installed model can embed a query.
 """
 
 from __future__ import annotations
@@ -39,13 +41,13 @@ from ...media.source import ReadOptions, SourceWarnings
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, shell_quote, to_message
-from ...models.registry import family
+from ...models.registry import family, names
 from ...outputs.readers.feature_set import VARYING_SHAPES_HINT, describe_default_key, report_averaged_layers
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
 from ...results.time_ranges import TimeRanges, find_steps
 from ...results.vectors import SPEECH, Vectors, l2_normalize, to_vectors
-from ...settings import unknown_name_message
+from ...settings import RunSettings, unknown_name_message
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
 from ...settings.shared import Group, list_settings
 from ...storage.caches.disk_cache import CacheMissError, cached_only
@@ -57,11 +59,13 @@ from ...storage.paths.locations import (
     to_local_path,
     why_not_a_file,
 )
-from ..classification.layer_keys import select_array
+from ..classification.layer_keys import get_array_key, select_array
 from ..saved_model import drop_timing_settings, restore_model_settings
 from .folder_items import FeatureItem, FolderItems, SpaceItems, list_keys
 from .indexed_output import CHUNK_ROWS, get_step_times
+from .query_model import QueryModel
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
+from .spoken_words import list_searched_texts
 
 if TYPE_CHECKING:
     from ...extraction import Extractor
@@ -92,14 +96,22 @@ class _ModelKey:
     feature: str
     settings: str
     fingerprint: str
+    query_model: QueryModel | None
 
     @classmethod
-    def from_output(cls, saved: FeatureItem, settings: dict[str, Any] | None = None) -> _ModelKey:
+    def from_output(
+        cls, saved: FeatureItem, model: QueryModel | None, settings: dict[str, Any] | None = None
+    ) -> _ModelKey:
         """Return the key of the model that computed an output. `settings` replaces the recorded settings."""
         if settings is None:
-            settings = _model_settings(saved)
+            settings = _model_settings(saved, model)
         fingerprint = saved.metadata.provenance.get_fingerprint() if saved.metadata else ""
-        return cls(saved.output.feature, json.dumps(settings), fingerprint)
+        return cls(_get_feature(saved, model), json.dumps(settings, default=str), fingerprint, model)
+
+    @property
+    def loaded(self) -> Extractor | None:
+        """The extractor that the user has passed, if any."""
+        return None if self.query_model is None else self.query_model.loaded
 
 
 def check_outputs(items: FolderItems) -> None:
@@ -116,16 +128,19 @@ def check_outputs(items: FolderItems) -> None:
         )
 
 
-def select_transcripts(items: FolderItems) -> list[FeatureItem]:
-    if items.transcripts:
-        items.index.warn_about_other_settings(saved.model for saved in items.transcripts)
-        return items.transcripts
+def select_transcripts(items: FolderItems, feature: str | None) -> list[FeatureItem]:
+    transcripts = list_searched_texts(items, feature)
+    if transcripts:
+        items.index.warn_about_other_settings(saved.model for saved in transcripts)
+        return transcripts
     root = items.index.root
     advice = _suggest_extraction(root, f"video-features extract {SPEECH}")
     raise SettingsError(f"{display_location(root)} has no transcripts; {advice}")
 
 
-def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str | None) -> SpaceItems:
+def select_embeddings(
+    items: FolderItems, queries: Sequence[Query], feature: str | None, model: QueryModel | None = None
+) -> SpaceItems:
     """Return the outputs of the model to search.
 
     The model must match `feature`, and be able to embed all queries. Raises SettingsError unless exactly one does.
@@ -138,15 +153,18 @@ def select_embeddings(items: FolderItems, queries: Sequence[Query], feature: str
     if items.key is not None:  # the user has chosen an array, such as a layer
         groups = _keep_with_key(groups, items.key)
     usable_groups = groups
-    if len(groups) > 1:  # with a single model, embedding the query gives a more specific error
+    if len(groups) > 1 and model is None:  # with a single model, embedding the query gives a more specific error
         usable_groups = [group for group in groups if _can_embed(group.first, queries)]
+    if len(usable_groups) > 1 and model is None and TextQuery in map(type, queries):
+        # An installed plug-in may have `embed_texts` for its own use, which must not make a search ambiguous.
+        usable_groups = [group for group in usable_groups if not _uses_embed_texts(group.first)] or usable_groups
     if len(usable_groups) == 1:
         items.index.warn_about_other_settings([usable_groups[0].first.model])
         _report_searched_array(usable_groups[0].first, is_default=items.key is None)
         return usable_groups[0]
     if not usable_groups:
         raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries))
-    raise _build_ambiguity_error(items.index.root, usable_groups)
+    raise _build_ambiguity_error(items.index.root, usable_groups, model)
 
 
 def _keep_with_key(spaces: Sequence[SpaceItems], key: str) -> list[SpaceItems]:
@@ -182,14 +200,16 @@ def _explain_unsupported_queries(root: Location, spaces: Sequence[SpaceItems], q
     needs = " and ".join(name for kind, name in kinds.items() if kind in map(type, queries))
     models = ", ".join(_list_models(spaces))
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
-    return f"{display_location(root)}: none of its models ({models}) can embed {needs}; {advice}"
+    hints = [_suggest_model_file(space.first) for space in spaces if space.first.output.feature not in names()]
+    cause = f"{display_location(root)}: none of its models ({models}) can embed {needs}"
+    return to_message(cause, hints=[either(*hints, advice)])
 
 
-def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems]) -> SettingsError:
+def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems], model: QueryModel | None) -> SettingsError:
     """Return the error for a folder in which several embedding spaces fit the queries."""
     folder = display_location(root)
     models = _list_models(spaces)
-    if len(models) > 1:
+    if len(models) > 1 and model is None:
         hint = Hint("choose one with {}", name_choices("feature", models))
         return SettingsError(f"{folder} has several features that fit the query", hints=[hint])
     # One model has several spaces. If their weights and settings (the fingerprint) agree, their shapes must differ.
@@ -202,18 +222,38 @@ def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems]) -> Sett
 
 
 @lru_cache(maxsize=256)
-def supports_text_search(saved: FeatureItem) -> bool:
+def supports_text_search(saved: FeatureItem, model: QueryModel | None = None) -> bool:
     """Return whether the model has a text encoder. No weights are loaded."""
-    feature = saved.output.feature
+    from ...extraction.own_text_encoder import uses_embed_texts
+
+    feature = _get_feature(saved, model)
     try:
-        settings = _model_settings(saved)
+        settings = _model_settings(saved, model)
         # Importing PyTorch takes seconds and 600 MB: avoid it for families without a text setting.
         has_text_setting = "pred_texts" in get_setting_names(family(feature).Settings)
-        with nullcontext() if has_text_setting else cached_only():
+        with nullcontext() if has_text_setting or model else cached_only():
             extractor = _build_extractor(feature, settings)
     except (VideoFeaturesError, ImportError, CacheMissError):  # a plug-in or an extra may not be installed
-        return False
-    return extractor.streams[0].load_text_encoder is not None
+        return model is not None  # the search then reports why the user's model fails
+    return extractor.vf_output_spec.has_text_encoder or uses_embed_texts(extractor)
+
+
+def _uses_embed_texts(saved: FeatureItem) -> bool:
+    from ...extraction.own_text_encoder import uses_embed_texts
+
+    return uses_embed_texts(_get_unloaded_extractor(_ModelKey.from_output(saved, None)))
+
+
+def explain_missing_model(saved: FeatureItem) -> Message | None:
+    """Return what to pass, if an output's model is not installed."""
+    if saved.output.feature in names():
+        return None
+    cause = f"the model {saved.output.feature} is not installed, and reading an output folder never runs a model file"
+    return to_message(cause, hints=[either(_suggest_model_file(saved), "install it as a plug-in")])
+
+
+def _suggest_model_file(saved: FeatureItem) -> Hint:
+    return Hint("pass the file that defines {} as {feature}", saved.output.feature, feature="FILE.py")
 
 
 @lru_cache(maxsize=256)
@@ -226,20 +266,22 @@ def has_classifier(saved: FeatureItem) -> bool:
     return False
 
 
-def compute_query_vectors(index: OutputIndex, saved: FeatureItem, queries: Sequence[Query]) -> Vectors:
+def compute_query_vectors(
+    index: OutputIndex, saved: FeatureItem, queries: Sequence[Query], model: QueryModel | None = None
+) -> Vectors:
     """Return one vector per query, (Q, D), in the embedding space of an output."""
     vectors: dict[Query, Vectors] = {}
     texts = [query for query in queries if isinstance(query, TextQuery)]
     if texts:
-        vectors.update(zip(texts, embed_text_queries(saved, [query.label for query in texts]), strict=True))
+        vectors.update(zip(texts, embed_text_queries(saved, [query.label for query in texts], model), strict=True))
     for query in queries:
         try:
             if isinstance(query, ImageQuery):
-                vectors[query], warnings = embed_image_query(saved, query.image)
+                vectors[query], warnings = embed_image_query(saved, query.image, model)
                 for warning in warnings:
                     log.warning("%s: %s", escape_unprintable(query.label), warning)
             elif isinstance(query, MomentQuery):
-                vectors[query] = _embed_moment(index, saved, query.video)
+                vectors[query] = _embed_moment(index, saved, query.video, model)
             check_query_vector(saved, vectors[query])
         except SettingsError as error:
             raise SettingsError(Message("{}: {}", escape_unprintable(query.label), error)) from error
@@ -248,40 +290,45 @@ def compute_query_vectors(index: OutputIndex, saved: FeatureItem, queries: Seque
 
 def check_query_vector(saved: FeatureItem, vector: Vectors) -> None:
     if len(vector) != saved.dim:
-        raise SettingsError(f"the embeddings have {saved.dim} dimensions, but the query has {len(vector)}")
+        shapes = saved.output.metadata.shapes
+        hints = [Hint("use {key}", key=key) for key in shapes if shapes[key][1:] == [len(vector)]]
+        cause = f"the embeddings have {saved.dim} dimensions, but the query has {len(vector)}"
+        raise SettingsError(cause, hints=hints[:1])
 
 
-def load_probability_function(saved: FeatureItem) -> Callable[[float], float] | None:
+def load_probability_function(saved: FeatureItem, model: QueryModel | None = None) -> Callable[[float], float] | None:
     """Return a function from a text's cosine similarity to a match probability, or None for an uncalibrated model."""
-    calibration = _text_encoder(_ModelKey.from_output(saved)).calibration
+    calibration = _text_encoder(_ModelKey.from_output(saved, model)).calibration
     if calibration is None or calibration.bias is None or not calibration.is_cosine:
         return None
     scale, bias = calibration.scale, calibration.bias
     return lambda cosine: float(np.exp(-np.logaddexp(0, -(scale * cosine + bias))))  # a sigmoid that cannot overflow
 
 
-def embed_text_queries(saved: FeatureItem, texts: Sequence[str]) -> Vectors:
+def embed_text_queries(saved: FeatureItem, texts: Sequence[str], model: QueryModel | None = None) -> Vectors:
     """Embed texts with the text encoder of the model that computed `saved`. Returns (texts, D)."""
     from .text_embeddings import TEXT_BATCH_SIZE
 
-    encode = _text_encoder(_ModelKey.from_output(saved))
-    # The text encoder matches only the model's first array. `array_key` is set if another array was chosen.
-    if saved.array_key:
+    encode = _text_encoder(_ModelKey.from_output(saved, model))
+    # A built-in text encoder matches only the model's first array. `array_key` is set if another array was chosen.
+    if saved.array_key and not encode.is_own:
         first_key = next(iter(saved.output.metadata.shapes))
         raise SettingsError(
             f"{saved.model} embeds texts only for {first_key}", hints=[Hint("use {key}", key=first_key)]
         )
-    _warn_if_weights_changed(saved)
+    _warn_if_model_changed(saved, model)
     starts = range(0, len(texts), TEXT_BATCH_SIZE)
     return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
 
 
-def describe_truncation(saved: FeatureItem, text: str) -> str | None:
+def describe_truncation(saved: FeatureItem, text: str, model: QueryModel | None = None) -> str | None:
     """Return the warning that `embed_text_queries` logs if a text is too long."""
-    return _text_encoder(_ModelKey.from_output(saved)).describe_truncation([text])
+    return _text_encoder(_ModelKey.from_output(saved, model)).describe_truncation([text])
 
 
-def embed_image_query(saved: FeatureItem, image: str | bytes | Image.Image) -> tuple[Vectors, list[str]]:
+def embed_image_query(
+    saved: FeatureItem, image: str | bytes | Image.Image, model: QueryModel | None = None
+) -> tuple[Vectors, list[str]]:
     """Return the embedding of an image, and the warnings about it. See `_read_query_image`.
 
     This fails for models that need a clip of several frames.
@@ -289,20 +336,35 @@ def embed_image_query(saved: FeatureItem, image: str | bytes | Image.Image) -> t
     if not saved.is_visual:
         raise SettingsError(f"{saved.model} is an audio model: choose a visual feature to search by image")
     # Embed the image as a one-frame video, with the settings of `saved` except for those that need a real video.
-    settings = {name: value for name, value in _model_settings(saved).items() if name not in VIDEO_SETTINGS}
-    feature = saved.output.feature
+    settings = {name: value for name, value in _model_settings(saved, model).items() if name not in VIDEO_SETTINGS}
+    feature = _get_feature(saved, model)
     settings = drop_timing_settings(feature, settings)
     parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=feature)
     frame, warnings = _read_query_image(image, ReadOptions.of(parsed))  # a bad image fails before the model is loaded
-    extractor = _get_loaded_extractor(_ModelKey.from_output(saved, settings))
-    _warn_if_weights_changed(saved)
+    extractor = _get_loaded_extractor(_ModelKey.from_output(saved, model, settings))
+    _warn_if_model_changed(saved, model)
     try:
-        features = saved.select_searched(extractor.extract(frame[None], source_fps=1))
+        features = extractor.extract(frame[None], source_fps=1)
     except MediaError as error:
         if saved.is_frame_wise:
             raise
         raise SettingsError(f"{saved.model} embeds clips, not images: search with a moment of a video") from error
-    return to_vectors(features, next(iter(features.values)))[0], warnings
+    features = _select_query_array(saved, features)
+    if not saved.output.metadata.is_from_video_model:
+        return to_vectors(features, next(iter(features.values)))[0], warnings
+    if len(features) > 1:
+        warnings.append(f"{saved.model} returns {len(features)} embeddings for the image, so their mean is searched")
+    return embed_span_query([features], 0, math.inf), warnings
+
+
+def _select_query_array(saved: FeatureItem, features: Features) -> Features:
+    """Return the searched array of the features that a model has just computed for a query."""
+    if not len(features):
+        raise SettingsError(f"{saved.model} finds nothing to embed in it", hints=["choose another example"])
+    key = get_array_key(saved.output, saved.searched_key)
+    if key not in features.values:
+        raise SettingsError(f"{saved.model} no longer returns {key}", hints=["pass the model that saved the features"])
+    return select_array(saved.output, features, saved.searched_key)
 
 
 def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vectors:
@@ -330,7 +392,7 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
     return l2_normalize(total)
 
 
-def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vectors:
+def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video, model: QueryModel | None) -> Vectors:
     """Embed a time range of a video with the model of `saved`. The video's saved embeddings are used if it has any."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
@@ -352,26 +414,39 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video) -> Vecto
             f"no such file, nor a video in the searched folder; give a path, or a name like {example}"
         )
     # The video has no saved embeddings, so run the model on the time range, and average all resulting embeddings.
-    extractor = _get_loaded_extractor(_ModelKey.from_output(saved))
-    _warn_if_weights_changed(saved)
-    return embed_span_query([select_array(saved.output, extractor.extract(video), saved.searched_key)], 0, math.inf)
+    extractor = _get_loaded_extractor(_ModelKey.from_output(saved, model))
+    _warn_if_model_changed(saved, model)
+    return embed_span_query([_select_query_array(saved, extractor.extract(video))], 0, math.inf)
 
 
-def _model_settings(saved: FeatureItem) -> dict[str, Any]:
+def _get_feature(saved: FeatureItem, model: QueryModel | None) -> str:
+    return saved.output.feature if model is None else model.feature
+
+
+def _model_settings(saved: FeatureItem, model: QueryModel | None = None) -> dict[str, Any]:
     if saved.metadata is None:
         raise SettingsError(f"{saved.title}: the features have no metadata that names their model")
+    if model is not None:
+        return model.choose_settings(saved.metadata.provenance)
+    problem = explain_missing_model(saved)
+    if problem is not None:
+        raise SettingsError(problem)
     return restore_model_settings(saved.metadata.provenance)
 
 
 @lru_cache(maxsize=16)  # warn once
-def _warn_if_weights_changed(saved: FeatureItem) -> None:
-    """Warn if the model's name now refers to a different checkpoint than during extraction."""
+def _warn_if_model_changed(saved: FeatureItem, model: QueryModel | None) -> None:
+    """Warn if the user has passed another model, or the model's name now refers to a different checkpoint."""
+    if model is not None:
+        extractor = _get_unloaded_extractor(_ModelKey.from_output(saved, model))
+        model.warn_if_different(saved.output.metadata.provenance, extractor)
+        return
     recorded = saved.metadata.provenance.weights if saved.metadata else {}
     if not recorded:
         return
-    extractor = _get_unloaded_extractor(_ModelKey.from_output(saved))
-    stream = extractor.streams[0]
-    if stream.key in recorded and recorded[stream.key].sha256 != extractor.vf_get_host(stream).local_weights.sha256:
+    extractor = _get_unloaded_extractor(_ModelKey.from_output(saved, model))
+    current = extractor.describe_weights()
+    if any(recorded[key].sha256 != current[key].sha256 for key in recorded.keys() & current.keys()):
         message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
         log.warning(message, saved.model)
 
@@ -385,21 +460,29 @@ def _build_extractor(feature: str, settings: dict[str, Any]) -> Extractor:
 # Each of the next three functions keeps its most recent model in memory.
 @lru_cache(maxsize=1)
 def _get_unloaded_extractor(key: _ModelKey) -> Extractor:
-    return _build_extractor(key.feature, json.loads(key.settings))
+    return key.loaded or _build_extractor(key.feature, json.loads(key.settings))
 
 
 @lru_cache(maxsize=1)
 def _text_encoder(key: _ModelKey) -> TextEmbedder:
+    from ...extraction.own_text_encoder import uses_embed_texts
     from .text_embeddings import TextEmbedder
 
-    return TextEmbedder(_get_unloaded_extractor(key))
+    extractor = _get_unloaded_extractor(key)
+    if not extractor.streams and key.loaded is None and uses_embed_texts(extractor):
+        extractor = _get_loaded_extractor(key)  # a `VideoModel` embeds texts and images with one copy of its model
+    return TextEmbedder(extractor)
 
 
 @lru_cache(maxsize=1)
 def _get_loaded_extractor(key: _ModelKey) -> Extractor:
     from ...models.loading import load_extractor
 
-    return load_extractor(_build_extractor(key.feature, json.loads(key.settings)))
+    extractor = _build_extractor(key.feature, json.loads(key.settings))
+    if key.loaded is None:
+        return load_extractor(extractor)
+    extractor.vf_borrow_models(key.loaded)
+    return load_extractor(extractor, RunSettings(device=str(key.loaded.vf_device)))
 
 
 def _read_query_image(image: str | bytes | Image.Image, options: ReadOptions) -> tuple[RGB, list[str]]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import heapq
 import logging
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
@@ -37,6 +37,8 @@ class SearchHit:
     label: str = ""
     sentence: str = ""  # in which the words were spoken
     embedding: Vectors | None = field(default=None, compare=False)  # of the best step, from the index
+    step: int | None = None  # the index of the best step in its output
+    text: str = ""  # the saved text of the best step
 
     @classmethod
     def from_steps(cls, entry: IndexEntry, first: int, last: int, best: int, score: float = 0) -> SearchHit:
@@ -119,16 +121,18 @@ def _iter_output_hits(output: IndexedOutput, direction: Vectors, merge: bool) ->
     each time step is a hit.
     """
     try:
-        scored = ScoredSteps.compute(output.item.select_searched(output.item.output.load()), direction)
+        features = output.item.select_searched(output.item.output.load())
+        scored = ScoredSteps.compute(features, direction)
     except OutputError as error:  # deleted or rewritten since it was listed
         log.warning("not searched: %s", error)
         return
+    texts = features.texts
+    del features  # many of these generators are suspended at once
     scores, starts, ends = scored.scores, scored.starts, scored.ends
     hit_ranges = scored.iter_moments() if merge else scored.iter_steps()
     for step, start, end in hit_ranges:
         best_frame_seconds = output.item.get_frame_seconds(float(starts[step]), float(ends[step]))
         video = output.item.video
         end = float(video.limit_end(start, end))
-        yield SearchHit(
-            video, float(start), end, best_frame_seconds, float(scores[step]), embedding=output.vector(step)
-        )
+        hit = SearchHit(video, float(start), end, best_frame_seconds, float(scores[step]))
+        yield replace(hit, embedding=output.vector(step), step=step, text="" if texts is None else texts[step])

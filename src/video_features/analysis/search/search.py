@@ -37,6 +37,7 @@ from .queries import (
     select_embeddings,
     select_transcripts,
 )
+from .query_model import FeatureInput, QueryModel, open_query_model
 from .query_parsing import (
     ImageInput,
     ImageQuery,
@@ -49,7 +50,7 @@ from .query_parsing import (
     read_queries,
 )
 from .ranking import SearchHit, rank_hits
-from .spoken_words import FOLDING_VERSION, compile_phrase, find_phrase_in_all, load_folded_text
+from .spoken_words import TEXT_CHUNK, compile_phrase, find_phrase_in_all, load_folded_text
 
 log = logging.getLogger(__name__)
 
@@ -64,6 +65,7 @@ COLUMNS = ("query", "rank", "score", "best_seconds")
 class _Options:
     top: int | None
     feature: str | None
+    query_model: QueryModel | None
     min_score: float
     min_probability: float | None
     merge: bool
@@ -81,7 +83,7 @@ def search(
     said: str | Sequence[str] | None = None,
     queries: str | PathLike[str] | None = None,
     top: int | None = None,
-    feature: str | None = None,
+    feature: FeatureInput | None = None,
     key: str | None = None,
     min_score: float | None = None,
     min_probability: float | None = None,
@@ -108,11 +110,13 @@ def search(
         image: A path, a PIL image or a uint8 RGB array (H, W, 3). It needs a model that embeds single frames.
         like: A moment: "a.mp4@12", "a.mp4@12-15", a whole video, a `Video` or an earlier hit. A video that is not in
             the folder is embedded first.
-        said: A word or a phrase to find in the outputs of `speech`, regardless of case, accents and punctuation.
+        said: A word or a phrase to find, regardless of case, accents and punctuation. It is searched in the saved
+            texts of `feature`, or else in the outputs of `speech`, or else in all saved texts.
         queries: A file with one text per line, or JSON Lines or CSV with `query`, `image`, `like` or `said`.
         top: The maximum number of hits per query. By default, 10; `said` queries return all their hits.
         feature: Which feature to search, if several in the folder support the queries: a feature name, a model name, or
-            a well-known name such as "siglip".
+            a well-known name such as "siglip". To embed queries with your own model, pass its file, its class or an
+            extractor from `load`.
         key: The array or the saved layer to search, such as "flow" or "layer8". By default, the first embedding.
         min_score: Omit hits with a lower score.
         min_probability: For text queries, omit hits with a lower match probability. This needs a calibrated model such
@@ -128,7 +132,8 @@ def search(
         The hits of each query, best first. Hits of `said` are ordered by video and time instead. Besides `path`,
         `start_seconds` and `end_seconds`, each hit has `query`, `rank`, `score` and `best_seconds`, the time of its
         best frame. A text's hits have a `probability` if the model is calibrated. Hits of `said` have a `sentence`,
-        and their score is the mean probability of the words.
+        and their score is the mean probability of spoken words, or 1 for other texts. If you pass a `VideoModel` as
+        `feature`, its hits have the index of their best time `step`, and that step's `text` if texts were saved.
 
     Raises:
         SettingsError: An argument is invalid, or no single feature fits the queries.
@@ -149,8 +154,10 @@ def search(
     guard = WriteGuard(folder_inputs(folder), queries, *_list_query_inputs(all_queries))
     guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
-    options = _Options(top, feature, lowest, min_probability, merge, pad_seconds, progress)
-    hits_by_query = _search_folder(FolderItems(load_index(folder), is_lazy=True, key=key), all_queries, options)
+    selector, query_model = open_query_model(feature, folder)
+    items = FolderItems(load_index(folder), is_lazy=True, key=key)
+    options = _Options(top, selector, query_model, lowest, min_probability, merge, pad_seconds, progress)
+    hits_by_query = _search_folder(items, all_queries, options)
     _warn_about_unmatched(all_queries, hits_by_query)
     table = HitTable(chain.from_iterable(hits_by_query[query] for query in all_queries), COLUMNS)
     if output is not None:
@@ -202,10 +209,13 @@ def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Optio
     embedded = [query for query in queries if not isinstance(query, SpokenQuery)]
     with closing(IndexCache(index.root)) as cache:
         if spoken:
-            transcripts = select_transcripts(items)
+            transcripts = select_transcripts(items, options.feature)
+            if not embedded and not transcripts[0].output.matches(options.feature):
+                searched = " and ".join(dict.fromkeys(saved.model for saved in transcripts))
+                log.warning("%s has no texts from %r, so searching %s", index.name, options.feature, searched)
             hits_by_query.update(_search_transcripts(index, transcripts, spoken, cache, options))
         if embedded:
-            selected = select_embeddings(items, embedded, options.feature)
+            selected = select_embeddings(items, embedded, options.feature, options.query_model)
             hits_by_query.update(_search_embeddings(index, selected, embedded, cache, options))
     hit_paths = {hit.path for hits in hits_by_query.values() for hit in hits}
     index.warn_about_missing()
@@ -223,7 +233,7 @@ def _search_transcripts(
 ) -> Iterator[tuple[Query, list[Hit]]]:
     """Yield each query with its hits in the saved transcripts, ignoring case, accents and punctuation."""
     patterns = [compile_phrase(query.label) for query in queries]
-    uncached = _list_uncached(index, outputs, cache, FOLDING_VERSION)
+    uncached = _list_uncached(index, outputs, cache, TEXT_CHUNK)
     add_to_cache = partial(load_folded_text, cache=cache)
     readable = _index_readable(index.root, outputs, uncached, add_to_cache, options.progress)
     for query, pattern in zip(queries, patterns, strict=True):
@@ -241,9 +251,10 @@ def _search_embeddings(
     options: _Options,
 ) -> Iterator[tuple[Query, list[Hit]]]:
     """Yield each query with its best hits among the outputs of one embedding space. Indexes new outputs first."""
-    vectors = compute_query_vectors(index, space.first, queries)  # first, to report a faulty query before indexing
+    # Embed the queries first, to report a faulty query before indexing.
+    vectors = compute_query_vectors(index, space.first, queries, options.query_model)
     has_text = any(isinstance(query, TextQuery) for query in queries)
-    to_probability = load_probability_function(space.first) if has_text else None
+    to_probability = load_probability_function(space.first, options.query_model) if has_text else None
     if options.min_probability and to_probability is None:
         raise SettingsError(
             Message("{min_probability} needs a calibrated model such as SigLIP"), hints=[Hint("use {min_score}")]
@@ -262,7 +273,18 @@ def _search_embeddings(
             if isinstance(query, TextQuery) and to_probability is not None:
                 yield query, _to_probable_rows(query, hits, to_probability, options)
             else:
-                yield query, [_to_row(query, rank, hit, options) for rank, hit in enumerate(hits, 1)]
+                rows = [
+                    _to_row(query, rank, hit, options, **_describe_step(space.first, hit, options))
+                    for rank, hit in enumerate(hits, 1)
+                ]
+                yield query, rows
+
+
+def _describe_step(saved: FeatureItem, hit: SearchHit, options: _Options) -> dict[str, object]:
+    """Return the columns that identify a hit's best step. The steps of a `VideoModel`, such as boxes, share times."""
+    if options.query_model is None or not saved.output.metadata.is_from_video_model:
+        return {}
+    return {"step": hit.step, "text": hit.text} if saved.output.has_texts else {"step": hit.step}
 
 
 def _list_uncached(index: OutputIndex, outputs: Sequence[Searched], cache: IndexCache, chunk: int) -> list[Searched]:

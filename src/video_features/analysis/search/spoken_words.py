@@ -1,4 +1,4 @@
-"""Find words and phrases in transcripts, regardless of case, accents and punctuation.
+"""Find words and phrases in transcripts and other saved texts, regardless of case, accents and punctuation.
 
 Transcripts and queries are normalized ("folded") to lowercase letters, digits and spaces. Any other character becomes a
 hyphen:
@@ -26,10 +26,19 @@ from itertools import accumulate, pairwise
 
 from ...errors import OutputError, SettingsError, short_repr
 from ...results import Features
-from ...results.transcript import UNSPACED_CHARACTER, get_words, make_phrase, restore_spacing, split_sentences
-from ...results.vectors import SPEECH, to_vectors
+from ...results.transcript import (
+    SENTENCE_PAUSE_SECONDS,
+    UNSPACED_CHARACTER,
+    get_words,
+    join_words,
+    make_phrase,
+    restore_spacing,
+    split_sentences,
+)
+from ...results.vectors import SENTENCES, SPEECH, to_vectors
 from ...storage.caches.index_cache import IndexCache
-from .folder_items import FeatureItem, VideoItem
+from .folder_items import FeatureItem, FolderItems, VideoItem
+from .moment_ranges import TIME_TOLERANCE
 from .ranking import SearchHit, drop_repeated_hits
 
 # Latin, Greek and Cyrillic accents, and the optional vowels of Hebrew and Arabic. Other marks are parts of letters.
@@ -65,7 +74,10 @@ DECIMAL_COMMA_LANGUAGE = re.compile(
     "af|az|be|bg|bs|ca|cs|da|de|el|es|et|eu|fi|fo|fr|gl|hr|hu|hy|id|is|it|ka|kk|lb|lt|lv|mk|nl|nn|no|pl|pt|ro|ru|sk|sl|"
     "sq|sr|sv|tr|uk|uz|vi"
 )
-FOLDING_VERSION = 1  # the version of the text normalization; part of the cache key of a transcript
+# The chunk of the index cache that has an output's folded text. Its embeddings have the chunks from -1 up. Lower this
+# number when the folding changes.
+TEXT_CHUNK = -2
+PHRASE_BARRIER = " \n "  # ends a word, and no pattern matches it
 
 
 @dataclass(frozen=True)
@@ -124,16 +136,35 @@ def _get_gap_pattern(before: str, separators: str, after: str) -> str:
     return "[ -]+" if separators else "-*"
 
 
+def list_searched_texts(items: FolderItems, feature: str | None) -> list[FeatureItem]:
+    """Return the outputs to find words in: the texts of `feature`, or else the transcripts, or else all texts."""
+    if feature is None and items.transcripts:
+        return items.transcripts
+    outputs = enumerate(items.index.listing.outputs)
+    unchosen = items.index.listing.find_unchosen()
+    with_texts = [items.get(position) for position, output in outputs if output.has_texts and position not in unchosen]
+    requested = [saved for saved in with_texts if saved.output.matches(feature)]
+    if items.transcripts:  # which have the same words as their sentences, with exact times
+        requested = [saved for saved in requested if not _has_spoken_sentences(saved)]
+    return requested or items.transcripts or with_texts
+
+
+def _has_spoken_sentences(saved: FeatureItem) -> bool:
+    """Return whether an output's texts are copied from a transcript. A `VideoModel` may have returned its own."""
+    metadata = saved.output.metadata
+    return metadata.provenance.settings.get("segments") == SENTENCES and not metadata.is_from_video_model
+
+
 def load_folded_text(saved: FeatureItem, cache: IndexCache) -> str:
     """Return an output's transcript with case, accents and punctuation normalized. The result is cached.
 
     Raises OutputError if the output has to be read and is unreadable.
     """
-    content = cache.get(saved.version, FOLDING_VERSION)
+    content = cache.get(saved.version, TEXT_CHUNK)
     if content is None:
         speech = saved.output.load()
         content = _get_number_style(speech).fold("".join(_fold_words(speech))).encode()
-        cache.put(saved.version, FOLDING_VERSION, content)
+        cache.put(saved.version, TEXT_CHUNK, content)
     return content.decode()
 
 
@@ -163,30 +194,48 @@ def find_phrase_in_all(
 
 
 def _find_phrase(saved: FeatureItem, patterns: PhrasePatterns, cache: IndexCache) -> Iterator[SearchHit]:
-    """Yield each time that a phrase is said in a `speech` output. The score is the mean probability of its words."""
+    """Yield each occurrence of a phrase in an output's texts."""
     # Search the cached, normalized ("folded") text first, to avoid loading a transcript that has no match.
     folded = load_folded_text(saved, cache)
     if not any(pattern.search(folded) for pattern in set(patterns.values())):
         return
-    speech = saved.output.load()
-    words = _fold_words(speech)
+    features = saved.output.load()
+    words = _fold_words(features)
     word_ends = list(accumulate(map(len, words)))  # in the folded text
-    sentences = split_sentences(speech)
-    sentence_stops = [sentence.words.stop for sentence in sentences]
-    style = _get_number_style(speech)  # whether the language writes 2.5 or 2,5
+    style = _get_number_style(features)  # whether the language writes 2.5 or 2,5
     matches = patterns[style].finditer(style.fold("".join(words)))
     # A stored word may hold several matches: "ha-ha".
     # Convert each match's character offsets to the indices of its first and last word, without duplicates.
     word_ranges = dict.fromkeys(
         (bisect_right(word_ends, match.start()), bisect_right(word_ends, match.end() - 1)) for match in matches
     )
+    if features.feature == SPEECH:
+        yield from _iter_spoken_hits(saved.video, features, word_ranges)
+    else:
+        # Several time steps may have the same text and times, such as two boxes of one class in a frame.
+        yield from dict.fromkeys(_to_text_hit(saved.video, features, first, last) for first, last in word_ranges)
+
+
+def _to_text_hit(video: VideoItem, features: Features, first: int, last: int) -> SearchHit:
+    """Return the hit for the texts of consecutive time steps. They have no probability, so the score is 1."""
+    start, end = float(features.start_seconds[first]), float(features.end_seconds[last])
+    text = join_words(get_words(features)[first : last + 1])
+    return SearchHit(video, start, end, (start + end) / 2, score=1.0, sentence=" ".join(text.split()))
+
+
+def _iter_spoken_hits(
+    video: VideoItem, speech: Features, word_ranges: Iterable[tuple[int, int]]
+) -> Iterator[SearchHit]:
+    """Yield a hit for each (first word, last word) of a transcript. The score is the mean probability of its words."""
+    sentences = split_sentences(speech)
+    sentence_stops = [sentence.words.stop for sentence in sentences]
     for first, last in word_ranges:
         first_sentence, last_sentence = (sentences[bisect_right(sentence_stops, word)] for word in (first, last))
         context = make_phrase(speech, range(first_sentence.words.start, last_sentence.words.stop))
         phrase = make_phrase(speech, range(first, last + 1))
         start, end = phrase.start_seconds, phrase.end_seconds
         score = float(to_vectors(speech, SPEECH, slice(first, last + 1)).mean())
-        yield SearchHit(saved.video, start, end, (start + end) / 2, score, sentence=context.text)
+        yield SearchHit(video, start, end, (start + end) / 2, score, sentence=context.text)
 
 
 def _get_number_style(speech: Features) -> NumberStyle:
@@ -195,8 +244,22 @@ def _get_number_style(speech: Features) -> NumberStyle:
     return DECIMAL_COMMA if DECIMAL_COMMA_LANGUAGE.fullmatch(languages[0]) and not is_translated else DECIMAL_POINT
 
 
-def _fold_words(speech: Features) -> list[str]:
-    return list(map(_fold, restore_spacing(get_words(speech))))
+def _fold_words(features: Features) -> list[str]:
+    """Return the folded text of each time step, with the separator before it."""
+    texts = get_words(features)
+    if features.feature == SPEECH:
+        return list(map(_fold, restore_spacing(texts)))
+    separators = (" " if _continues_phrase(features, step) else PHRASE_BARRIER for step in range(len(texts)))
+    return [separator + _fold(text) for separator, text in zip(separators, texts, strict=True)]
+
+
+def _continues_phrase(features: Features, step: int) -> bool:
+    """Return whether a time step and the previous step are successive words, and not two slides or boxes."""
+    if step == 0:
+        return False
+    are_words = all(len(text.split()) == 1 for text in get_words(features)[step - 1 : step + 1])
+    pause_seconds = features.start_seconds[step] - features.end_seconds[step - 1]
+    return are_words and -TIME_TOLERANCE <= pause_seconds < SENTENCE_PAUSE_SECONDS
 
 
 @lru_cache(maxsize=1 << 14)

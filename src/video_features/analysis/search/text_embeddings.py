@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import PurePath
 from typing import Any
 from zipfile import BadZipFile, ZipFile
@@ -13,14 +13,18 @@ from zipfile import BadZipFile, ZipFile
 import numpy as np
 
 from ...errors import SettingsError, short_repr
-from ...extraction import Extractor, Stream, normalize_embeddings
+from ...extraction import Extractor, normalize_embeddings
 from ...extraction.layers.selection import OutputSelection
+from ...extraction.own_text_encoder import OwnTextEncoder, find_embed_texts, uses_embed_texts
 from ...extraction.predictions.zero_shot import Calibration, to_unit_length
+from ...extraction.whole_video.video_extractor import VideoExtractor
 from ...inputs.tables.cells import TableRow, cell_text
 from ...inputs.tables.column_mapping import format_columns
 from ...inputs.tables.table_readers import read_text_table
-from ...messages import Message, either
+from ...messages import Hint, Message, either
+from ...models.custom.model_file import FILE_ARGUMENT
 from ...results.vectors import Vectors
+from ...runtimes.devices import CPU, choose_device
 from ...storage import Storage
 from ...storage.mounts import find_forbidden_characters
 from ...storage.paths.locations import display_location
@@ -32,37 +36,51 @@ log = logging.getLogger(__name__)
 TEXT_BATCH_SIZE = 256
 QUERY_COLUMNS = ("qid", "query")
 MAX_QID_BYTES = 200  # file systems allow 255 per name
+EMBED_TEXTS_HINTS = either(
+    "add `embed_texts(self, model, texts)` to its class", Hint("find words in saved texts with {said}")
+)
 
 
 class TextEmbedder:
     """Embeds texts as (n, D), in the space of an extractor's features. The extractor's weights need not be loaded.
 
+    Args:
+        device: Where to load a `VideoModel`. Other text encoders run on the CPU.
+
     Attributes:
+        is_own: Whether the text encoder is the method `embed_texts` of a user's model.
         calibration: The model's logit scale and bias, or None if its text encoder has none.
 
     Raises:
         SettingsError: The model has no text encoder.
     """
 
-    def __init__(self, extractor: Extractor) -> None:
-        self._stream, self._encode = _load_text_tower(extractor)
+    def __init__(self, extractor: Extractor, device: str | None = None) -> None:
+        self._extractor = extractor
+        self._encode = _load_text_encoder(extractor, device)
+        self.is_own = isinstance(self._encode, OwnTextEncoder)
         self.calibration: Calibration | None = getattr(self._encode, "calibration", None)
 
     def __call__(self, texts: Sequence[str]) -> Vectors:
-        return np.asarray(self._stream.postprocess(self._encode(texts), ()), np.float32)
+        embeddings = self._encode(texts)
+        if self.is_own:  # its stream's `postprocess` expects the outputs of the forward pass
+            is_normalized = any(stream.is_normalized for stream in self._extractor.streams)
+            return to_unit_length(embeddings) if is_normalized else embeddings
+        return np.asarray(self._extractor.streams[0].postprocess(embeddings, ()), np.float32)
 
     def embed_tokens(self, texts: Sequence[str]) -> list[Vectors]:
         """Return the last hidden state of each text, (tokens, width). The setting `normalize` applies to each token."""
-        _check_has_tokens(self._stream, self._encode)
+        _check_has_tokens(self._extractor, self._encode)
         warning = self.describe_truncation(texts)
         if warning:
             log.warning(warning)
         states: list[Vectors] = self._encode.tokens(texts)
-        return list(map(to_unit_length, states)) if self._stream.postprocess is normalize_embeddings else states
+        normalizes = self._extractor.streams[0].postprocess is normalize_embeddings
+        return list(map(to_unit_length, states)) if normalizes else states
 
     def embed_with_tokens(self, texts: Sequence[str]) -> Iterator[tuple[Vectors, Vectors]]:
         """Return each text's embedding (D,) and last hidden state (tokens, width), neither of them normalized."""
-        _check_has_tokens(self._stream, self._encode)
+        _check_has_tokens(self._extractor, self._encode)
         if not hasattr(self._encode, "embed_with_tokens"):  # a plug-in's encoder
             return zip(self._encode(texts), self._encode.tokens(texts), strict=True)
         warning = self.describe_truncation(texts)
@@ -124,13 +142,16 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
 
 
 def checkpoint_inputs(extractor: Extractor) -> LazyInputs:
-    """Return a model's checkpoint files, for a `WriteGuard` to protect."""
-    return LazyInputs(lambda: [extractor.vf_get_host(stream).local_weights.path for stream in extractor.streams])
+    """Return a model's checkpoints and its Python file, for a `WriteGuard` to protect."""
+    argument = FILE_ARGUMENT.fullmatch(extractor.vf_model_file)
+    code = [] if argument is None else [argument["path"]]
+    return LazyInputs(lambda: code + [weights.file for weights in extractor.provenance().weights.values()])
 
 
-def _check_has_tokens(stream: Stream, encode: Any) -> None:
+def _check_has_tokens(extractor: Extractor, encode: Any) -> None:
     if not hasattr(encode, "tokens"):
-        raise SettingsError(f"{stream.model} has no per-token text features; use clip")
+        model = extractor.streams[0].model if extractor.streams else extractor.name
+        raise SettingsError(f"{model} has no per-token text features; use clip")
 
 
 def _is_query_file(storage: Storage, name: str) -> bool:
@@ -187,8 +208,16 @@ def _check_file_names(qids: Collection[str], storage: Storage) -> None:
             return
 
 
-def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
-    """Return the extractor's first stream and its text encoder. Raises SettingsError if it has no text encoder."""
+def _load_text_encoder(extractor: Extractor, device: str | None) -> Any:
+    """Return a function from texts to embeddings. Raises SettingsError if the model has no text encoder."""
+    if isinstance(extractor, VideoExtractor):
+        extractor.ensure_loaded()
+        embed_texts = find_embed_texts(extractor.functions)
+        if embed_texts is None:
+            raise SettingsError(f"{extractor.name} has no text encoder", hints=[EMBED_TEXTS_HINTS])
+        if extractor.vf_device is None:
+            extractor.load_on(choose_device(device))
+        return OwnTextEncoder(embed_texts, extractor.model, extractor.vf_device or CPU)
     stream = extractor.streams[0]
     if stream.load_text_encoder is None:
         requested = extractor.requested_settings or extractor.settings
@@ -198,6 +227,8 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
             cause = Message("{} has no text encoder for {}", stream.model, selection.setting)
             hints = either("extract the default embedding of a model such as clip", "search by an image or a moment")
             raise SettingsError(cause, hints=[hints])
+        if stream.vf_model_slot.is_custom and not selection.pool:
+            raise SettingsError(f"{extractor.name} has no text encoder", hints=[EMBED_TEXTS_HINTS])
         raise SettingsError(
             Message("{} has no text encoder, or none for this {pool}", stream.model),
             hints=[
@@ -205,4 +236,6 @@ def _load_text_tower(extractor: Extractor) -> tuple[Stream, Any]:
                 "with X-CLIP or VideoPrism LVT"
             ],
         )
-    return stream, extractor.vf_get_host(stream).text_encoder
+    host = extractor.vf_get_host(stream)
+    with host.load_options.apply() if uses_embed_texts(extractor) else nullcontext():
+        return host.text_encoder

@@ -25,6 +25,7 @@ from ...results.vectors import NON_EMBEDDING_FEATURES, l2_normalize
 from ...storage import open_storage
 from ...storage.paths.locations import Location, display_location, join_location, parse_location, split_location
 from ..duplicates.duplicate_pairs import KEEP_FILE, REPORT_FORMATS
+from ..search.query_model import QueryModel
 from .row_store import MAX_EXACT_INTEGER
 from .saved_videos import LoadedVideo, SavedRun
 
@@ -236,19 +237,42 @@ class TranscriptColumn:
         return {"transcript": [join_words(words[step] for step in lookup.steps[part]) for part in lookup.slices()]}
 
 
+class TextColumn:
+    """The saved text of each time step, for a table whose rows are the time steps of the feature `label`."""
+
+    def __init__(self, label: str, column: str) -> None:
+        self._label = label
+        self.types = {column: str}
+
+    def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
+        features = video.get(self._label)
+        return {} if features is None or features.texts is None else dict.fromkeys(self.types, features.texts)
+
+
+def find_text_column(run: SavedRun, label: str, other_columns: Iterable[str]) -> Iterator[TextColumn]:
+    """Yield the column `text` if a feature has texts. If that name is taken, the feature name is prepended."""
+    outputs = run.by_label[label]
+    if any(output.has_texts for output in outputs):
+        is_taken = "text" in map(str.lower, other_columns)
+        yield TextColumn(label, f"{outputs[0].feature}_text" if is_taken else "text")
+
+
 class SimilarityColumns:
     """The mean cosine similarity of the embeddings to each text: `similarity`, `similarity_2` and so on."""
 
-    def __init__(self, run: SavedRun, texts: Sequence[str], feature: str | None) -> None:
+    def __init__(
+        self, run: SavedRun, texts: Sequence[str], feature: str | None, query_model: QueryModel | None
+    ) -> None:
         from ..search.folder_items import FolderItems
         from ..search.queries import compute_query_vectors, select_embeddings
         from ..search.query_parsing import TextQuery
 
         queries = [TextQuery(text) for text in texts]
-        example = select_embeddings(FolderItems(run.index, is_lazy=True), queries, feature).first
+        example = select_embeddings(FolderItems(run.index, is_lazy=True), queries, feature, query_model).first
         self.label = example.model
+        self._key = example.searched_key
         self.types = dict.fromkeys(name_similarity_columns(len(texts)), float)
-        self._embed = partial(compute_query_vectors, run.index, example, queries)
+        self._embed = partial(compute_query_vectors, run.index, example, queries, query_model)
         # The texts are embedded on first use, so that an invalid `where` fails before the model is loaded.
         self._vectors: npt.NDArray[np.float32] | None = None
 
@@ -258,7 +282,7 @@ class SimilarityColumns:
             return {}
         if self._vectors is None:
             self._vectors = l2_normalize(self._embed())
-        blocks = video.saved_video.outputs[self.label].iter_vectors(next(iter(features.values)), features)
+        blocks = video.saved_video.outputs[self.label].iter_vectors(self._key, features)
         cosines = np.concatenate([l2_normalize(block) @ self._vectors.T for block in blocks])  # (N, texts)
         lookup = find_steps(features, ranges)
         return {name: _to_cells(lookup.mean(values)) for name, values in zip(self.types, cosines.T, strict=True)}

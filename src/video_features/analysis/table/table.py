@@ -25,6 +25,7 @@ from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...storage.paths.locations import parse_location
 from ...storage.write_guard import WriteGuard
+from ..search.query_model import FeatureInput, open_query_model
 from .columns import list_pairs_files
 from .row_store import RowStore
 from .saved_videos import SavedRun
@@ -54,7 +55,7 @@ def table(
     segments: PathLike | Iterable[SegmentRow] | None = None,
     where: str | None = None,
     text: str | Sequence[str] = (),
-    feature: str | None = None,
+    feature: FeatureInput | None = None,
     duplicates: PathLike | None = None,
     output: PathLike | None = None,
     source_fps: float | None = None,
@@ -69,7 +70,8 @@ def table(
 
     Each row has its duration (`seconds`) and the `width`, `height`, `fps` and `source_seconds` of its video. Depending
     on what was extracted, it also has the measures of `quality`, the top `prediction` and its `probability`, the
-    `transcript`, `duplicate_group` and `is_duplicate`. Unknown values are None.
+    `transcript`, `duplicate_group` and `is_duplicate`. A row per time step ends with the step's saved `text`, if its
+    feature has texts. Unknown values are None.
 
     Args:
         folder: Path or URL of an output folder.
@@ -79,7 +81,7 @@ def table(
         text: One or more texts. The columns `similarity`, `similarity_2` and so on have the mean cosine similarity of
             the row's embeddings to each of them.
         feature: The feature or model that provides time steps, predictions and embeddings, if the folder has several.
-            By default, `quality` provides the time steps.
+            By default, `quality` provides the time steps. For `text`, pass your own model as in `search`.
         duplicates: The table of pairs from `find_duplicates`. By default, the table in `folder/duplicates`.
         output: Path or URL of a file to save the rows in, in the format of its suffix.
         source_fps: The frame rate, if the file `segments` has frame numbers and no `fps` column.
@@ -122,7 +124,7 @@ def open_table(
     segments: PathLike | Iterable[SegmentRow] | None = None,
     where: str | None = None,
     text: str | Sequence[str] = (),
-    feature: str | None = None,
+    feature: FeatureInput | None = None,
     duplicates: PathLike | None = None,
     output: PathLike | None = None,
     source_fps: float | None = None,
@@ -149,7 +151,9 @@ def open_table(
     elif segments is not None and not isinstance(segments, SegmentTable):
         segments = SegmentTable(segments)
     pairs_file = None if duplicates is None else os.fspath(duplicates)
-    builder = TableBuilder(SavedRun(load_index(folder)), per or "video", segments, texts, feature, pairs_file)
+    selector, query_model = open_query_model(feature, folder)
+    run = SavedRun(load_index(folder))
+    builder = TableBuilder(run, per or "video", segments, texts, selector, pairs_file, query_model)
     with closing(RowStore(builder.columns, where, builder.explain_optional_columns())) as rows:
         rows.fill(builder.iter_rows(progress))
         if output is not None:

@@ -22,6 +22,7 @@ from ...results.time_ranges import TimeRanges
 from ...results.vectors import SHOTS, SPEECH
 from ...storage.paths.locations import display_location
 from ..progress import with_progress_bar
+from ..search.query_model import QueryModel
 from .columns import (
     ColumnGroup,
     DuplicateColumns,
@@ -33,6 +34,7 @@ from .columns import (
     find_number_columns,
     find_pairs_file,
     find_prediction_columns,
+    find_text_column,
 )
 from .saved_videos import LoadedVideo, SavedRun
 
@@ -56,6 +58,7 @@ class TableBuilder:
         texts: Sequence[str],
         feature: str | None,
         pairs_file: str | None,
+        query_model: QueryModel | None,
     ) -> None:
         """Decide the table's rows and columns. The columns of the user's `segments` table come first."""
         if not run.find_labels(feature):
@@ -65,8 +68,11 @@ class TableBuilder:
         self._segments = segments
         self._rows_label = self._choose_rows_label(per, feature)
         pairs_file = pairs_file or find_pairs_file(run.index.root)
-        self._groups = list(self._choose_groups(texts, feature, pairs_file))
+        self._groups = list(self._choose_groups(texts, feature, pairs_file, query_model))
         self._groups += find_number_columns(run, [name for group in self._groups for name in group.types])
+        if self._rows_label is not None:
+            taken = [name for group in self._groups for name in group.types]
+            self._groups += find_text_column(run, self._rows_label, taken)
         computed_types = {name: kind for group in self._groups for name, kind in group.types.items()}
         # Rename the user's columns whose names collide with a computed column.
         self._user_column_names = _rename_taken(segments.columns if segments is not None else (), list(computed_types))
@@ -95,7 +101,7 @@ class TableBuilder:
         return label
 
     def _choose_groups(
-        self, texts: Sequence[str], feature: str | None, pairs_file: str | None
+        self, texts: Sequence[str], feature: str | None, pairs_file: str | None, query_model: QueryModel | None
     ) -> Iterator[ColumnGroup]:
         """Yield a group of columns for each kind of saved feature. Warns if some videos lack the feature.
 
@@ -119,7 +125,7 @@ class TableBuilder:
         if texts:
             # `feature` selects the model for the texts only if that feature has embeddings to compare them with.
             has_embeddings = any(run.by_label[label][0].has_embeddings for label in run.find_labels(feature))
-            similarity = SimilarityColumns(run, texts, feature if has_embeddings else None)
+            similarity = SimilarityColumns(run, texts, feature if has_embeddings else None, query_model)
             run.warn_if_incomplete(similarity.label, "their similarity is empty")
             yield similarity
 

@@ -29,7 +29,10 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
     "video (a.mp4).",
 )
 @click.option(
-    "--said", metavar="WORDS", multiple=True, help="Find a word or a phrase in transcripts from `extract speech`."
+    "--said",
+    metavar="WORDS",
+    multiple=True,
+    help="Find a word or a phrase in transcripts from `extract speech`, or in the texts that your model saved.",
 )
 @click.option(
     "--queries",
@@ -56,7 +59,11 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
     metavar="SECONDS",
     help="Extend each hit by this many seconds on both sides.",
 )
-@click.option("--feature", metavar="NAME", help="The feature or model to use, if several in FOLDER support the query.")
+@click.option(
+    "--feature",
+    metavar="NAME|FILE",
+    help="The feature or model to use, if several in FOLDER support the query. For your own model, its Python file.",
+)
 @click.option("--key", metavar="NAME", help="The output or saved layer to search.  [default: the first embedding]")
 @click.option("--min-score", type=float, metavar="COSINE", help="Omit hits that score below this value.")
 @click.option(

@@ -53,7 +53,8 @@ MAX_TEXT_LENGTH = 30
 @click.option(
     "--feature",
     metavar="NAME",
-    help="The feature or model to use for time steps, predictions and --text, if FOLDER has several.",
+    help="The feature or model to use for time steps, predictions and --text, if FOLDER has several. "
+    "For --text with your own model, its Python file.",
 )
 @click.option(
     "--duplicates",
@@ -83,6 +84,7 @@ def table(as_json: bool, **options: Any) -> None:
       --show-pred     prediction, probability
       speech          transcript
       your model      one column for each output that is a scalar per time step
+      --per step      text, if the time steps have texts
       duplicates      duplicate_group, is_duplicate
       --text          similarity, similarity_2, …
     """

@@ -42,6 +42,10 @@ class ComputedSteps:
         A bare array gets the key `name`. A result without its own times becomes a single time step from `start_seconds`
         to `end_seconds`.
         """
+        if isinstance(result, tuple) and any(getattr(item, "ndim", 0) for item in result):
+            # `return features, logits` means several outputs, which must not be stacked.
+            hint = "return several outputs as a dictionary, or stack the arrays of one output"
+            raise MediaError(f"compute returns tuple for {name}", hints=[hint])
         named = dict(result) if isinstance(result, Mapping) else {name: result}
         texts = _to_texts(named.pop(TEXTS_KEY)) if TEXTS_KEY in named else None
         values = {key: _to_array(key, value) for key, value in named.items()}
@@ -234,13 +238,13 @@ def _to_texts(value: object) -> list[str]:
     return [str(text) for text in texts]
 
 
-def _tensors_to_numpy(value: object) -> object:
+def tensors_to_numpy(value: object) -> object:
     """Convert a tensor, or the tensors in nested lists, to NumPy arrays."""
     torch = sys.modules.get("torch")
     if torch is None:
         return value
     if isinstance(value, list | tuple):
-        return [_tensors_to_numpy(item) for item in value]
+        return [tensors_to_numpy(item) for item in value]
     if not isinstance(value, torch.Tensor):
         return value
     is_narrow_float = value.is_floating_point() and value.dtype != torch.float64  # NumPy has no bfloat16
@@ -254,12 +258,10 @@ def _to_array(key: object, value: object) -> Array:
     """
     cause = f"compute returns {type(value).__name__} for {key}"
     hints = ["return an array or tensor of real numbers, or a dictionary of them"]
-    if isinstance(value, tuple) and any(map(np.ndim, value)):  # several outputs, which must not be stacked
-        raise MediaError(cause, hints=hints)
     try:
-        array = np.asarray(_tensors_to_numpy(value))
+        array = np.asarray(tensors_to_numpy(value))
     except (ValueError, TypeError, RuntimeError) as error:
-        if isinstance(value, list) and isinstance(error, ValueError):
+        if isinstance(value, list | tuple) and isinstance(error, ValueError):
             cause += ", and its items differ in shape"
             hints = ["concatenate the items and repeat their start_seconds and end_seconds, or pad them to one shape"]
         raise MediaError(cause, hints=hints) from error

@@ -98,8 +98,8 @@ class VideoExtractor(Extractor):
         self._device = device
         if self._local_weights is not None:
             self.functions.checkpoint = self._local_weights.path
-        with _using_torch(device, computes=False):
-            self.model = _call(self.functions.load_model, str(device))
+        with using_torch(device, computes=False):
+            self.model = call_user_method(self.functions.load_model, str(device))
         get_memory_budget().limit = self._max_bytes  # loading a built-in model in `load_model` resets the limit
         _warn_if_training(self.name, self.model)
         return super().load_on(device)
@@ -181,12 +181,12 @@ class VideoExtractor(Extractor):
         return self.functions.read_ahead is True and not _uses_read_ahead(type(self.functions))
 
     def call_read(self, video: VideoReader, location: str) -> Any:
-        with timed("decoding"), _using_torch(self._device, computes=False):
-            return _call(self.functions.read, video, location=location)
+        with timed("decoding"), using_torch(self._device, computes=False):
+            return call_user_method(self.functions.read, video, location=location)
 
     def call_compute(self, inputs: Any, location: str) -> Any:
-        with timed("network"), _using_torch(self._device, computes=True):
-            return _call(self.functions.compute, self.model, inputs, location=location)
+        with timed("network"), using_torch(self._device, computes=True):
+            return call_user_method(self.functions.compute, self.model, inputs, location=location)
 
 
 def _uses_read_ahead(model: type) -> bool:
@@ -194,7 +194,7 @@ def _uses_read_ahead(model: type) -> bool:
     return any(reads_name(code, "read_ahead") for code in iter_method_code(model))
 
 
-def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> Any:
+def call_user_method(method: Callable[..., Any], *arguments: Any, location: str = "") -> Any:
     """Call one of the user's methods. If it raises, add the failing line of the user's file to the error."""
     try:
         return method(*arguments)
@@ -218,7 +218,7 @@ def _call(method: Callable[..., Any], *arguments: Any, location: str = "") -> An
 
 
 @contextmanager
-def _using_torch(device: Device, *, computes: bool) -> Iterator[None]:
+def using_torch(device: Device, *, computes: bool) -> Iterator[None]:
     """Limit PyTorch to the worker's cores in this thread, and make the worker's GPU the target of `.cuda()`.
 
     With `computes`, gradients are disabled. Without CUDA, nothing happens unless PyTorch is already imported.

@@ -85,6 +85,10 @@ class ShardVideo:
         return self.listed.extra[2] is not None
 
     @property
+    def has_texts(self) -> bool:
+        return self.listed.extra[4] is not None
+
+    @property
     def is_packed(self) -> bool:
         return SHARD_NAME_PATTERN.fullmatch(basename(self.file)) is not None
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ...errors import DamagedError
-from ...results import Features, LazyFeatures
+from ...results import TEXTS_KEY, Features, LazyFeatures
 from ...results.selectors import matches_selector
 from ...results.vectors import Vectors, get_vector_dim, has_vector_shapes, to_vectors
 from ...storage.paths.locations import Location, display_location
@@ -146,6 +146,11 @@ class SavedOutput(ABC):
         """Whether class predictions were saved. No arrays are read."""
         return False
 
+    @property
+    def has_texts(self) -> bool:
+        """Whether a text was saved for each time step. No arrays are read."""
+        return False
+
     def choose_default_key(self) -> str:
         """Return the key of the array that analysis uses unless the user chooses another.
 
@@ -224,6 +229,11 @@ class CatalogedOutput(SavedOutput):
     @property
     def num_steps(self) -> int:
         return self.entry.num_steps
+
+    @property
+    def has_texts(self) -> bool:
+        kind = self.entry.kind
+        return TEXTS_KEY in kind.arrays and TEXTS_KEY not in kind.step_shapes
 
     @cached_property
     def stored_metadata(self) -> OutputMetadata:

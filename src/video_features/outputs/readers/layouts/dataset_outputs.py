@@ -44,6 +44,10 @@ class DatasetOutput(CatalogedOutput):
         return self.video.has_predictions
 
     @property
+    def has_texts(self) -> bool:
+        return self.video.has_texts
+
+    @property
     def suffix(self) -> str:
         return self.dataset.format.suffix
 
