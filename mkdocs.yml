@@ -19,6 +19,7 @@ nav:
       - crops-and-colors.md
       - layers.md
       - plugins.md
+      - examples.md
       - python.md
       - streaming.md
       - runs.md

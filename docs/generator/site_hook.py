@@ -8,7 +8,7 @@ from typing import Any
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
-from site_links import rewrite_links
+from site_links import embed_examples, rewrite_links
 from site_pages import generate_files, link_features
 from site_redirects import write_redirects
 
@@ -36,7 +36,7 @@ def on_page_markdown(markdown: str, page: Page, **kwargs: Any) -> str:
     path = page.file.src_uri
     if path in generate_files():
         return markdown
-    markdown = rewrite_links(markdown, f"docs/{path}", path)
+    markdown = rewrite_links(embed_examples(markdown), f"docs/{path}", path)
     return link_features(markdown) if path == "reference/models.md" else markdown
 
 

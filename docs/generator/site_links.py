@@ -18,6 +18,17 @@ OUTSIDE_PAGES = {
     "tests/README.md": "tests.md",
 }
 RELATIVE_LINK = re.compile(r"\]\((?!\w+:)([^)#\s]+)")  # up to its anchor
+EXAMPLE_LINK = re.compile(r"^Source: \[(examples/\w+\.py)\]\(.*\)$", flags=re.MULTILINE)
+
+
+def embed_examples(text: str) -> str:
+    """Replace each link to a file in examples/ with the file's code, because the site does not have that folder."""
+
+    def embed(link: re.Match[str]) -> str:
+        code = (ROOT / link[1]).read_text(encoding="utf-8")
+        return f'```python title="{link[1]}"\n{code}```'
+
+    return EXAMPLE_LINK.sub(embed, text)
 
 
 def rewrite_links(text: str, source: str, target: str) -> str:

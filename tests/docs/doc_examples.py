@@ -41,6 +41,7 @@ PLACEHOLDERS = {
     "extract tiny.py": "extract resnet",  # test_plugin_examples.py runs the file
     # test_ray.py runs the first of these files, and test_reproduce.py the others.
     **{f"extract {name}.py": "extract resnet" for name in ("motion", "stride", "latents", "relevance", "people")},
+    "extract examples/": f"extract {shlex.quote(str(Path(__file__).parents[2]))}/examples/",
     "extract …": "extract resnet a.mp4",
     "extract siglip videos/": "extract clip videos/",  # offline; test_search_real_siglip.py has the real model
     # These two need their configuration from the Hub.

@@ -34,6 +34,7 @@ from tables import TABLE, refresh_tables  # noqa: E402
 README = ROOT / "README.md"
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 WITH_EXAMPLES = [page for page in PAGES if blocks(page.read_text(encoding="utf-8"), "sh", "python")]
+WITH_EXAMPLES.remove(ROOT / "docs" / "examples.md")  # test_example_models.py runs the files
 WITH_EXAMPLES.remove(ROOT / "docs" / "reproduce.md")  # test_reproduce.py runs them with real models
 WITH_EXAMPLES.remove(ROOT / "docs" / "streaming.md")  # test_streaming.py runs them with a file as the camera
 WITH_EXAMPLES.remove(ROOT / "docs" / "training.md")  # test_training.py runs them on labeled videos
