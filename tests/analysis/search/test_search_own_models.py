@@ -109,8 +109,9 @@ def define_class(source=COLORS + EMBED_TEXTS):
     return namespace["Colors"]
 
 
-def save_rows(rows, feature="rows", **settings):
-    """Save (start, end, text) as the time steps of `a.mp4`. The embedding of step k points at k degrees."""
+def save_rows(rows, feature="rows", degrees=None, **settings):
+    """Save (start, end, text) as the time steps of `a.mp4`. By default, embedding k points at k degrees."""
+    angles = np.radians(degrees or range(len(rows)))
 
     class Rows(VideoModel):
         name = feature
@@ -120,10 +121,14 @@ def save_rows(rows, feature="rows", **settings):
 
         def compute(self, model, inputs):
             starts, ends, texts = zip(*rows, strict=True)
-            vectors = tuple(np.array([np.cos(angle), np.sin(angle)]) for angle in np.radians(range(len(rows))))
+            vectors = tuple(np.array([np.cos(angle), np.sin(angle)]) for angle in angles)
             return {"start_seconds": starts, "end_seconds": ends, "texts": texts, "embedding": vectors}
 
+        def embed_texts(self, model, texts):
+            return [[1, 0]] * len(texts)
+
     extract(Rows, **settings)
+    return Rows
 
 
 @pytest.mark.parametrize("form", ["file", "path", "class", "extractor", "pickled"])
@@ -334,3 +339,46 @@ def test_viewer_embeds_queries_only_with_the_file():
         for query in [({"text": "blue"},), ({}, Path("blue.png").read_bytes())]:
             assert api.search.find_similar(0, *query)["spans"][0]["start"] == 2
     assert "exported page has no search" in check_line("view out --feature colors.py -o page", 2)
+
+
+@pytest.mark.parametrize("settings", [{}, {"dtype": "int8"}, {"format": "parquet"}])
+def test_other_boxes_of_a_frame_neither_widen_nor_hide_a_hit(settings):
+    frames = [["car", "car", "bike"], ["bike", "car", "car"], ["car", "car"], ["car", "car", "tandem"]]
+    rows = [(second, second + 1, label) for second, labels in enumerate(frames) for label in labels]
+    degrees = {"bike": 60, "tandem": 62, "car": 85}
+    model = save_rows(rows, degrees=[degrees[label] for _, _, label in rows], **settings)
+    hits = vf.search("out", "bike", feature=model)
+    found = [(hit.start_seconds, hit.end_seconds, hit.step, hit.text) for hit in hits]
+    assert found == [(0, 2, 2, "bike"), (3, 4, 10, "tandem")]
+    assert [hit.score for hit in hits] == pytest.approx(np.cos(np.radians([60, 62])), abs=0.01)
+    assert len(find("bike", feature=model, merge=False, top=99)) == len(rows)
+
+
+def test_words_of_one_feature_do_not_hide_those_of_another():
+    save_rows([(1, 2, "bike")], "labels")
+    save_rows([(0, 4, "bike shop")], "signs")
+    assert find(said="bike") == [(0, 4), (1, 2)]
+
+
+def test_model_without_embeddings_does_not_embed_texts_for_another_model():
+    save_rows([(0, 1, "a")])
+    write_video(Path("black.mp4"), [0 * RED], fps=Fraction(1))
+    extract("colors.py", "black.mp4")
+    with pytest.raises(vf.SettingsError, match="the model rows is not installed"):
+        vf.table("out", text="blue", feature="colors.py")
+
+
+def test_installed_embed_texts_yields_to_a_text_encoder(monkeypatch):
+    namespace = {"__name__": __name__, "__file__": str(Path("mean.py").absolute())}
+    exec(FRAME_MODEL, namespace)
+
+    class Tower(namespace["Mean"]):
+        def get_stream_fields(self):  # as built-in models declare their text encoder; any text means red
+            return super().get_stream_fields() | {"load_text_encoder": lambda path: lambda texts: np.eye(3)[:1]}
+
+    monkeypatch.setitem(sys.modules, "installed_models", SimpleNamespace(Colors=define_class(), Tower=Tower))
+    for name in ("colors", "mean"):
+        monkeypatch.setitem(registry._modules(), name, "installed_models")
+        extract(name)
+    assert find("blue", top=1) == [(0, 2)]
+    assert find("blue", feature="colors", top=1) == [(2, 4)]

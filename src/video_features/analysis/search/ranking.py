@@ -60,7 +60,7 @@ def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool
 
 
 def drop_repeated_hits(hits: Iterable[tuple[FeatureItem, SearchHit]]) -> Iterator[SearchHit]:
-    """Yield the hits, skipping any hit that overlaps an earlier hit from a different output of the same video.
+    """Yield the hits, skipping any that overlaps an earlier hit from another output of the same video and feature.
 
     A video has several outputs if, for example, overlapping time ranges were extracted separately.
     """
@@ -68,7 +68,7 @@ def drop_repeated_hits(hits: Iterable[tuple[FeatureItem, SearchHit]]) -> Iterato
     for saved, hit in hits:
         # The file size distinguishes different videos that were extracted from the same path.
         size_bytes = saved.metadata.source.size_bytes if saved.metadata else None
-        by_output = yielded_by_video.setdefault((hit.video, size_bytes), {})
+        by_output = yielded_by_video.setdefault((hit.video, size_bytes, saved.output.feature), {})
         hits_of_other_outputs = (
             other for output, others in by_output.items() if output is not saved for other in others
         )
@@ -123,6 +123,12 @@ def _iter_output_hits(output: IndexedOutput, direction: Vectors, merge: bool) ->
     try:
         features = output.item.select_searched(output.item.output.load())
         scored = ScoredSteps.compute(features, direction)
+        steps: Sequence[int] = range(len(features))
+        if merge and output.item.output.metadata.is_from_video_model:
+            steps = _list_best_per_time_range(scored)
+        if len(steps) < len(features):
+            features = features[np.array(steps)]
+            scored = ScoredSteps.compute(features, direction)
     except OutputError as error:  # deleted or rewritten since it was listed
         log.warning("not searched: %s", error)
         return
@@ -135,4 +141,13 @@ def _iter_output_hits(output: IndexedOutput, direction: Vectors, merge: bool) ->
         video = output.item.video
         end = float(video.limit_end(start, end))
         hit = SearchHit(video, float(start), end, best_frame_seconds, float(scores[step]))
-        yield replace(hit, embedding=output.vector(step), step=step, text="" if texts is None else texts[step])
+        text = "" if texts is None else texts[step]
+        yield replace(hit, embedding=output.vector(steps[step]), step=steps[step], text=text)
+
+
+def _list_best_per_time_range(scored: ScoredSteps) -> list[int]:
+    """Return the best of the steps that share their times, such as a frame's boxes. Merging needs one score curve."""
+    by_score = np.argsort(-scored.scores, kind="stable")
+    times = np.stack([scored.starts, scored.ends], axis=1)
+    _, firsts = np.unique(times[by_score], axis=0, return_index=True)
+    return sorted(by_score[firsts].tolist())

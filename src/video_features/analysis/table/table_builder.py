@@ -125,7 +125,9 @@ class TableBuilder:
         if texts:
             # `feature` selects the model for the texts only if that feature has embeddings to compare them with.
             has_embeddings = any(run.by_label[label][0].has_embeddings for label in run.find_labels(feature))
-            similarity = SimilarityColumns(run, texts, feature if has_embeddings else None, query_model)
+            if not has_embeddings:
+                feature = query_model = None
+            similarity = SimilarityColumns(run, texts, feature, query_model)
             run.warn_if_incomplete(similarity.label, "their similarity is empty")
             yield similarity
 
