@@ -1,6 +1,6 @@
 """Any encoder: one embedding per clip, from a video model of sentence-transformers. Searchable by text.
 
-Needs `pip install sentence-transformers`.
+Needs `pip install "sentence-transformers>=6"`. Older versions run the code that a model's folder names.
 
     video-features extract any_encoder.py videos/ --model Qwen/Qwen3-VL-Embedding-2B -o index
 """

@@ -360,12 +360,15 @@ def test_words_of_one_feature_do_not_hide_those_of_another():
     assert find(said="bike") == [(0, 4), (1, 2)]
 
 
-def test_model_without_embeddings_does_not_embed_texts_for_another_model():
+def test_table_embeds_texts_only_with_the_model_of_its_features():
     save_rows([(0, 1, "a")])
-    write_video(Path("black.mp4"), [0 * RED], fps=Fraction(1))
-    extract("colors.py", "black.mp4")
+    write_video(Path("0.mp4"), [0 * RED], fps=Fraction(1))
+    extract("colors.py", "0.mp4")
     with pytest.raises(vf.SettingsError, match="the model rows is not installed"):
         vf.table("out", text="blue", feature="colors.py")
+    extract("colors.py")  # its first output is still empty
+    rows = vf.table("out", per="step", text="blue", feature="colors.py")
+    assert [row.similarity for row in rows] == pytest.approx([0, 0, 1, 1], abs=0.02)
 
 
 def test_installed_embed_texts_yields_to_a_text_encoder(monkeypatch):
@@ -382,3 +385,59 @@ def test_installed_embed_texts_yields_to_a_text_encoder(monkeypatch):
         extract(name)
     assert find("blue", top=1) == [(0, 2)]
     assert find("blue", feature="colors", top=1) == [(2, 4)]
+
+
+OPEN_SETTINGS = """
+    accepts_unlisted_models = True
+    weights = Weights(path="default.pt")
+
+    class Settings(VideoModelSettings):
+        shift: int = setting(0, "Rotates the channels.")
+        model_name: str = setting("base", "A model or its folder.")
+        script: str = setting("", "A file to run.")
+        modules: tuple[str, ...] = setting((), "Modules to import.")
+        repository: Path | None = setting(None, "A folder to import from.")
+        trust_remote_code: bool = setting(False, "As in transformers.")
+        size: Literal["small", "large"] = setting("small", "A choice.")
+
+    def embed_texts(self, model, texts):
+        Path("received").write_text(f"{self.settings} {self.checkpoint}")
+        return model[:1]
+"""
+
+
+@pytest.fixture
+def open_model():
+    imports = "from typing import Literal\nfrom video_features.weights import Weights\n"
+    Path("colors.py").write_text(imports + COLORS + OPEN_SETTINGS)
+    for file in map(Path, ["foreign/hubconf.py", "out/foreign.bin"]):
+        file.parent.mkdir()
+        file.write_text("pass")
+    return "colors.py"
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"script": "foreign/hubconf.py", "modules": ["foreign"], "repository": "foreign", "trust_remote_code": True},
+        {"weights": "foreign"},
+        {"weights": "out/foreign.bin"},
+    ],
+)
+def test_saved_settings_choose_no_code(open_model, settings, caplog):
+    extract(open_model, model_name="org/tuned", size="large", **settings)
+    find("red", feature=open_model, key="embedding")
+    received = Path("received").read_text()
+    assert "foreign" not in received and "trust_remote_code=False" in received
+    assert "size='large'" in received and "org/tuned" in received
+    (warning,) = caplog.messages
+    assert all(name in warning for name in settings)
+    find("red", feature=vf.load(open_model, model="org/tuned", device="cpu", **settings))
+    assert "foreign" in Path("received").read_text()
+
+
+def test_saved_model_with_code_must_be_the_default(open_model):
+    extract(open_model, model_name="foreign")
+    assert "may hold code" in check_line("search out red --feature colors.py", 2)
+    Path(open_model).write_text(Path(open_model).read_text().replace('"base"', '"foreign"'))
+    assert find("red", feature=open_model, top=1) == [(0, 2)]

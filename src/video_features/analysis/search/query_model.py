@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import logging
-import re
 from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ...errors import WeightsError
+from ...errors import SettingsError, WeightsError
 from ...messages import to_message
 from ...models.custom.arguments import open_models
 from ...models.custom.base import CustomFeature
@@ -20,6 +19,7 @@ from ...outputs.provenance import Provenance, get_recorded_settings
 from ...results.vectors import SHOTS, SPEECH
 from ...settings.parsing import get_setting_names
 from ...settings.shared import Group, is_shared, list_settings
+from ...settings.validation import get_choices
 from ...storage import open_storage
 from ...storage.paths.locations import Location, parse_location
 from ...weights import Weights
@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 
 # Embeddings remain comparable if these settings differ.
 SAME_SPACE_GROUPS = (Group.RATE, Group.FRAMES, Group.SKIPPING, Group.STEPS, Group.SEGMENTS, Group.REGION, Group.STORAGE)
-FILE_DIGEST = re.compile("file [0-9a-f]{16}")  # see `TrackedModel.file_settings`
+SETTINGS_HINT = "make the saved values the defaults in the model's file, or in Python pass an extractor from `load`"
 
 
 @dataclass(frozen=True)
@@ -57,21 +57,47 @@ class QueryModel:
     loaded: Extractor | None = field(default=None, compare=False)
 
     def choose_settings(self, saved: Provenance) -> dict[str, Any]:
-        """Return a loaded extractor's own settings, or else the saved settings that the model still has."""
+        """Return a loaded extractor's own settings, or else the saved settings that the folder may choose."""
+        cls = family(self.feature).Settings
         if self.loaded is not None:
             own = self.loaded.requested_settings or self.loaded.settings
             values = get_recorded_settings(own) | {"weights": own.weights, "runtime": own.runtime}
         else:
+            values = {name: value for name, value in saved.requested_settings.items() if _is_data(cls, name, value)}
             # Converting a model to another runtime does not pay off for a few queries.
-            values = saved.requested_settings | {"weights": _find_saved_checkpoint(saved), "runtime": "torch"}
-        cls = family(self.feature).Settings
+            values |= {"weights": self._find_weights(saved), "runtime": "torch"}
+            if saved.settings.get("model_name") not in (None, "", getattr(cls, "model_name", None)):
+                values["model_name"] = saved.model_name
+                if self._may_hold_code(saved.model_name):
+                    cause = f"the saved model {saved.model_name!r} may hold code, which an output folder cannot choose"
+                    raise SettingsError(cause, hints=[f"if you trust it, {SETTINGS_HINT}"])
         known = get_setting_names(cls)
         settings = {}
         for name, value in self._drop_groups(values, Group.SEGMENTS).items():
-            # Outputs have only the digest of a file that a setting names, so such a setting keeps its default.
-            if name in known and value != getattr(cls, name, None) and not FILE_DIGEST.fullmatch(str(value)):
+            typed = tuple(value) if isinstance(value, list) else value  # JSON has no tuples
+            if name in known and typed != getattr(cls, name, None):
                 settings[name] = value
         return settings
+
+    def _find_weights(self, saved: Provenance) -> str | None:
+        """Return an extraction's local checkpoint if it is unchanged. It may have replaced the declared checkpoint."""
+        weights = saved.weights.get(saved.feature)
+        if weights is None or not weights.file.endswith(weights.source) or self._may_hold_code(weights.file):
+            return None
+        try:
+            local = resolve_weights(Weights(path=Path(weights.file)), model=saved.feature, allows_folder=True)
+        except WeightsError as error:
+            log.debug("Using the checkpoint that %s declares: %s", saved.feature, error)
+            return None
+        return weights.file if local.sha256 == weights.sha256 else None
+
+    def _may_hold_code(self, checkpoint: str) -> bool:
+        """Return whether a local checkpoint has Python files, or came with the folder: a model may unpickle it."""
+        path = Path(checkpoint).expanduser().resolve()
+        if not path.exists():
+            return False
+        is_in_folder = isinstance(self.root, Path) and path.is_relative_to(self.root.resolve())
+        return is_in_folder or path.suffix == ".py" or any(path.rglob("*.py"))
 
     def warn_if_different(self, saved: Provenance, extractor: Extractor) -> None:
         """Warn unless this model's `extractor` counts as the model that computed the saved output."""
@@ -83,7 +109,7 @@ class QueryModel:
             names.append("results on test inputs")
         if not names:
             return
-        hint = "extract again, or search in Python with an extractor from `load` that has the saved settings"
+        hint = f"extract again, or {SETTINGS_HINT}"
         if names == ["code"]:
             hint = "if the edit keeps the features, as adding embed_texts does, rerun `extract --assume-unchanged`"
         model = extractor.vf_model_file or extractor.name
@@ -117,14 +143,9 @@ def open_query_model(feature: FeatureInput | None, folder: str | PathLike[str]) 
     return str(name), QueryModel(name, root, version=(name.load_family(), name.digest))
 
 
-def _find_saved_checkpoint(saved: Provenance) -> str | None:
-    """Return the local checkpoint of an extraction if it is unchanged. It may have replaced the declared checkpoint."""
-    weights = saved.weights.get(saved.feature)
-    if weights is None or not weights.file.endswith(weights.source) or weights.file.endswith(".py"):
-        return None
-    try:
-        local = resolve_weights(Weights(path=Path(weights.file)), model=saved.feature, allows_folder=True)
-    except WeightsError as error:
-        log.debug("Using the checkpoint that %s declares: %s", saved.feature, error)
-        return None
-    return weights.file if local.sha256 == weights.sha256 else None
+def _is_data(settings_class: type, name: str, value: object) -> bool:
+    """Return whether a saved setting cannot select code. Free text may name a script, a module or a repository."""
+    if is_shared(settings_class, name) or name in get_choices(settings_class):
+        return True
+    items = value if isinstance(value, list) else [value]
+    return name != "trust_remote_code" and all(isinstance(item, int | float | None) for item in items)

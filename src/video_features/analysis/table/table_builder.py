@@ -124,8 +124,7 @@ class TableBuilder:
             yield DuplicateColumns(run.index, pairs_file)
         if texts:
             # `feature` selects the model for the texts only if that feature has embeddings to compare them with.
-            has_embeddings = any(run.by_label[label][0].has_embeddings for label in run.find_labels(feature))
-            if not has_embeddings:
+            if not any(output.has_embeddings for label in run.find_labels(feature) for output in run.by_label[label]):
                 feature = query_model = None
             similarity = SimilarityColumns(run, texts, feature, query_model)
             run.warn_if_incomplete(similarity.label, "their similarity is empty")
