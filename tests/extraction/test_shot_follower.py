@@ -74,7 +74,7 @@ def assert_same(actual: Features, expected: Features) -> None:
     np.testing.assert_array_equal(actual.values["colour"], expected.values["colour"])
     np.testing.assert_array_equal(actual.start_seconds, expected.start_seconds)
     np.testing.assert_array_equal(actual.end_seconds, expected.end_seconds)
-    only_when_saved = dict.fromkeys(["sha256", "sample_digest", "relative_path"])
+    only_when_saved = dict.fromkeys(["sha256", "sample_digest", "relative_path", "default_name"])
     assert actual.record["source"] | only_when_saved == expected.record["source"] | only_when_saved
 
 

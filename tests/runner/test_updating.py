@@ -142,7 +142,7 @@ def remove_fingerprints(folder: str = "out") -> None:
     """Turn the sidecars into those of an older release."""
     for path in Path(folder).rglob("*_colour.json"):
         metadata = json.loads(path.read_text())
-        for key in ("sha256", "sample_digest", "relative_path"):
+        for key in ("sha256", "sample_digest", "relative_path", "default_name"):
             del metadata["source"][key]
         path.write_text(json.dumps(metadata))
 

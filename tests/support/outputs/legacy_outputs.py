@@ -73,7 +73,7 @@ def read_without_location(path: Path) -> Any:
     if path.suffix != ".json":
         return path.read_bytes()
     metadata = json.loads(path.read_bytes())
-    for key in ("path", "former_paths", "relative_path", "sample_digest", "sha256"):
+    for key in ("path", "former_paths", "relative_path", "sample_digest", "sha256", "default_name"):
         metadata["source"].pop(key, None)
     if metadata["source"]["modified_ns"]:
         metadata["source"]["modified_ns"] //= 100  # the precision of Windows
