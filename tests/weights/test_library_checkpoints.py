@@ -224,6 +224,10 @@ def test_search_finds_a_folder_with_another_checkpoint(weights, frame, monkeypat
     monkeypatch.chdir("output")
     (hit,) = search(".", image="../query.png")
     assert hit.score == pytest.approx(1, abs=1e-4)
+    config = Path("../tuned/config.json")
+    config.write_text(config.read_text().replace("center", "squash"))
+    with pytest.raises(SettingsError, match=r"config\.json has changed"):
+        search(".", image="../query.png")
 
 
 @pytest.mark.slow
@@ -241,6 +245,66 @@ def test_timm_folder_follows_its_config_and_arguments(caplog):
     check_embedding(embed_with_timm(model), "timm", model="test_vit", weights="tuned/model.safetensors")
     (warning,) = list_warnings(caplog)
     assert "config.json has other preprocessing than test_vit" in warning
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "key", "value"), [("test_vit", "img_size", 64), ("test_resnet", "global_pool", "max")]
+)
+def test_warning_about_config_entries_that_timm_ignores(name, key, value, caplog):
+    model = perturb(timm.create_model(name, **{key: value}))
+    save_timm_folder(model, "tuned", safe_serialization=True)
+    config = json.loads(Path("tuned/config.json").read_text())
+    config |= {"model_args": {key: value}} if key == "img_size" else {key: value, "model_args": {}}
+    Path("tuned/config.json").write_text(json.dumps(config))
+    load("tuned")
+    check_embedding(embed_with_timm(model, value if key == "img_size" else None), "tuned", model_kwargs={key: value})
+    (warning,) = list_warnings(caplog)
+    assert f'model_kwargs="{key}={value}"' in warning
+
+
+def test_warning_about_the_pooling_of_an_unused_config(caplog):
+    kwargs = {"global_pool": "max"}
+    save_timm_folder(timm.create_model("test_resnet", **kwargs), "tuned", model_args=kwargs, safe_serialization=True)
+    load("timm", model="test_resnet", weights="tuned/model.safetensors")
+    (warning,) = list_warnings(caplog)
+    assert "config.json has other pooling than test_resnet" in warning
+
+
+def test_warning_about_tensors_that_timm_skips(caplog):
+    name, dims = "convnextv2_atto.fcmae", [8, 8, 8, 8]
+    torch.save(timm.create_model(name, dims=dims, depths=[1, 1, 2, 1]).state_dict(), "last.pt")
+    load("timm", model=name, weights="last.pt", model_kwargs={"dims": dims, "depths": [1, 1, 1, 1]})
+    (warning,) = list_warnings(caplog)
+    assert "does not use 10 of its tensors, such as stages.2.blocks.1." in warning
+
+
+def test_argument_that_older_timm_ignores():
+    kwargs = {"depths": [1, 1, 1, 1], "globl_pool": "max"}
+    with pytest.raises(SettingsError, match="has no argument globl_pool"):
+        load("timm", model="swin_tiny_patch4_window7_224", weights="last.pt", model_kwargs=kwargs)
+
+
+def test_second_block_of_the_last_stage_is_not_dropped():
+    model = timm.create_model("test_resnet", layers=[1, 1, 1, 2])
+    torch.save(nn.Sequential(*model.children()).state_dict(), "last.pt")
+    with pytest.raises(WeightsError, match="deeper model"):
+        load("timm", model="test_resnet", weights="last.pt", weights_by_order=True)
+
+
+@pytest.mark.slow
+def test_warnings_about_an_open_clip_folder(small_clip, caplog):
+    model, transform = save_open_clip_run(small_clip, force_image_size=48, image_mean=(0.1, 0.2, 0.3))
+    save_open_clip_folder(model, NO_TOKENIZER, SMALL_CLIP, "tuned")
+    load("tuned")
+    kwargs = "force_image_size=48 force_quick_gelu=no"
+    check_embedding(model.encode_image(transform(IMAGE)[None]), "tuned", model_kwargs=kwargs)
+    load(small_clip, weights="tuned/open_clip_model.safetensors", model_kwargs=kwargs)
+    save_open_clip_folder(save_open_clip_run(small_clip)[0], NO_TOKENIZER, SMALL_CLIP, "plain")
+    load(small_clip, weights="plain/open_clip_model.safetensors")  # agrees with its config
+    resampled, unused_config = list_warnings(caplog)
+    assert "force_image_size=48" in resampled
+    assert "open_clip_config.json has other preprocessing" in unused_config
 
 
 @pytest.mark.slow

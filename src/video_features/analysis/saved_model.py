@@ -32,7 +32,14 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
         dropped |= {"segments", "per", SHOTS, SPEECH}
     requested = provenance.requested_settings
     settings = {name: value for name, value in requested.items() if name.partition(".")[0] not in dropped}
-    return settings | _restore_local_checkpoints(provenance)
+    settings |= _restore_local_checkpoints(provenance)
+    if "configuration" in provenance.settings:
+        folder = find_library_folder(provenance.feature, settings.get("model_name", ""))
+        if folder is not None and folder.hash_config() != provenance.settings["configuration"]:
+            raise SettingsError(
+                f"{folder.config_path} has changed since the {provenance.model_label} features were extracted"
+            )
+    return settings
 
 
 def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:

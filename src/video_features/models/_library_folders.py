@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import os
 from collections.abc import Callable, Container
 from dataclasses import dataclass
@@ -12,6 +13,8 @@ from .._utils.log_once import log_once
 from ..errors import WeightsError
 from ..messages import Hint, Message
 from ..weights import Weights
+
+log = logging.getLogger(__name__)
 
 FOLDER_PREFIX = "local-dir:"  # marks a folder in both libraries' model names
 CONFIG_FILES = {"timm": "config.json", "clip": "open_clip_config.json"}  # by feature
@@ -30,6 +33,15 @@ class LibraryFolder:
     def library_name(self) -> str:
         return f"{FOLDER_PREFIX}{self.path}"
 
+    @property
+    def config_path(self) -> Path:
+        return self.path / CONFIG_FILES[self.feature]
+
+    def warn_about_unused_config(self, model_name: str, difference: str) -> None:
+        """Warn that the folder's checkpoint runs as `model_name`, which differs from the folder's config."""
+        hint = Hint("to use that config, give {model_name}", model_name=self.path)
+        log.warning(Message("{} has other {} than {}", self.config_path, difference, model_name, hints=[hint]))
+
     def get_recorded_name(self, weights: Path | None) -> str:
         """Return the model's name in the metadata: the folder's name, if the checkpoint's path gives its location."""
         if weights is None or weights.parent.resolve() == self.path:
@@ -37,11 +49,10 @@ class LibraryFolder:
         return str(self.path)
 
     def hash_config(self) -> str:
-        config = self.path / CONFIG_FILES[self.feature]
         try:
-            return hashlib.sha256(config.read_bytes()).hexdigest()
+            return hashlib.sha256(self.config_path.read_bytes()).hexdigest()
         except OSError as error:
-            raise WeightsError(f"{config}: cannot be read ({error.strerror})") from error
+            raise WeightsError(f"{self.config_path}: cannot be read ({error.strerror})") from error
 
     def find_checkpoint(self) -> Path | None:
         """Return the file with the library's standard name, or else the folder's only checkpoint."""

@@ -16,7 +16,7 @@ ENTRY_START = re.compile(r"[A-Za-z_]\w*=")
 ENTRY_SEPARATOR = re.compile(rf"[\s,]+(?={ENTRY_START.pattern})")  # any other comma belongs to a list
 # Config files and output folders carry these values, so a string must not be a path, a URL or a module's name.
 PLAIN_WORD = re.compile(r"[\w-]*", re.ASCII)
-BOOLEANS = {"true": True, "false": False}
+BOOLEANS = {"true": True, "false": False, "yes": True, "no": False, "on": True, "off": False}
 
 
 class ModelKwargs(dict[str, Any]):
@@ -82,7 +82,7 @@ def _to_plain_value(value: object) -> Any:
 
 
 def _parse_text(text: str) -> Any:
-    """Read a Python literal or else a word, as timm's scripts do. YAML's `true` and `false` are booleans too."""
+    """Read a Python literal or else a word, as timm's scripts do. YAML's booleans, such as `no`, count too."""
     if text.lower() in BOOLEANS:
         return BOOLEANS[text.lower()]
     try:

@@ -145,8 +145,8 @@ class OrderMatcher:
         last_stage = prefix + last.removeprefix(prefix).partition(".")[0]
         if following is None or not following.startswith(f"{last_stage}."):
             return False
-        layers = {(_mask_indices(saved), self._state[saved].shape) for saved in run.values()}
-        return (_mask_indices(following), self._state[following].shape) in layers
+        # Shapes are not compared, because a stage's second block has more input channels than its first.
+        return _mask_indices(following) in {_mask_indices(saved) for saved in run.values()}
 
     def _explain(self, path: Path) -> str:
         """Describe where the longest incomplete run ends."""

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from ..._utils.logs import log_and_ignore
-from ...errors import SettingsError, WeightsError
+from ...errors import SettingsError, VideoFeaturesError, WeightsError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil, normalize_embeddings
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message, either
@@ -146,7 +146,7 @@ class Settings(PatchSettings, LibrarySettings):
 
     @property
     def is_small(self) -> bool:
-        return self.model_name.startswith("ViT-B") and not self.model_kwargs
+        return self.model_name.startswith("ViT-B") and not read_shared(self).model_kwargs
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
@@ -235,6 +235,12 @@ class Clip(FrameModel):
         name, kwargs = settings.model_name, read_shared(settings).model_kwargs or ModelKwargs()
         if settings.weights is None or name == CUSTOM:
             return
+        folder = find_library_folder("clip", str(settings.weights.parent))
+        if folder is not None and "mean" not in given and not find_library_folder("clip", name):
+            with log_and_ignore(VideoFeaturesError, log, "Ignoring the config in %s", folder.path):
+                saved = _inspect_model(folder.library_name, {}, folder.hash_config())
+                if saved["preprocessing"] != _inspect_model(name, kwargs, "")["preprocessing"]:
+                    folder.warn_about_unused_config(name, "preprocessing")
         if name in OPENAI_ARCHITECTURES:
             if kwargs.keys().isdisjoint(["force_quick_gelu", "quick_gelu"]):
                 _warn_about_quick_gelu(name, settings.weights, is_default="model_name" not in given)

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, VideoFeaturesError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil
-from ...messages import Hint, Message
+from ...messages import Message
 from ...settings import setting, unknown_name_message
 from ...settings.feature_settings import LibrarySettings
 from ...settings.views import read_shared
@@ -89,7 +89,7 @@ class Settings(PatchSettings, LibrarySettings):
 
     @property
     def is_small(self) -> bool:
-        return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None and not self.model_kwargs
+        return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None and not read_shared(self).model_kwargs
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
@@ -160,7 +160,7 @@ class Timm(FrameModel):
 
     @classmethod
     def vf_warn_about_defaults(cls, settings: _Settings, given: Container[str]) -> None:
-        """Warn if the checkpoint lies beside a config with other preprocessing than the model's name implies."""
+        """Warn if the checkpoint lies beside a config with other preprocessing or pooling than the named model."""
         folder = None if settings.weights is None else find_library_folder("timm", str(settings.weights.parent))
         if folder is None or "mean" in given or settings.model_name not in cls.list_models():
             return
@@ -168,9 +168,9 @@ class Timm(FrameModel):
             saved = _inspect_model(_Architecture(folder.library_name, {}, folder.hash_config()))
             used = _inspect_model(_Architecture(settings.model_name, read_shared(settings).model_kwargs or {}, ""))
             if saved["data"] != used["data"]:
-                hint = Hint("to use that config, give {model_name}", model_name=folder.path)
-                config = folder.path / CONFIG_FILE
-                log.warning(Message("{} has other preprocessing than {}", config, settings.model_name, hints=[hint]))
+                folder.warn_about_unused_config(settings.model_name, "preprocessing")
+            elif saved["pooling"] != used["pooling"]:
+                folder.warn_about_unused_config(settings.model_name, "pooling")
 
     def select_checkpoint(self) -> Weights:
         if self.vf_folder is None:
@@ -256,11 +256,18 @@ def _inspect_weights(name: str) -> dict[str, Any]:
 @disk_cached("timm", "torch", "torchvision", unless=lambda architecture: _is_user_registered(architecture.name))
 def _inspect_model(architecture: _Architecture) -> dict[str, Any]:
     """Return a timm model's number of classes, preprocessing and output shape, without loading its weights."""
-    from .modeling_timm import create_empty_model, get_data_config, infer_timm_output_shape
+    from .modeling_timm import (
+        check_kwargs_are_known,
+        create_empty_model,
+        get_data_config,
+        get_pooling,
+        infer_timm_output_shape,
+    )
 
     name, kwargs, _ = architecture
     with explain_rejected_kwargs(name.removeprefix(FOLDER_PREFIX), kwargs):
         model = create_empty_model(name, kwargs)
+        check_kwargs_are_known(model, name, kwargs)
         data_config = get_data_config(model, kwargs)
         shape = infer_timm_output_shape(model, data_config["input_size"])
     return {
@@ -268,6 +275,7 @@ def _inspect_model(architecture: _Architecture) -> dict[str, Any]:
         "data": data_config,
         "transform": describe_transform(_build_transform(data_config)),
         "shape": shape,
+        "pooling": get_pooling(model),
     }
 
 

@@ -6,9 +6,13 @@ import copy
 import difflib
 import inspect
 import itertools
+import json
 import logging
+import re
 import sys
-from collections.abc import Callable, Mapping
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
@@ -25,13 +29,14 @@ from ..._utils.logs import log_and_ignore
 from ...errors import WeightsError, one_line_message
 from ...extraction.predictions.heads import TwoPassClassifier, WithHead
 from ...messages import Hint, Message
+from ...settings.model_kwargs import ModelKwargs
 from ...weights import ModelVariants, check_finite, load_state_dict_strict, read_checkpoint
 from ...weights.checkpoint import StateDict, get_backbone_shapes, try_loading
 from ...weights.load_warnings import warn_about_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.order_matching import OrderMatcher
 from ...weights.selection import check_classifier_unused, has_component, is_within, select_backbone, strip_prefix
-from .._library_folders import FOLDER_PREFIX
+from .._library_folders import CONFIG_FILES, FOLDER_PREFIX
 from .._library_kwargs import GENERAL_KWARGS_HINT, check_not_reserved, list_grid_sides, suggest_kwargs
 from .._patches.modeling_patches import FeatureMap, PatchEncoder
 
@@ -85,6 +90,35 @@ def _create_on_meta_device(name: str, kwargs: Kwargs) -> Any:
         return _create_model(name, kwargs).eval()
 
 
+def check_kwargs_are_known(model: Any, name: str, kwargs: Kwargs) -> None:
+    """Raise TypeError for an argument that the model ignores, as Swin and others do in older versions of timm."""
+    if not kwargs:
+        return
+    classes = {base for module in model.modules() for base in type(module).__mro__}
+    functions = [timm.create_model, *(vars(cls)["__init__"] for cls in classes if "__init__" in vars(cls))]
+    if timm.is_model(name):
+        functions.append(timm.model_entrypoint(name))
+    declared = {key for function in functions for key in inspect.signature(function).parameters}
+    undeclared = [key for key in kwargs if key not in declared and not hasattr(getattr(model, "cfg", None), key)]
+    if not undeclared:
+        return
+    try:
+        _create_on_meta_device(name, {**kwargs, "no_such_argument": True})
+    except CONVERSION_ERRORS:  # the model checks its arguments itself
+        return
+    raise TypeError(f"unexpected keyword argument '{undeclared[0]}'")
+
+
+def get_pooling(model: Any) -> str | None:
+    """Return the value of `global_pool` that the model has, or None if it is unknown."""
+    for owner in (model, getattr(model, "head", None)):
+        pooling = getattr(owner, "global_pool", None)
+        pooling = getattr(pooling, "pool_type", pooling)
+        if isinstance(pooling, str):
+            return pooling
+    return None
+
+
 def get_data_config(model: Any, kwargs: Kwargs) -> dict[str, Any]:
     """Return the model's preprocessing. timm's own function ignores the argument `img_size`."""
     config: dict[str, Any] = timm.data.resolve_model_data_config(model)
@@ -126,13 +160,27 @@ def load(name: str, kwargs: Kwargs, path: Path, *, is_custom: bool, packaged_nam
         other_model = ""
         if is_custom and not hints:  # another name with the same tensors may have other preprocessing
             other_model = _find_candidates(name, kwargs).hint(states[-1], ignored=classifier)
+            if not other_model:
+                hints = matcher.suggest()
         if not hints and not other_model:
-            hints = matcher.suggest() or [GENERAL_KWARGS_HINT]
+            hints = [GENERAL_KWARGS_HINT]
         label = name.removeprefix(FOLDER_PREFIX)
         raise WeightsError(
             Message("{}: not the weights of {}{}; {}", path, label, other_model, result.problems), hints=hints
         )
-    if result.is_resampled and is_custom:
+    has_config = name.startswith(FOLDER_PREFIX)
+    if has_config:
+        _warn_about_ignored_config(model, name, kwargs, path)
+    if result.unused and (is_custom or has_config or kwargs):
+        cause = Message(
+            "the model does not use {} of its tensors, such as {}",
+            len(result.unused),
+            result.unused[0],
+            hints=[GENERAL_KWARGS_HINT],
+        )
+        warn_about_checkpoint(path, cause)
+    asks_for_resampling = not kwargs.keys().isdisjoint(["img_size", "patch_size", "window_size"])
+    if result.is_resampled and (is_custom or (has_config and not asks_for_resampling)):
         _, height, width = get_data_config(model, kwargs)["input_size"]
         hints = loader.suggest_kwargs(model, kwargs) or [Hint("give the img_size of the training with {model_kwargs}")]
         warning = Message(
@@ -146,10 +194,52 @@ def load(name: str, kwargs: Kwargs, path: Path, *, is_custom: bool, packaged_nam
     return result.model
 
 
+def _warn_about_ignored_config(model: Any, name: str, kwargs: Kwargs, path: Path) -> None:
+    """Warn if a config records an input size or a pooling that timm does not apply when it reads the config."""
+    config = json.loads(Path(name.removeprefix(FOLDER_PREFIX), CONFIG_FILES["timm"]).read_bytes())
+    ignored = ModelKwargs()
+    size = (config.get("model_args") or {}).get("img_size")
+    _, height, width = get_data_config(model, kwargs)["input_size"]
+    if size and "img_size" not in kwargs and to_2tuple(size) != (height, width):
+        ignored["img_size"] = size
+    pooling = config.get("global_pool")
+    if pooling and "global_pool" not in kwargs and get_pooling(model) not in (None, pooling):
+        ignored["global_pool"] = pooling
+    if ignored:
+        hint = Hint(
+            "to run the model as it was saved, give {model_kwargs}", model_kwargs=ModelKwargs({**kwargs, **ignored})
+        )
+        warn_about_checkpoint(
+            path, Message("its config records {}, which timm does not apply", str(ignored), hints=[hint])
+        )
+
+
+@contextmanager
+def _collect_unexpected_keys() -> Iterator[list[str]]:
+    """Collect the tensors that timm skips in this thread, which it reports only in its log, and drop that message."""
+    keys: list[str] = []
+    thread = threading.get_ident()
+
+    def collect(record: logging.LogRecord) -> bool:
+        match = re.match(r"Unexpected keys \((.*)\) found", record.getMessage())
+        if match is None or record.thread != thread:
+            return True
+        keys.extend(match[1].split(", "))
+        return False
+
+    logger = logging.getLogger(timm.models.load_pretrained.__module__)
+    logger.addFilter(collect)
+    try:
+        yield keys
+    finally:
+        logger.removeFilter(collect)
+
+
 class _LoadResult(NamedTuple):
     model: Any
     problems: str = ""  # the tensors that differ
     is_resampled: bool = False
+    unused: tuple[str, ...] = ()  # the tensors that timm has skipped, for a model that it loads with `strict=False`
 
 
 class _CheckpointLoader:
@@ -191,7 +281,7 @@ class _CheckpointLoader:
         if self._is_custom and "num_classes" in kwargs:  # or timm would drop the classifier, and ignore unexpected keys
             overlay["num_classes"] = kwargs["num_classes"]
         create_model = partial(_create_model, self._name, kwargs, pretrained=True, pretrained_cfg_overlay=overlay)
-        with _LoadRecorder() as recorder:
+        with _LoadRecorder() as recorder, _collect_unexpected_keys() as unexpected:
             model = build_without_init(create_model)
         model.pretrained_cfg.pop("state_dict", None)  # do not keep a second copy of the weights alive
         loaded = model.state_dict(keep_vars=True)
@@ -201,7 +291,8 @@ class _CheckpointLoader:
         if missing:
             check_classifier_unused(self._path, classifier, f"missing: {missing[0]}")
         check_finite(model.state_dict(), self._path)
-        return _LoadResult(model, is_resampled=recorder.has_resampled(state, loaded))
+        unused = tuple(key for key in unexpected if not is_within(key, classifier))
+        return _LoadResult(model, is_resampled=recorder.has_resampled(state, loaded), unused=unused)
 
     def suggest_kwargs(self, model: Any, kwargs: Kwargs) -> list[Hint]:
         """Return a hint if the tensors fit as they are with another input size or pooling."""
@@ -217,7 +308,7 @@ class _CheckpointLoader:
 
         def fits(changed: Kwargs) -> bool:
             result = self.load(build_without_init(partial(_create_model, self._name, changed)), changed)
-            return not result.problems and not result.is_resampled
+            return not result.problems and not result.is_resampled and not result.unused
 
         return suggest_kwargs(kwargs, [{**size, **pooling} for size in sizes], fits)
 
