@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from support.media.spoken_audio import download_whisper_tiny
 from support.mocks.simulated_cuda import GPU
 from support.mocks.simulated_nvdec import FakeGpuContext, FakeGpuFrame
+from support.models.light_video_model import Means
 from support.models.random_checkpoints import SMALL, save_random
 from video_features.cli.main import cli
 from video_features.errors import WeightsError
@@ -244,7 +245,7 @@ def gpu(monkeypatch):
     monkeypatch.setattr(model_runner, "create_runtime", fake.create_runtime)
     create_graphs = partial(CudaGraphRunner, fake.capture, synchronize=lambda: None)
     monkeypatch.setattr("video_features.runtimes.cuda_graphs.CudaGraphRunner", create_graphs)
-    monkeypatch.setattr(graph_safety, "STATELESS_NAMES", STATELESS_NAMES | {"conftest.Means"})  # of `small_r21d`
+    monkeypatch.setattr(graph_safety, "STATELESS_NAMES", STATELESS_NAMES | {Means.__module__})  # of `small_r21d`
     monkeypatch.setattr(nvdec, "create_gpu_context", fake.create_decoder)
     return fake
 
