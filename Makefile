@@ -59,7 +59,7 @@ demo: $(DEMO)
 test: $(READY)
 	$(PYTEST) $(QUICK)
 
-# The tests that `make test` leaves out, with a fixed sample of each wide sweep.
+# A fixed sample of the tests that `make test` leaves out.
 test-slow: $(READY)
 	$(PYTEST) -m "(slow or downloads) and not sweep"
 

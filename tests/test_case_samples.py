@@ -18,6 +18,12 @@ def test_sample_varies_every_argument(letter, number, request):
     assert get_tier(request) == tiers.get(f"{letter}{number}", {"slow", "sweep"})
 
 
+@pytest.mark.sample(quick=1, ci=1)
+@pytest.mark.parametrize("letter", [pytest.param("a", marks=pytest.mark.slow), "b"])
+def test_ci_keeps_the_quick_cases(letter, request):
+    assert get_tier(request) == {"a": {"slow", "sweep"}, "b": set()}[letter]
+
+
 @pytest.mark.sample(quick=["b"])
 @pytest.mark.parametrize("letter", "ab")
 def test_sample_of_ids(letter, request):

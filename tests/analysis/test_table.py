@@ -235,7 +235,7 @@ a,3,4,0.10,4,FALSE,2,2
 """
 
 
-@pytest.mark.sample(quick=10)
+@pytest.mark.sample(quick=10, ci=10)
 @pytest.mark.parametrize("format", ["csv", "json", "parquet", "xlsx"])
 @pytest.mark.parametrize(
     ("where", "query"),
@@ -373,6 +373,7 @@ def test_remote_folder_and_file(run: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
     peaks = []
     for videos in (2, 10):
@@ -387,6 +388,7 @@ def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_only_the_shot_with_a_moving_object_is_kept(tmp_path: Path) -> None:
     options: dict[str, Any] = {"seconds": 2.4, "fps": 10, "size": (320, 180)}
     frames = np.concatenate([film(photo("bikes", 160), pan=0.2, **options), film(box_speed=0.3, **options)])

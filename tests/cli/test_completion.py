@@ -124,6 +124,7 @@ echo "${COMPREPLY[@]}"
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 @pytest.mark.skipif(shutil.which("bash") is None, reason="needs bash")
 def test_bash_completion_imports_no_model_libraries(tmp_path: Path) -> None:
     command = tmp_path / "video-features"

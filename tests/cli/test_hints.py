@@ -198,7 +198,7 @@ def test_each_command_is_given_awkward_text() -> None:
     assert {line.split()[0] for line in FAILURES} == cli.commands.keys() - {"cache", "demo"}
 
 
-@pytest.mark.sample(quick=7)
+@pytest.mark.sample(quick=7, ci=7)
 @pytest.mark.usefixtures("workspace")
 @pytest.mark.parametrize("line", FAILURES)
 def test_awkward_text_changes_nothing_else_in_a_message(line: str) -> None:
@@ -212,6 +212,7 @@ def test_awkward_text_changes_nothing_else_in_a_message(line: str) -> None:
     assert any(FAILURES[line] in text for text in awkward), printed
 
 
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.usefixtures("workspace")
 @pytest.mark.parametrize("isolate", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.LogCaptureFixture) -> None:

@@ -31,6 +31,7 @@ MAIN = f"runpy.run_path({str(ROOT / 'main.py')!r}, run_name='__main__')"
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no such signals")
 @pytest.mark.parametrize(
     ("module", "start", "words"),

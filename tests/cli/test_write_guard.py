@@ -109,6 +109,7 @@ def test_every_option_is_classified() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(("line", "name"), FILES.values(), ids=map(" ".join, FILES))
 def test_a_named_file_is_replaced_unless_it_is_an_input(line: str, name: str) -> None:
     inputs = ["model.pth"]
@@ -176,6 +177,7 @@ def test_folders_without_a_journal_are_recognized_by_their_content(line: str) ->
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize(
     "line", [*(line.format(name) for line, name in FILES.values()), *(line for line, _ in FOLDERS.values())]
 )

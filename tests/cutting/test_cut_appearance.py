@@ -38,6 +38,7 @@ def set_display_matrix(path: Path, a: int, b: int, c: int, d: int) -> None:
     path.write_bytes(data)
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("matrix", [(0, 1, -1, 0), (0, -1, 1, 0), (-1, 0, 0, -1), (-1, 0, 0, 1)])
 def test_rotation_is_applied(matrix: tuple[int, int, int, int], tmp_path: Path) -> None:
     ffmpeg(PATTERN, H264, source := tmp_path / "a.mp4")
@@ -89,6 +90,7 @@ def test_a_change_of_size_within_a_clip(tmp_path: Path) -> None:
     assert describe(cut_one(tmp_path / "a.ts", tmp_path / "clips"), "width", "height", "nb_frames") == (96, 64, "50")
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     "options",
     [
@@ -134,6 +136,7 @@ def read_field_orders(path: Path) -> set[str]:
     return {("bff", "tff")[frame["top_field_first"]] if frame["interlaced_frame"] else "none" for frame in frames}
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("order", ["tff", "bff"])
 @pytest.mark.parametrize(
     ("name", "size", "options"),
@@ -188,6 +191,7 @@ def test_a_background_fills_transparent_areas(
     assert "transparency" in caplog.text
 
 
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(
     ("name", "options", "aspect"),
     [
@@ -210,6 +214,7 @@ def test_a_copy_keeps_the_aspect_ratio_of_the_container(name: str, options: str,
     assert np.array_equal(displayed(clip), displayed(source))
 
 
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(
     ("name", "options", "suffix"),
     [
@@ -247,6 +252,7 @@ PLAY = """async () => {
 }"""
 
 
+@pytest.mark.sweep
 @pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")
 def test_chromium_plays_the_clips(tmp_path: Path) -> None:
     playwright = pytest.importorskip("playwright.sync_api")

@@ -34,6 +34,7 @@ SOURCES = {
 }
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", SOURCES)
 def test_a_click_stays_with_its_flash(name: str, tmp_path: Path) -> None:
     ffmpeg(SOURCES[name], source := tmp_path / name)
@@ -92,6 +93,7 @@ def write_microphones(path: Path, channels: int, options: str, layout: str | Non
     return [int(tone) for tone in hertz]
 
 
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize(
     ("name", "channels", "layout", "suffix"),
     [
@@ -143,6 +145,7 @@ def test_peaks_that_aac_limits_cause_a_warning(tmp_path: Path, caplog: pytest.Lo
     assert "exceeds full scale" in caplog.text
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("copy", [False, True])
 def test_streams_can_be_selected(copy: bool, tmp_path: Path) -> None:
     inputs = "".join(f"-f lavfi -i {name}:d=1 " for name in ("color=s=64x64", "sine=440", "sine=1000", "color=s=32x32"))
@@ -203,6 +206,7 @@ def test_audio_can_be_dropped(tmp_path: Path, bigbuckbunny: Path) -> None:
         assert [stream["codec_type"] for stream in probe(clip)["streams"]] == ["video"]
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", ["a.wav", "a.flac", "a.mp3", "a.m4a"])
 def test_audio_files_give_exactly_their_samples(name: str, tmp_path: Path) -> None:
     ffmpeg("-f lavfi -i aevalsrc=0.5*sin(400*t+40*t*t):s=8000:d=30", source := tmp_path / name)

@@ -48,6 +48,7 @@ NOTATIONS = {
 }
 
 
+@pytest.mark.sample(ci=3)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("CUT_EXAMPLES", len(ENCODINGS)))))
 def test_clips_have_exactly_the_frames_of_their_range(seed: int, tmp_path: Path) -> None:
     """The seeds take turns with the encodings, rates and notations. `CUT_EXAMPLES=500` tries more."""
@@ -84,6 +85,7 @@ def test_clips_have_exactly_the_frames_of_their_range(seed: int, tmp_path: Path)
             assert read_times(clip.file) == pytest.approx(np.subtract(times[first:stop], times[first]), abs=0.0011)
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("fps", [1, 16, 29.97, 50])
 def test_fps_selects_the_frames_of_extract(fps: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     colour.change_stream(monkeypatch, preprocess=read_index, row_shape=(1,))

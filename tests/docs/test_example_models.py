@@ -99,6 +99,7 @@ def pad_to_square(image):
     return square
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("fixture", "threshold", "people_in_blank"),
     [("tiny_detector", 0, 3), pytest.param("detr", 0.7, 0, marks=[pytest.mark.downloads, pytest.mark.sweep])],

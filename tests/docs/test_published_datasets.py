@@ -59,7 +59,7 @@ def datasets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("20bn-something-something-v2-01").write_bytes(joined[len(joined) // 2 :])
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("dataset", LINES)
 def test_line_extracts_the_clip(dataset: str) -> None:
     result = CliRunner().invoke(cli, ["extract", "quality", *shlex.split(LINES[dataset]), "-o", "out"])

@@ -100,6 +100,7 @@ def script_globals(folder):
     }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("title", FRAGMENTS)
 def test_command_replaces_fragment(title, script_globals, folder, tmp_path, monkeypatch):
     monkeypatch.chdir(folder)
@@ -140,6 +141,7 @@ def assert_close(actual, expected):
     np.testing.assert_allclose(actual, expected, atol=1e-4 * abs(expected).max(), strict=True)
 
 
+@pytest.mark.sweep
 def test_stride(run_file, script_globals):
     embeddings = script_globals["embed_frames"](script_globals["frames"][:16])
     assert_close(run_file("A stride of T // 16")["video"].embeddings, embeddings[None])

@@ -120,6 +120,7 @@ def test_features_with_checkpoint_dependent_shapes_have_pages(name: str) -> None
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("name", EXPECTED)
 def test_the_examples_of_a_page_run(name: str, workdir: Path, fake_models: None) -> None:
     text = get_page(name)

@@ -49,7 +49,7 @@ def make_stream(model: nn.Module, shape: tuple[int, ...], **fields: object) -> S
     return stream.changed(**fields)
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize(
     ("device", "settings", "shape", "fields", "expected"),
     [

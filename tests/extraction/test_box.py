@@ -23,7 +23,7 @@ def read_pixels(source: Any, **settings: Any) -> np.ndarray:
     return np.rint(255 * features.embeddings).reshape(-1, 3, 4, 4).transpose(0, 2, 3, 1)
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize(
     "settings",
     [{"frame_step": 2}, {"fps": 1, "sampling": "first"}, {"every": "2f", "window": "1f"}, {"keyframes": True}],
@@ -33,6 +33,7 @@ def test_box_is_left_top_width_height(settings: dict[str, Any]) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=2)
 @needs_ffmpeg
 @pytest.mark.usefixtures("x86_pixels")
 @pytest.mark.parametrize("preprocessing_devices", [[], ["cpu"]])

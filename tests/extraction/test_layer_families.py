@@ -118,7 +118,7 @@ def check_tokens(feature, frames, expected, **settings):
     np.testing.assert_allclose(actual, expected, atol=1e-4 * float(expected.abs().max()))
 
 
-@pytest.mark.sample(ci=TIMM_IN_CI)
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("name", TIMM_MODELS)
 def test_last_feature_map_of_timm(name, size):
     options = {key: size if key == "img_size" else value for key, value in TIMM_MODELS[name].items()}

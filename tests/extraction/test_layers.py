@@ -134,6 +134,7 @@ def assert_close(actual, expected, tolerance=1e-5):
     np.testing.assert_allclose(actual, expected, atol=tolerance)
 
 
+@pytest.mark.sample(quick=1, ci=1)
 @RUNTIMES
 def test_modules_are_saved_under_their_names_before_later_ones_overwrite_them(runtime):
     features = compute("conv", modules="stage,stem.0,fc", pool="tokens", batch_size=4, runtime=runtime)
@@ -156,6 +157,7 @@ def test_layers_keep_the_given_order():
     assert_close(compute("vit", layer=2, pool="cls").embeddings, get_states(2)[:, 0, 0])
 
 
+@pytest.mark.sample(quick=1, ci=1)
 @RUNTIMES
 def test_token_grid_is_adaptive_average_pooling(runtime):
     grids = get_states(1, 2)[:, :, 1:].reshape(12, 4, 4, 8).permute(0, 3, 1, 2)
@@ -212,7 +214,7 @@ def test_own_settings_of_a_plugin_keep_their_meaning():
     assert_close(conv.features.embeddings, build(ConvNet)(PIXELS))
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("format", ["npy", "pickle", "safetensors", "hdf5", "parquet", "lance", "webdataset"])
 def test_outputs_are_planned_saved_and_resumed(format, video, tmp_path):
     settings = {"conv": {"modules": "stem.0,stage"}, "vit": {"layers": "1,3"}, "pool": "tokens", "format": format}

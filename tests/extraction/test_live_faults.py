@@ -105,6 +105,7 @@ def test_source_fps_applies_to_raw_hevc_only_without_timing(has_timing, seconds,
     assert statuses == ["done", "skipped", status]
 
 
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(
     ("model", "arguments"),
     [
@@ -121,6 +122,7 @@ def test_stream_that_starts_in_a_packet(model, arguments):
     assert 18 < pieces[-1].end_seconds[-1] < 20.5
 
 
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(("model", "arguments"), [("colour", f"{H264} -bf 0"), ("samples", f"{AUDIO} -c:a mp2")])
 @pytest.mark.parametrize(
     ("jump", "is_copied", "warning"),
@@ -137,6 +139,7 @@ def test_clock_change_is_removed(model, arguments, jump, is_copied, warning):
     assert warning in warnings
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("model", "arguments"), [("colour", f"{H264} -bf 0"), ("samples", f"{AUDIO} -c:a mp2")])
 def test_outage_keeps_its_length(model, arguments):
     content = encode(f"{arguments} -t 9 -output_ts_offset 100 -f mpegts")
@@ -154,6 +157,7 @@ def test_packet_loss_is_reported_while_the_stream_runs():
     assert len(warnings.splitlines()) < 10
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("model", "arguments"),
     [("colour", f"{VIDEO} -f avi"), ("samples", f"{AUDIO} -c:a pcm_s16le -f avi"), ("colour", f"{VIDEO} -f ivf")],
@@ -166,6 +170,7 @@ def test_placeholder_length_is_ignored(model, arguments):
     assert not whole.warnings
 
 
+@pytest.mark.sweep
 def test_live_quality_equals_the_quality_of_a_file():
     pytest.importorskip("cv2")
     cuts = "negate=enable='between(n,20,21)+between(n,50,90)+between(n,110,117)*lt(mod(n,4),2)'"

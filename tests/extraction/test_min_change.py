@@ -63,6 +63,7 @@ def steps(features: Features) -> list[tuple[float, float]]:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("pix_fmt", ["yuv420p", "yuv444p10le"])  # compared as YUV planes, and as RGB
 def test_one_new_or_edited_line_counts_but_keyframes_do_not(tmp_path: Path, pix_fmt: str) -> None:
     slides = [slide(["Results"]), slide(["Results", "loss = 0.31"]), slide(["Results", "loss = 0.87"])]
@@ -155,6 +156,7 @@ WORD_PAIRS = [("open", "done"), ("on", "no"), ("cat", "car"), ("form", "from"), 
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("size", "ink", "paper"), [(14, "#444", "white"), (18, "#d4d4d4", "#1e1e1e")])
 def test_small_edited_words_count_in_1080p(tmp_path: Path, size: int, ink: str, paper: str) -> None:
     font, rng = ImageFont.load_default(size), np.random.default_rng(size)

@@ -167,6 +167,7 @@ def test_infinite_logit_of_any_frame_fails_the_video(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("settings", [{}, {"per": "video"}, {"every": "2s"}])
 def test_scores_of_all_classes_do_not_accumulate(settings: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     alive = weakref.WeakSet[ClassScores]()

@@ -88,7 +88,7 @@ def test_total_may_exceed_the_frames() -> None:
     assert features.start_seconds.tolist() == [0, 0.02, 0.04, 0.06]
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("suffix", ["mp4", "mkv", "ts", "avi"])
 def test_frames_do_not_depend_on_the_container(suffix: str, tmp_path: Path) -> None:
     path = write_video(tmp_path / f"a.{suffix}", numbered(62), fps=Fraction(30))
@@ -229,7 +229,7 @@ def test_clip_with_audio(video: Path) -> None:
     np.testing.assert_allclose(clips[..., 1:].reshape(2, -1), [hear(0.7, 1.5, (1, 2)), hear(1.2, 2, (1, 2))])
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize(
     ("settings", "edges"),
     [
@@ -318,6 +318,7 @@ def test_plugin_keeps_its_own_names() -> None:
     assert [len(outcome.features) for outcome in outcomes] == [9, 9]
 
 
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize(
     "format",
     [
@@ -375,6 +376,7 @@ def test_frame_step_decodes_no_more_than_a_rate(suffix: str, tmp_path: Path, mon
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("feature", "settings"), [("frames", {"steps": 1}), ("pairs", {"every": "1f", "window": "1s"})]
 )

@@ -116,7 +116,7 @@ def families(monkeypatch: pytest.MonkeyPatch) -> None:
     transparent_models.register(monkeypatch)
 
 
-@pytest.mark.sample(quick=4, ci=20)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_frames(seed: int, tmp_path: Path) -> None:
     case = Case(seed, tmp_path)
@@ -126,7 +126,7 @@ def test_frames(seed: int, tmp_path: Path) -> None:
     assert features.start_seconds.tolist() == list(map(float, times))
 
 
-@pytest.mark.sample(quick=4, ci=20)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_frame_model_averages_its_window(seed: int, tmp_path: Path) -> None:
     case = Case(1000 + seed, tmp_path)
@@ -140,7 +140,7 @@ def test_frame_model_averages_its_window(seed: int, tmp_path: Path) -> None:
     np.testing.assert_allclose(case.run("frames").embeddings, expected, atol=1e-6, err_msg=str(case.settings))
 
 
-@pytest.mark.sample(quick=4, ci=20)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_clip_model_spreads_its_frames(seed: int, tmp_path: Path) -> None:
     case = Case(2000 + seed, tmp_path)
@@ -154,7 +154,7 @@ def test_clip_model_spreads_its_frames(seed: int, tmp_path: Path) -> None:
     np.testing.assert_array_equal(case.run("pairs").embeddings, 1000 * clips[:, :-1] + clips[:, 1:])
 
 
-@pytest.mark.sample(quick=4, ci=20)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("seed", SEEDS[:50])
 def test_clip_model_with_linspace(seed: int, tmp_path: Path) -> None:
     case = Case(3000 + seed, tmp_path, is_constant=True)

@@ -102,6 +102,7 @@ def test_extraction_total_applies_per_segment(name: str, tmp_path: Path) -> None
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("rate", [{"fps": 1}, {"fps": 0.2}, {"extraction_total": 1}])
 @pytest.mark.parametrize("gap", [0, 200])
 def test_sparse_decoding_selects_the_frames_of_a_full_decode(rate: dict[str, Any], gap: int, tmp_path: Path) -> None:

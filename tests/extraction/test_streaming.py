@@ -117,6 +117,7 @@ def encode(arguments):
     return subprocess.check_output(f"ffmpeg -v error {inputs} {arguments} -".split())
 
 
+@pytest.mark.sample(quick=2, ci=2)
 @needs_ffmpeg
 @pytest.mark.parametrize(
     ("model", "arguments"),
@@ -261,6 +262,7 @@ def test_gray_frames(convert):
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_memory_is_flat():
     sizes = []
     tracemalloc.start()

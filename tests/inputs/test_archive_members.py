@@ -84,7 +84,7 @@ def check_equal(features: Any, content: bytes) -> None:
     np.testing.assert_array_equal(features.embeddings, vf.load("quality").extract("plain.mp4").embeddings)
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("name", FORMATS)
 def test_members_equal_their_files_and_survive_a_move(name: str, clips: Clips) -> None:
     write_archive(f"old/{name}", clips)
@@ -138,7 +138,7 @@ def test_scan_takes_archives_only_without_plain_videos(clips: Clips) -> None:
     assert statuses(extract_quality("v", pattern="*.tar")) == ["skipped", "skipped"]
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("name", FORMATS[:-1])
 def test_truncated_archive_keeps_its_first_members(name: str, clips: Clips) -> None:
     content = write_archive(name, clips).read_bytes()
@@ -191,7 +191,7 @@ def test_limits(name: str, limit: str, clips: Clips, monkeypatch: pytest.MonkeyP
     assert "beyond the limit" in extract_quality(write_archive(name, clips))[-1].reason
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize(("name", "folder"), [("walk.tar", ""), ("walk.tar.gz", ""), ("s.zip", "walk/")])
 def test_frames_are_read_in_the_order_of_their_names(name: str, folder: str) -> None:
     members = {}

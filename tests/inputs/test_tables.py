@@ -59,7 +59,7 @@ def by_reference(form: Form, patch: pytest.MonkeyPatch) -> list[Video]:
 INTERFACES = (by_python, by_standard_input, by_command, by_reference)
 
 
-@pytest.mark.sample(quick=len(FORMS))
+@pytest.mark.sample(quick=len(FORMS), ci=len(FORMS))
 @pytest.mark.parametrize("read", INTERFACES)
 @pytest.mark.parametrize("name", FORMS)
 def test_every_format_is_read_through_every_interface(

@@ -48,7 +48,7 @@ FORMATS = {
 }
 
 
-@pytest.mark.sample(quick=3)
+@pytest.mark.sample(quick=3, ci=3)
 @pytest.mark.parametrize(("name", "codec"), FORMATS.items())
 def test_audio_formats_give_the_same_features(tmp_path: Path, small_vggish: Load, name: str, codec: str) -> None:
     samples = tones(3, 48_000, 2)
@@ -307,6 +307,7 @@ def behind_a_large_cover(path: Path) -> Path:
     ],
 )
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 def test_damaged_audio_fails_and_saves_nothing(
     tmp_path: Path,
     small_vggish: Load,
@@ -416,6 +417,7 @@ def test_estimated_duration_does_not_count_as_truncation(tmp_path: Path, small_v
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_damaged_audio_does_not_fail_video_features(tmp_path: Path, small_vggish: Load, vggish_weights: Path) -> None:
     path = write_audio(
         tmp_path / "a.mp4", tones(3, 48_000), rate=48_000, codec="aac", pictures=(p for p in gray_frames(40))
@@ -542,7 +544,7 @@ def test_undeclared_duration_is_measured(tmp_path: Path, small_vggish: Load) -> 
     assert planned.shapes["vggish"]["vggish"] == features.values["vggish"].shape == (3, 128)
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("name", ["a.m4a aac", "a.mkv aac", "a.mp4 libmp3lame", "a.mkv ac3", "a.webm libopus"])
 def test_duration_matches_the_decoded_audio(name: str, tmp_path: Path) -> None:
     """Containers declare too little (no padding) or too much (pre-skip) compared with the decoded frames."""

@@ -70,7 +70,7 @@ def by_ffmpeg(path: Path, filters: str, size: tuple[int, int]) -> npt.NDArray[np
     return np.frombuffer(found, np.uint8).reshape(-1, *size, 3)
 
 
-@pytest.mark.sample(quick=3)
+@pytest.mark.sample(quick=3, ci=3)
 @needs_ffmpeg
 @pytest.mark.parametrize("name", MATRICES)
 def test_tagged_colors_match_ffmpeg(tmp_path: Path, name: str) -> None:

@@ -69,6 +69,7 @@ def shown(path: Path, segment: Segment | None = None, wants: FramePredicate | No
         return found
 
 
+@pytest.mark.sample(ci=3)
 @pytest.mark.parametrize("name", FILES)
 def test_segments_and_low_rates_match_a_full_decode(tmp_path: Path, name: str) -> None:
     path = FILES[name](tmp_path / name)

@@ -92,6 +92,7 @@ def outcomes(corpus_items: dict[str, Items], outputs: Path) -> Outcomes:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("group", GROUPS)
 def test_every_file_gives_complete_features_or_a_reason(
     corpus_items: dict[str, Items], outcomes: Outcomes, outputs: Path, group: str

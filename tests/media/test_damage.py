@@ -42,7 +42,7 @@ def read(path: Path, segment: Segment | None = None, **options: Any) -> tuple[li
         return list(iter_samples(source, source.frame_track(ReadOptions(**options)))), source.warnings.texts()
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize(("codec", "suffix"), [*((codec, ".ts") for codec in CODECS), ("h264", ".mkv")])
 def test_damaged_frames_are_kept_dropped_or_rejected(tmp_path: Path, codec: str, suffix: str) -> None:
     path = lossy(tmp_path / "a", codec=codec, suffix=suffix)
@@ -110,7 +110,7 @@ def test_damage_outside_the_segment_is_ignored(tmp_path: Path) -> None:
         assert not source.warnings.texts()
 
 
-@pytest.mark.sample(quick=4)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("codec", CODECS)
 @pytest.mark.parametrize("cut", [(0.1, 0.9), (0.35, 0.71), (0.2, 1), (0, 0.83)])
 def test_recording_cut_at_either_end_is_not_damaged(tmp_path: Path, codec: str, cut: tuple[float, float]) -> None:

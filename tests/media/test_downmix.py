@@ -56,7 +56,7 @@ def wav(path: Path, samples: npt.NDArray[Any], layout: str) -> Path:
     return path
 
 
-@pytest.mark.sample(quick=4)
+@pytest.mark.sample(quick=4, ci=4)
 @needs_ffmpeg
 @pytest.mark.parametrize("layout", [*LAYOUTS, *(f"no name: {count}" for count in (3, 4, 5, 6, 8))])
 def test_downmix_matches_ffmpeg(tmp_path: Path, layout: str) -> None:

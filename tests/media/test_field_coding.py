@@ -83,6 +83,7 @@ def extracted(video: Any, **settings: Any) -> Features:
     return outcome.features
 
 
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("deinterlace", [False, True])
 @pytest.mark.parametrize("name", INTERLACED)
 def test_two_fields_are_one_frame(tmp_path: Path, name: str, deinterlace: bool) -> None:

@@ -46,6 +46,7 @@ WRITE: dict[str, Callable[[Path], Path]] = {
 RAW = {"a.h264": "libx264", "a.hevc": "libx265", "a.m4v": "mpeg4", "a.m2v": "mpeg2video"}
 
 
+@pytest.mark.sample(ci=3)
 @pytest.mark.parametrize("name", [*WRITE, *RAW])
 def test_dry_run_predicts_the_frame_count(tmp_path: Path, name: str) -> None:
     path = tmp_path / name

@@ -75,6 +75,7 @@ def resting(fps: Fraction) -> list[int]:
     return [max(k for k, first in enumerate(ticks) if first <= tick) for tick in range(round_half_away(END * fps))]
 
 
+@pytest.mark.sample(ci=3)
 @pytest.mark.parametrize("name", HELD_FRAMES)
 def test_held_frame_is_repeated_at_a_constant_rate(video: Callable[[str], Path], name: str) -> None:
     for fps in (1, 0.5, 4):
@@ -106,6 +107,7 @@ def test_extraction_total_and_segments_match_a_full_decode(video: Callable[[str]
         assert planned.is_estimate
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", ["a.mp4", "b.mov", "b.mkv"])
 def test_last_frame_keeps_its_duration_after_a_long_hold(tmp_path: Path, name: str) -> None:
     starts = [*range(36), 300, 600, 601, 900]  # in tenths of a second
@@ -147,6 +149,7 @@ STILLS: dict[str, Callable[[Path], Path]] = {
 }
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", STILLS)
 def test_single_frame_with_audio_lasts_its_declared_duration(video: Callable[[str], Path], name: str) -> None:
     outcome = extracted(video(name), fps=1)
@@ -157,6 +160,7 @@ def test_single_frame_with_audio_lasts_its_declared_duration(video: Callable[[st
     assert five is not None and five.start_seconds == pytest.approx([0, 8, 16, 24, 32], abs=0.05)
 
 
+@pytest.mark.sample(ci=4)
 @needs_ffmpeg
 @pytest.mark.parametrize("name", [*HELD_FRAMES, *STILLS])
 def test_resampling_matches_ffmpeg(video: Callable[[str], Path], name: str) -> None:

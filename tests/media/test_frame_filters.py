@@ -179,6 +179,7 @@ def test_frames_too_small_to_deinterlace_fail(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("options", [{"square_pixels": True}, {"deinterlace": True}])
 def test_segments_and_low_rates_give_the_same_frames(
     tmp_path: Path, options: dict[str, bool], installed_families: None

@@ -113,6 +113,7 @@ def steps(features: Features) -> list[tuple[float, float]]:
     return list(zip(features.start_seconds.round(3).tolist(), features.end_seconds.round(3).tolist(), strict=True))
 
 
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("name", INDEXED)
 def test_only_keyframes_are_decoded(
     video: Callable[[str], Path], folder: Path, decoded: list[float], fallbacks: Callable[[], list[str]], name: str
@@ -202,6 +203,7 @@ def test_other_feature_is_logged_as_the_reason(
     assert "another feature" in message
 
 
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("name", [*INDEXED, *OTHERS])
 @pytest.mark.parametrize("segment", [None, Segment(Fraction("1.5"), Fraction("3.49"))], ids=["whole", "range"])
 def test_result_is_the_same_when_another_feature_needs_every_frame(

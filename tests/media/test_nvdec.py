@@ -62,7 +62,7 @@ FILES: dict[str, Callable[[Path], Path]] = {
 OPTIONS: list[dict[str, Any]] = [{}, {"colours": "tagged"}, {"deinterlace": True}, {"shorter_side": 20}]
 
 
-@pytest.mark.sample(quick=6)
+@pytest.mark.sample(quick=6, ci=6)
 @pytest.mark.parametrize(
     ("name", "options"),
     [*((name, options) for name in FILES for options in OPTIONS if name != "damaged"), ("damaged", {})],
@@ -88,6 +88,7 @@ def test_a_real_gpu(name: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 @pytest.mark.parametrize("rate", [{}, {"extraction_fps": 2}], ids=str)
 def test_gpu_embeddings_match_cpu_embeddings(
     bikes: Path,

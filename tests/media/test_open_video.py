@@ -82,6 +82,7 @@ def test_range_has_its_own_indices_and_the_times_of_the_file(path):
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=3)
 @pytest.mark.parametrize("name", FORMS)
 @settings(max_examples=12, deadline=None)
 @given(data=st.data(), count=st.integers(8, 160), gop=st.integers(4, 70), b_frames=st.integers(0, 3))
@@ -210,7 +211,7 @@ def test_audio_of_a_range(tmp_path):
         assert video.duration_seconds == 1
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize(
     ("name", "codec"),
     [("a.m4a", "alac"), ("a.mka", "libmp3lame"), ("a.wav", "pcm_s16le"), ("a.mp3", "libmp3lame"), ("a.ts", "mp2")],

@@ -80,7 +80,7 @@ def tone_mapped_by_ffmpeg(path: Path, curve: str, before: str = "null") -> Array
     return np.frombuffer(ffmpeg("-i", path, f"-vf {chain} -frames:v 1 -f rawvideo -pix_fmt rgb24 -"), np.uint8)
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("curve", ["mobius", "hable"])
 @pytest.mark.parametrize(
     ("name", "transfer", "codec", "primaries"),
@@ -158,7 +158,7 @@ def write_deep(path: Path, bits: int) -> Array:
     return content
 
 
-@pytest.mark.sample(quick=6)
+@pytest.mark.sample(quick=6, ci=6)
 @pytest.mark.parametrize("bits", [10, 12])
 @pytest.mark.parametrize("name", DEEP)
 def test_few_of_16_bits(tmp_path: Path, name: str, bits: int) -> None:
@@ -219,7 +219,7 @@ def over_navy(rgb: Array, alpha: Array = ALPHA) -> Array:
     return np.asarray(rgb * opacity + np.array(NAVY) * (1 - opacity))
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("name", TRANSPARENT)
 def test_background_fills_transparent_video(tmp_path: Path, name: str) -> None:
     path = encode(tmp_path / name, np.stack([RGBA] * 2), "rgba", TRANSPARENT[name])

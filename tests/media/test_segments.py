@@ -109,6 +109,7 @@ def segments_of(starts: Sequence[float]) -> list[Segment]:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("name", WRITE)
 def test_frames_match_a_full_decode_with_minimal_decoding(
     video: Callable[[str], Path], folder: Path, decoded: dict[str, int], name: str
@@ -135,6 +136,7 @@ def test_frames_match_a_full_decode_with_minimal_decoding(
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("name", "fps"),
     [
@@ -258,6 +260,7 @@ AUDIO_FILES: dict[str, Callable[[Path], Path]] = {
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("name", AUDIO_FILES)
 def test_audio_matches_a_full_decode(
     folder: Path, decoded: dict[str, int], caplog: pytest.LogCaptureFixture, name: str

@@ -134,6 +134,7 @@ def assert_same(found: Features, whole: Features) -> None:
     assert np.array_equal(found.values["given"], whole.values["given"])
 
 
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("name", [*SPARSE, *UNRELIABLE])
 def test_frames_match_a_full_decode(
     video: Callable[[str], Path],
@@ -151,6 +152,7 @@ def test_frames_match_a_full_decode(
             assert_same(found, whole)
 
 
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("name", [*SPARSE, *UNRELIABLE])
 def test_frames_are_skipped_only_with_a_reliable_index(
     video: Callable[[str], Path], folder: Path, decoded: list[Fraction], name: str

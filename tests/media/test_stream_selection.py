@@ -135,7 +135,7 @@ MOVING: dict[str, list[Written]] = {
 }
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @needs_ffmpeg
 @pytest.mark.parametrize("name", MOVING)
 def test_selection_between_two_videos_matches_ffmpeg(tmp_path: Path, name: str) -> None:

@@ -85,7 +85,7 @@ def test_complete_file_is_read_despite_a_wrong_duration(tmp_path: Path, name: st
     assert not warnings or "of the declared 8.0" in warnings[0] or "the video header declares" in warnings[0]
 
 
-@pytest.mark.sample(quick=6)
+@pytest.mark.sample(quick=6, ci=6)
 @pytest.mark.parametrize("share", [0.31, 0.5, 0.68])
 @pytest.mark.parametrize(
     "name", [name for name in CASES if name not in ("a.m4a", "v.mp4")]

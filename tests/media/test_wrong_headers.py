@@ -133,7 +133,7 @@ def misleading(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, in
     return write(tmp_path / request.param), first
 
 
-@pytest.mark.sample(quick=4)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("total", [pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.slow), 5])
 def test_extraction_total_is_spread_over_the_displayed_frames(misleading: tuple[Path, int], total: int) -> None:
     video, first = misleading
@@ -169,6 +169,7 @@ def test_uncountable_video_does_not_fail_audio_features(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 def test_fps_is_the_real_average_in_extraction_and_dry_run(misleading: tuple[Path, int]) -> None:
     video, first = misleading
     features = extracted(video).features
@@ -207,6 +208,7 @@ def test_wrong_header_is_reported(tmp_path: Path, name: str, warning: str, caplo
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_correct_header_gives_no_warning(bikes: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert extracted(bikes).warnings == extracted(bikes, extraction_total=3).warnings == ()
     assert not caplog.messages

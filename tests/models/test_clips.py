@@ -248,6 +248,7 @@ def test_each_model_of_a_family_accepts_custom_weights(synthetic_checkpoint: Che
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("feature", "settings", "checkpoint", "change"),
     [("r21d", {}, R18, "missing"), ("s3d", {}, "s3d", "extra"), ("i3d", {"streams": "rgb"}, "i3d_rgb", "shape")],
@@ -275,6 +276,7 @@ def test_mismatched_key_is_reported_by_its_published_name(
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_predictions_are_kinetics_classes_with_their_time_span(
     bikes: Path, synthetic_checkpoint: CheckpointFactory
 ) -> None:
@@ -333,6 +335,7 @@ def test_torchvision_models_match_torchvision(tmp_path: Path, name: str, stack_s
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_every_torchvision_model_is_listed_with_its_clip_length() -> None:
     architectures = torchvision.models.list_models(module=torchvision.models.video)
     family = torchvision_video.TorchvisionVideo

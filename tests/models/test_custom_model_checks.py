@@ -418,6 +418,7 @@ def test_slightly_other_weights_in_frozen_torchscript():
         assert save(torch.jit.freeze(torch.jit.script(model))).status == status
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     "statement",
     ["state['last'] = x", "seen.append(x)", "global last; last = x; last.sum()", "box.last = x", "Box.last = x"],
@@ -434,6 +435,7 @@ def test_what_a_run_leaves_in_globals_is_no_change(statement):
     assert save(model).status == "failed"
 
 
+@pytest.mark.sweep
 def test_worker_does_not_run_with_another_config(monkeypatch):
     Path("color_net.py").write_text("GAIN = 1")
     monkeypatch.syspath_prepend(Path.cwd())
@@ -443,6 +445,7 @@ def test_worker_does_not_run_with_another_config(monkeypatch):
         save(model, isolate=True)
 
 
+@pytest.mark.sweep
 def test_model_of_transformers_that_has_run_works_in_a_worker_with_its_processor():
     import transformers
 

@@ -171,7 +171,7 @@ def test_workers_run_the_models_as_they_were_at_the_start():
     assert_close([outcome.features.embeddings for outcome in outcomes], [MEANS[::2]] * 3)
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize(
     "transform",
     [
@@ -269,7 +269,7 @@ class Hooked(nn.Module):
         return self.outputs["pooled"].flatten(1)
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize(
     "cell",
     [

@@ -50,6 +50,7 @@ def test_frames_match_library(checkpoint: Path, size: tuple[int, int], tokens: i
     assert np.abs(extractor.extract(rgb[None], source_fps=1).embeddings - expected).max() < 1e-5
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("modality", ["video", "audio", "both"])
 def test_clips_match_library(checkpoint: Path, video: Path, modality: str) -> None:
     settings: dict[str, Any] = {"modality": modality, "fps": 25, "stack_size": 5, "step_size": 15}

@@ -44,6 +44,7 @@ def name_block(model, index):
     return next(f"{name}.{index}" for name in lists if name.endswith((".layer", ".layers")) or name == "layers")
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("runtime", "name"), [("torch", "vit"), ("torch", "dinov3"), ("openvino", "dinov2")], indirect=["runtime"]
 )
@@ -62,6 +63,7 @@ def test_image_transformers(name, hf_image, runtime):
         assert_close(values[module], nn.functional.normalize(state[:, 0]))
 
 
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("name", ["vjepa2", "videomae_classifier", "timesformer", "vivit"])
 @pytest.mark.parametrize("pool", ["tokens", "step"])
 def test_video_layers_and_modules_are_what_layer_gives(name, pool, hf_video):
@@ -72,6 +74,7 @@ def test_video_layers_and_modules_are_what_layer_gives(name, pool, hf_video):
     assert_close(compute("hf_video", 16, modules=block, **settings).values[block], single)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("runtime", "name"),
     [*(("torch", name) for name in ("wavlm", "hubert", "whisper", "ast")), ("openvino", "wav2vec2")],
@@ -127,6 +130,7 @@ def test_timm_layers_and_classifier(tmp_path):
     assert_close(values["head"], model(pixels))
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("feature", "checkpoint", "settings", "frames", "last_module", "shape"),
     [
@@ -155,6 +159,7 @@ def test_torchvision_classifier_is_a_module(synthetic_checkpoint):
 
 
 @pytest.mark.downloads
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("feature", "name", "padding"),
     [("hf_image", "google/siglip-base-patch16-224", "max_length"), ("hf_video", "microsoft/xclip-base-patch32", False)],

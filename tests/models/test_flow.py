@@ -76,6 +76,7 @@ def test_every_original_raft_key_is_used_once_or_is_an_alias() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("change", ["extra", "shape", "alias missing"])
 def test_mismatched_original_raft_checkpoint_is_rejected(tmp_path: Path, change: str) -> None:
     state = synthetic_weights.state_dict("raft", "raft")
@@ -207,6 +208,7 @@ def count_calls(extractor: Extractor) -> dict[str, int]:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("feature", "batch_size"), [("raft", 3), ("pwc", 20)])
 def test_each_frame_is_encoded_once(synthetic_checkpoint: CheckpointFactory, feature: str, batch_size: int) -> None:
     frames = moving_pattern(5)
@@ -351,6 +353,7 @@ def test_tvl1_has_no_weights() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 @pytest.mark.usefixtures("light_pwc")
 def test_i3d_predicts_classes_for_each_stream(synthetic_checkpoint: CheckpointFactory) -> None:
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}

@@ -120,6 +120,7 @@ def test_features_match_library(name: str, checkpoint: Callable[[str], Path], tm
     assert extractor.streams[0].run.runtime.name.startswith(runtime)
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("runtime", "seconds"), [("torch", 20.02), ("torch", 50.111), ("openvino", 36)], indirect=["runtime"]
 )
@@ -164,6 +165,7 @@ def test_text_embedding_needs_a_tokenizer(tmp_path: Path) -> None:
         embed_text("hf_audio", "rain", model=str(folder))
 
 
+@pytest.mark.sweep
 def test_several_files_in_a_new_process(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
     # The checkpoint's metadata is cached, so the preprocessing threads are the first to need transformers.
     paths = [write_audio(tmp_path / f"{k}.wav", tones(k, 16_000)) for k in (2, 3, 4, 5)]
@@ -173,6 +175,7 @@ def test_several_files_in_a_new_process(checkpoint: Callable[[str], Path], tmp_p
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.sweep
 def test_several_features_share_one_decoding_pass(
     checkpoint: Callable[[str], Path],
     tmp_path: Path,
@@ -233,6 +236,7 @@ def test_remainder_shorter_than_a_spectrogram_frame_is_dropped(
     assert len(features) == (1500 if name == "whisper" else 1)
 
 
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("name", ["clap", "ast"])
 @pytest.mark.parametrize(("tail", "count"), [("drop", 2), ("pad", 3), ("all", 4)])
 def test_hop_seconds_sets_the_window_stride(

@@ -206,6 +206,7 @@ def test_larger_input_matches_library(checkpoint: Callable[[str], Path], setting
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("name", "config"),
     [
@@ -254,6 +255,7 @@ def test_unsupported_architecture_points_to_own_models(feature: str, tmp_path: P
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", ["vit", "dinov2", "siglip"])
 def test_training_checkpoint(
     name: str, checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8], tmp_path: Path

@@ -40,7 +40,7 @@ def convert(processor: Any) -> Any:
     return build_processor_transform(description, lambda: pytest.fail(str(description)))
 
 
-@pytest.mark.sample(quick=3)
+@pytest.mark.sample(quick=3, ci=3)
 @pytest.mark.parametrize("name", PROCESSORS)
 def test_processor_is_reproduced_bit_for_bit(name: str) -> None:
     if name in ("deit", "mobilevit") and is_older("torch", "2.7"):

@@ -42,6 +42,7 @@ def test_kinetics_400(feature):
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("model", "expected"),
     [
@@ -62,6 +63,7 @@ def test_swin_from_a_hub_config(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("model", "revision", "has_predictions", "show_pred", "is_outdated"),
     [

@@ -109,7 +109,7 @@ def count_models(videos):
     return len({(one.get_fingerprint(), json.dumps(one.get_compared_settings())) for one in provenances})
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("format", ["numpy", "parquet", "safetensors"])
 def test_assume_unchanged_keeps_outputs_in_this_run_and_in_later_runs(format):
     def get_actions(**settings):

@@ -17,7 +17,7 @@ pytest.importorskip("transformers")
 TEXTS = ["A Dog_jumps!!", "they'll   pay 3.50 €", "rain &amp;amp; schÃ¶n", "<end_of_text> dog", "雨", "dog rain " * 60]
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("clean", ["lower", "whitespace", "canonicalize"])
 @pytest.mark.parametrize("kind", ["clip", "transformers"])
 def test_token_ids_match_open_clip(kind: str, clean: str, tmp_path: Path) -> None:

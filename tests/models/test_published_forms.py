@@ -50,6 +50,7 @@ def plain_file(family: str, checkpoint: str, folder: Path, dtype: torch.dtype = 
     return folder / f"{checkpoint}.safetensors"
 
 
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("feature", published_forms.ORIGINAL_FAMILIES)
 def test_original_family_runs_from_the_command_line(
     feature: str, synthetic_checkpoint: CheckpointFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -91,6 +92,7 @@ def test_default_clip_checkpoint_from_the_hub(
     np.testing.assert_allclose(actual, expected, atol=1e-4 * np.abs(expected).max())
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("feature", "checkpoint", "settings"),
     [

@@ -63,6 +63,7 @@ def largest_error(actual: npt.NDArray[Any], expected: torch.Tensor) -> float:
     return float(np.abs(actual - expected.numpy()).max() / expected.abs().max())
 
 
+@pytest.mark.sweep
 def test_timm_resnet18(
     bigbuckbunny: Path,
     images: list[Any],
@@ -82,6 +83,7 @@ def test_timm_resnet18(
     assert largest_error(actual, expected) < 1e-5
 
 
+@pytest.mark.sweep
 def test_dinov2(bigbuckbunny: Path, images: list[Any]) -> None:
     processor = transformers.AutoImageProcessor.from_pretrained(DINO, backend="pil")
     with torch.inference_mode():
@@ -107,6 +109,7 @@ def test_clip(bigbuckbunny: Path, images: list[Any]) -> None:
     assert torch.cosine_similarity(torch.tensor(fast.embeddings), expected).min() > 0.999
 
 
+@pytest.mark.sweep
 def test_xclip(bigbuckbunny: Path) -> None:
     download_or_skip(X_CLIP)
     with av.open(str(bigbuckbunny)) as container:  # eight frames, far enough apart that their order matters
@@ -123,6 +126,7 @@ def test_xclip(bigbuckbunny: Path) -> None:
     assert largest_error(embed_text("xclip", TEXTS), expected_texts) < 1e-5
 
 
+@pytest.mark.sweep
 def test_whisper(tmp_path: Path) -> None:
     audio = tones(3.0, 16_000)
     inputs = transformers.AutoFeatureExtractor.from_pretrained(WHISPER)(

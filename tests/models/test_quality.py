@@ -125,6 +125,7 @@ def test_brightness_and_contrast_are_mean_and_deviation_of_luma() -> None:
     assert measures["contrast"] == pytest.approx(luma.std(), abs=0.005)
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("bars", [(60, 60, 0, 0), (0, 0, 161, 161), (45, 45, 80, 80), (0, 30, 0, 0)])
 def test_bars_are_measured_and_change_nothing_else(tmp_path: Path, bars: tuple[int, int, int, int]) -> None:
     frames = film(pan=0.1, box_speed=0.3)
@@ -142,6 +143,7 @@ def test_dark_content_is_not_a_bar() -> None:
     assert not measure(np.stack([moon, moon * 0])[..., None].repeat(3, axis=-1))["borders"].any()
 
 
+@pytest.mark.sweep
 def test_order_of_real_clips_is_independent_of_resolution_and_codec(
     tmp_path: Path, bikes: Path, bigbuckbunny: Path, carphone: Path
 ) -> None:
@@ -240,6 +242,7 @@ def test_missing_opencv_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None
         load("quality")
 
 
+@pytest.mark.sweep
 def test_pytorch_is_not_imported(tmp_path: Path) -> None:
     path = write_tone(tmp_path / "a.mov", "sine=d=2")
     code = (

@@ -77,6 +77,7 @@ class DenseWeightsOnly(TorchFunctionMode):
 with_every_case = pytest.mark.parametrize("extractor", CASES, ids=name_case, indirect=True)
 
 
+@pytest.mark.sample(ci=4)
 @with_every_case
 def test_every_model_runs_in_half_precision(extractor: Extractor) -> None:
     """Autocast treats fp16 like bf16, and the next test runs every model in fp32."""
@@ -89,6 +90,7 @@ def test_every_model_runs_in_half_precision(extractor: Extractor) -> None:
         assert (stream.join or value.shape[-len(expected) :] == expected) and value.dtype == np.float32
 
 
+@pytest.mark.sample(ci=4)
 @with_every_case
 def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, monkeypatch: pytest.MonkeyPatch) -> None:
     def create_runtime(spec: Any, placement: Placement) -> TorchRuntime:

@@ -30,6 +30,7 @@ def checkpoint(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 # `SAME` padding depends on the number of frames. The epsilon of batch norm is 1e-3 in TensorFlow and 1e-5 in VideoGPT.
+@pytest.mark.sweep
 @pytest.mark.parametrize(("frames", "epsilon", "expected"), [(30, 1e-3, 151.392), (16, 1e-5, 153.274)])
 def test_fvd_of_black_against_white(checkpoint: Path, frames: int, epsilon: float, expected: float) -> None:
     extractor = load("i3d", recipe="fvd", weights=checkpoint, stack_size=frames, epsilon=epsilon, device="cpu")

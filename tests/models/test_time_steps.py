@@ -22,7 +22,7 @@ def assert_close(actual: Any, expected: Any) -> None:
     np.testing.assert_allclose(actual, expected, atol=1e-3 * np.abs(expected).max())
 
 
-@pytest.mark.sample(ci=["openai/whisper-tiny-torch", "facebook/wav2vec2-base-960h-torch"])
+@pytest.mark.sweep
 @pytest.mark.downloads
 @pytest.mark.parametrize("runtime", ["torch", "openvino"], indirect=True)
 @pytest.mark.parametrize("name", ["openai/whisper-tiny", "facebook/wav2vec2-base-960h"])

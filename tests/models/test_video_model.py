@@ -92,6 +92,7 @@ def test_result_is_one_time_step_unless_it_has_times():
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("dtype", ["float16", "int8"])
 @pytest.mark.parametrize("format", sorted(set(list_short_format_names()) - {"print"}))
 def test_every_format_keeps_integers_and_resumes(format, dtype):
@@ -107,7 +108,7 @@ def test_every_format_keeps_integers_and_resumes(format, dtype):
     assert vf.status("out")[0].done == 2
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("format", sorted(set(list_short_format_names()) - {"print"}))
 def test_shapes_may_differ_except_in_a_table(format):
     skip_without_library(format)

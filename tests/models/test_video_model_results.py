@@ -14,7 +14,7 @@ UNIX_TIME = 1_767_091_234.0
 RANDOM = np.random.default_rng(0).standard_normal((20, 64))
 
 
-@pytest.mark.sample(quick=4)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("dtype", ["float32", "int8"])
 @pytest.mark.parametrize("format", ["numpy", "pt", *SUFFIXES])
 def test_texts_and_nan_are_saved_and_verified(format, dtype, tmp_path, caplog):
@@ -54,7 +54,7 @@ def test_refusal_names_the_cause(result, message):
     assert message in extract_results([result], None, dtype="int8")[0].reason
 
 
-@pytest.mark.sample(quick=3)
+@pytest.mark.sample(quick=3, ci=3)
 @pytest.mark.parametrize(
     ("result", "dtype", "is_destroyed"),
     [

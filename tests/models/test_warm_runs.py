@@ -130,7 +130,7 @@ def assert_close(actual: Any, expected: Any) -> None:
     assert np.abs(actual - expected).max() <= 1e-4 * np.abs(expected).max()
 
 
-@pytest.mark.sample(ci=[f"{name}-openvino" for name in IN_CI])
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("feature", "name"), ARCHITECTURES)
 def test_warm_run_imports_no_model_library(feature: str, name: str, tmp_path: Path) -> None:
     settings = save_checkpoint(feature, name, tmp_path / "model")
@@ -153,6 +153,7 @@ def test_warm_run_imports_no_model_library(feature: str, name: str, tmp_path: Pa
         assert_close(np.load(tmp_path / "texts.npy"), embed_text(feature, TEXTS, runtime="torch", **model))
 
 
+@pytest.mark.sweep
 def test_warm_run_needs_no_cached_metadata(
     vggish_weights: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -164,6 +165,7 @@ def test_warm_run_needs_no_cached_metadata(
     assert_close(load_features(tmp_path / "out", video=clip).embeddings, first.embeddings)
 
 
+@pytest.mark.sweep
 def test_long_texts_are_not_cut_short(tmp_path: Path) -> None:
     text_config = {**tiny_hf_audio.TEXT, "max_position_embeddings": 122, "pad_token_id": 0}
     config = transformers.ClapConfig(text_config=text_config, audio_config=tiny_hf_audio.clap().audio_config.to_dict())

@@ -55,7 +55,7 @@ def output(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.M
     return f"{request.getfixturevalue('s3')}/{tmp_path.name}"
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @LOCAL_AND_S3
 def test_videos_are_packed_into_one_shard(format: str, output: Path | str) -> None:
     given = videos(5)
@@ -100,7 +100,7 @@ def test_video_that_is_both_packed_and_unpacked_is_listed_once(
     assert files(tmp_path) == [f"colour/colour-00000{SUFFIXES[format]}"]
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @LOCAL_AND_S3
 def test_overwritten_video_is_listed_once(format: str, output: Path | str) -> None:
     given = videos(3)
@@ -287,6 +287,7 @@ def test_command_exits_cleanly_with_an_open_hdf5_shard(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("format", SUFFIXES)
 def test_shards_are_closed_without_a_warning(format: str, tmp_path: Path) -> None:
     """Covers a reader that is dropped, and one that is still in use at exit."""

@@ -136,6 +136,7 @@ def iter_checksums(folder: Path) -> Iterator[tuple[Path, str]]:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("damage", UNREADABLE.values(), ids=list(UNREADABLE))
 @pytest.mark.parametrize("format", ["numpy", "pickle", "npz"])
 @pytest.mark.usefixtures("npz_format", "with_classes")
@@ -155,7 +156,7 @@ def test_rerun_recomputes_a_video_if_any_of_its_files_does_not_open(
         assert {path: path.read_bytes() for path in originals} == originals
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize(
     ("root", "damage"), [("disk", "zeros"), ("disk", "garbage"), on_s3("garbage")], indirect=["root"]
 )
@@ -183,7 +184,7 @@ def test_rerun_checks_a_large_pickle_without_loading_it(tmp_path: Path, monkeypa
     assert extracted(given, tmp_path, "pickle") == {"v2": "done"}
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("root", ["disk", on_s3()], indirect=True)
 @pytest.mark.parametrize("format", FORMATS)
 def test_verify_recomputes_wrong_data(format: str, root: Path | str) -> None:
@@ -220,7 +221,7 @@ def test_verify_covers_more_than_the_values(format: str, pattern: str, damage: D
     assert extracted(given, tmp_path, format, show_pred=True, verify=True) == ONLY_V2
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("format", SUFFIXES)
 @pytest.mark.parametrize("dtype", ["float16", "int8"])
 def test_checksums_survive_packing_and_conversion(format: str, dtype: str, tmp_path: Path) -> None:
@@ -261,7 +262,7 @@ def test_verify_recomputes_a_packed_array_with_a_corrupt_header(tmp_path: Path) 
     check(iter_features(tmp_path), given)
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize(
     ("root", "damage"), [*(("disk", damage) for damage in UNREADABLE), on_s3("truncated")], indirect=["root"]
 )
@@ -310,6 +311,7 @@ def test_old_pylance_asks_for_an_upgrade_to_add_to_a_newer_dataset(tmp_path: Pat
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_damaged_preview_is_recomputed(tmp_path: Path) -> None:
     root = shutil.copytree(legacy_outputs.FOLDER / "saved", tmp_path / "out")
     *_, (paths, feature, settings) = legacy_outputs.calls(tmp_path)
@@ -390,6 +392,7 @@ def test_verify_on_the_command_line(way: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(("format", "before"), list(zip(FORMATS, [12, 12, 14, 14, 14, 16, 14], strict=True)))
 def test_only_verify_adds_requests_to_object_storage(format: str, before: int, s3: str, tmp_path: Path) -> None:
     """`before` counts the requests of the same rerun at commit 99bda59, which had no checksums."""

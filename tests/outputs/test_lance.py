@@ -32,6 +32,7 @@ def expected(given: dict[str, np.ndarray]) -> list[tuple[str, int]]:
     return sorted((name, k) for name, frames in given.items() for k in range(len(frames)))
 
 
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("place", ["folder", pytest.param("store", marks=pytest.mark.slow)])
 def test_vector_search_covers_all_runs(
     place: str, tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch

@@ -119,7 +119,7 @@ def is_mapped(array: npt.NDArray[Any]) -> bool:
     return isinstance(array, np.memmap) and not array.flags.writeable
 
 
-@pytest.mark.sample(quick=12)
+@pytest.mark.sample(quick=12, ci=12)
 @pytest.mark.parametrize("how", FORMATS)
 @pytest.mark.parametrize("feature", registry.names())
 def test_any_file_of_an_output_loads_its_features(feature: str, how: str, tmp_path: Path) -> None:
@@ -142,6 +142,7 @@ def bucket(s3: str, request: pytest.FixtureRequest) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("how", FORMATS)
 def test_each_kind_of_feature_loads_from_object_storage(bucket: str, how: str) -> None:
     root = f"{bucket}/{how}"

@@ -123,6 +123,7 @@ def test_full_disk_is_reported_as_such() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("format", ["numpy", "pt", "pickle", "safetensors", "parquet", "lance", "hdf5", "webdataset"])
 @pytest.mark.parametrize("dtype", ["float16", "int8"])
 def test_integers_stay_integers(format: str, dtype: str) -> None:

@@ -75,7 +75,7 @@ def write_column(path, name, cells):
     return path
 
 
-@pytest.mark.sample(quick=38)
+@pytest.mark.sample(quick=38, ci=38)
 @pytest.mark.parametrize(
     "cell",
     [

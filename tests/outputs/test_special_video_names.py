@@ -27,7 +27,7 @@ def videos(names: list[str], start: int) -> dict[str, npt.NDArray[np.uint8]]:
     return {name: np.full((1, 4, 6, 3), k, np.uint8) for k, name in enumerate(names, start)}
 
 
-@pytest.mark.sample(quick=4)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("names", [NAMES, PATTERNS], ids=["names", "patterns"])
 @pytest.mark.parametrize(
     ("place", "format"),

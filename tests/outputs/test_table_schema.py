@@ -36,7 +36,7 @@ def extract_in_runs(results, folder, num_runs, **settings):
     assert {outcome.status for outcome in extract_results(results, folder, verify=True, **settings)} == {"skipped"}
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("format", TABLES)
 @pytest.mark.parametrize(
     ("numbers", "num_runs", "column_type"),

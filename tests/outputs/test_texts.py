@@ -67,7 +67,7 @@ def check_saved(folder: Path) -> None:
         assert pickle.loads(pickle.dumps(features)).texts == WORDS[name]
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("format", FORMATS)
 def test_words_are_saved_resumed_and_converted(format: str, recordings: list[Path], tmp_path: Path) -> None:
     assert transcribe(recordings[:1], tmp_path / "out", format) == ["done"]  # a shard without any row

@@ -70,6 +70,7 @@ def test_crash_fails_one_video_and_redirected_output_is_utf8(environment, tmp_pa
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_two_commands_share_the_videos_of_one_folder(environment, tmp_path):
     levels = {str(level): level for level in range(50, 62)}
     for name, level in levels.items():
@@ -179,6 +180,7 @@ def test_loaded_features_do_not_block_the_next_run(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_two_viewers_serve_their_own_folders(environment, tmp_path):
     viewers, addresses = [], {}
     try:
@@ -204,6 +206,7 @@ def test_outputs_of_a_release_on_linux_are_read():
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("former_path", ["/home/me/project/videos/a.avi", "Q:\\project\\videos\\a.avi"])
 def test_project_from_another_system_is_resumed_and_cut(former_path, tmp_path):
     write_gray_video(tmp_path / "there/videos/a.avi", 50, frames=25)

@@ -39,7 +39,7 @@ def make_two_streams() -> Features:
     )
 
 
-@pytest.mark.sample(quick=3)
+@pytest.mark.sample(quick=3, ci=3)
 @pytest.mark.parametrize(("dtype", "tolerance"), [("float32", 1e-4), ("float16", 0.1), ("int8", 1)])
 @pytest.mark.parametrize("format", ["numpy", "pickle", "parquet", "safetensors"])
 def test_every_form_has_the_same_interface(format: str, dtype: str, tolerance: float, tmp_path: Path) -> None:

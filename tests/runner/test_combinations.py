@@ -110,7 +110,7 @@ def random_settings(rng: random.Random, kind: str, table: Path) -> dict[str, Any
     return {name: value for name, values in choices.items() if (value := rng.choice(values)) is not None}
 
 
-@pytest.mark.sample(ci=20)
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("COMBINATION_SEEDS", "80"))))
 def test_combination(seed: int, sources: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)

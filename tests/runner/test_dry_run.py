@@ -48,6 +48,7 @@ def test_the_number_of_frames_is_known_before_they_are_decoded(
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_plan_matches_the_extraction(bikes: Path, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     features: dict[str, dict[str, Any]] = {
         "r21d": {"tail": "pad", "fps": 3},
@@ -62,7 +63,7 @@ def test_plan_matches_the_extraction(bikes: Path, synthetic_checkpoint: Callable
         assert planned.shapes[feature] == {feature: extractor.extract(bikes).values[feature].shape}
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize(
     ("feature", "settings", "embedding_shape"),
     [

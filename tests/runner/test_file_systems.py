@@ -81,7 +81,7 @@ def test_mounted_bucket_is_warned_about_once(mount, shard, count, root, monkeypa
     assert caplog.text.count('shard="1/2"') == count
 
 
-@pytest.mark.sample(quick=3)
+@pytest.mark.sample(quick=3, ci=3)
 @pytest.mark.parametrize("disk", ["v", "out", "."])
 @pytest.mark.parametrize("recursive", [False, True])
 @pytest.mark.parametrize("format", ["numpy", "parquet"])

@@ -167,6 +167,7 @@ def overwrite_and_keep_size_and_time(path):
     os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
+@pytest.mark.sample(ci=3)
 @pytest.mark.parametrize("file", ["v03_colour.npy", "v03_fps.npy", "v03_colour.json"])
 @pytest.mark.parametrize("damage", [truncate, overwrite_and_keep_size_and_time, Path.unlink])
 def test_checked_output_is_redone_after_damage(folder, damage, file):

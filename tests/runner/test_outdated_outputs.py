@@ -227,6 +227,7 @@ def test_min_change(
     check_outdated(videos, [False, is_outdated], "colour", **settings)
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("is_scrambled", [False, True])
 def test_token_grids_are_compared_with_recomputed_ones(videos: list[Path], is_scrambled: bool) -> None:
     write_video(videos[1], np.random.default_rng(0).integers(0, 256, (10, 64, 48, 3), np.uint8))

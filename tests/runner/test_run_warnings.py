@@ -45,7 +45,7 @@ def inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_video(Path("a.mp4"), gray_frames(4, 4, 4))
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @needs_ffmpeg
 @pytest.mark.parametrize(
     ("tag", "settings", "count"),

@@ -34,7 +34,7 @@ def test_pooling_equals_that_of_pytorch(window, ceil_mode):
 
 
 @pytest.mark.skipif(get_architecture() != "x86_64", reason="other CPUs are not tuned")
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("feature", sorted(CPU_TUNED_FAMILIES, key=lambda name: name != "resnet"))
 def test_tuned_model_matches_the_plain_one(feature, synthetic_checkpoint):
     settings, checkpoints = FAMILIES[feature].variants[0]

@@ -144,6 +144,7 @@ for model, settings in runs:
 """
 
 
+@pytest.mark.sweep
 def test_own_models_have_the_contexts_and_limits_of_a_built_in_model(tmp_path: Path, resnet: list[Any]) -> None:
     (tmp_path / "mine.py").write_text(OWN_MODEL)
     output, processes = run_python("-c", EXTRACT_ON_TWO_GPUS, resnet[-1], tmp_path / "mine.py", gpus=2)
@@ -153,16 +154,19 @@ def test_own_models_have_the_contexts_and_limits_of_a_built_in_model(tmp_path: P
     assert max(process.peak for process in processes) < 2 * GIB  # the file's model is never there twice
 
 
+@pytest.mark.sweep
 def test_full_gpu_is_reported_once(extract: Any, resnet: list[Any]) -> None:
     output, _ = extract(*resnet, lengths=[4], mib=16 * 1024, taken_mib=15 * 1024)
     assert output.count("less than 2GB free") == 1 and "--device cpu" in output
 
 
+@pytest.mark.sweep
 def test_doctor_rejects_a_gpu_that_returns_zeros(resnet: list[Any]) -> None:
     output, _ = run_python("-m", "video_features", "doctor", *resnet, status=1)
     assert "1.0e+00" in output, output
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("option", "wsl"), [("--isolate", 0), ("--no-isolate", 1)])
 def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: Any, option: str, wsl: int) -> None:
     raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--device", "cuda", option]
@@ -170,6 +174,7 @@ def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: A
     assert process.peak < 12 * GIB
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("machine", [{"mib": 4096}, {**WSL, "mib": 1024}], ids=["fits", "spills"])
 def test_large_crops_of_small_frames(extract: Any, resnet: list[Any], machine: dict[str, int]) -> None:
     crops = ["--crops", 10, "--resize", 512, "--crop-size", 448]  # 24 MB per frame
@@ -202,6 +207,7 @@ SYNTHETIC_CHECKPOINTS = {
 }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("capability", [75, 80], ids=["T4", "A100"])
 def test_precision_of_the_original_models(capability: int, synthetic_checkpoint: Any, tmp_path: Path) -> None:
     checkpoints = {model: str(synthetic_checkpoint(*name)) for model, name in SYNTHETIC_CHECKPOINTS.items()}
@@ -253,6 +259,7 @@ def extract_with_lite0(num_frames: int, **settings: Any) -> Any:
     return outcome
 
 
+@pytest.mark.sweep
 @on_stub(capability=80)
 def test_error_in_an_optimization_names_plain_pytorch_which_avoids_it() -> None:
     assert extract_with_lite0(1).status == "done"
@@ -379,6 +386,7 @@ def test_garbage_of_a_failed_video_does_not_fail_the_next() -> None:
         model([ROW])
 
 
+@pytest.mark.sweep
 @on_stub(**WSL)
 def test_memory_spills_only_if_a_single_input_does_not_fit() -> None:
     mark_as_own_process()
@@ -475,6 +483,7 @@ def test_model_that_views_its_feature_map_runs_in_half_precision() -> None:
     assert features.shape == (2, 4 * 6 * 6)
 
 
+@pytest.mark.sweep
 @on_stub(capability=80)
 def test_whisper_decodes_without_spinning_graphs_or_casts_in_fp16() -> None:
     from transformers import WhisperConfig, WhisperForConditionalGeneration

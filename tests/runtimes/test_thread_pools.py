@@ -29,6 +29,7 @@ print(found, torch.get_num_threads())
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 @pytest.mark.skipif(shutil.which("taskset") is None, reason="taskset is not installed")
 def test_core_count_matches_pytorch() -> None:
     path = str(Path(video_features.__file__).parents[1])

@@ -62,7 +62,7 @@ def seeded():
     torch.manual_seed(0)
 
 
-@pytest.mark.sample(quick=7)
+@pytest.mark.sample(quick=7, ci=7)
 @pytest.mark.parametrize("chunk_bytes", [2**30, 2**18])
 @pytest.mark.parametrize(
     ("shape", "channels_out", "kernel", "options"),
@@ -140,6 +140,7 @@ def test_other_convolutions_stay(shape, kernel, options):
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 @pytest.mark.parametrize("precisions", [("fp32", "bf16"), ("bf16", "fp32")])
 def test_only_fp32_is_rewritten_whatever_the_cache_holds(runtime, precisions, monkeypatch):

@@ -40,7 +40,7 @@ def written(path: Path, text: str) -> Path:
     return path
 
 
-@pytest.mark.sample(quick=6)
+@pytest.mark.sample(quick=6, ci=6)
 @pytest.mark.parametrize("features", [*registry.names(), "clip,r21d"])
 def test_a_template_has_every_setting_with_its_default(features: str, tmp_path: Path) -> None:
     file = written(tmp_path / "run.yaml", run_cli("config", features).stdout)

@@ -55,6 +55,7 @@ def test_setting_of_a_mixin_keeps_its_default_and_choices() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("mixin_is_first", [False, True])
 @pytest.mark.parametrize("parent", [object, FeatureSettings, VisualSettings])
 @pytest.mark.parametrize("kind", ["setting", "constant", "property"])

@@ -88,7 +88,7 @@ TEXTS = {
 }
 
 
-@pytest.mark.sample(quick=33)
+@pytest.mark.sample(quick=33, ci=33)
 @pytest.mark.parametrize("written", TEXTS)
 @pytest.mark.parametrize("way", FEATURE_SOURCES)
 def test_list_items_are_kept_verbatim(way: Callable[..., Resolved], written: str, tmp_path: Path) -> None:

@@ -31,7 +31,7 @@ def choose_by_id(cases: Sequence[pytest.Function], ids: list[str]) -> list[pytes
 
 
 def choose_varied(cases: Sequence[pytest.Function], count: int) -> list[pytest.Function]:
-    """Repeatedly choose the first case whose arguments have been used least.
+    """Repeatedly choose the first case whose arguments have been used least. Quick cases come before slow ones.
 
     Of a list, these are the first cases. Of the product of a, b, c and 1, 2, three cases are a-1, b-2 and c-1.
     """
@@ -39,7 +39,8 @@ def choose_varied(cases: Sequence[pytest.Function], count: int) -> list[pytest.F
     uses: Counter[str] = Counter()
     chosen = []
     while remaining and len(chosen) < count:
-        best = min(remaining, key=lambda case: sum(uses[argument] for argument in remaining[case]))
+        quick = [case for case in remaining if case.get_closest_marker("slow") is None]
+        best = min(quick or remaining, key=lambda case: sum(uses[argument] for argument in remaining[case]))
         uses.update(remaining.pop(best))
         chosen.append(best)
     return chosen

@@ -62,6 +62,7 @@ def test_a_missing_video_is_marked_and_reported_once(caplog: pytest.LogCaptureFi
     assert caplog.text.count("blue.mp4: not found") == 2, "a rescan does not repeat it"
 
 
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(
     "name", ["project/videos/day1/rose.mp4", "day1/rose.mp4", "rose", "day1/rose", "red.mp4", r"D:\day1\rose.mp4"]
 )

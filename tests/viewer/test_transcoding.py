@@ -26,7 +26,7 @@ CASES = {
 }
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("name", CASES)
 def test_preview_keeps_both_streams_in_sync(tmp_path: Path, name: str) -> None:
     arguments, video_start, audio_start = CASES[name]

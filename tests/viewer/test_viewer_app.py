@@ -344,7 +344,7 @@ def test_query_image_honors_exif_orientation(run: Path, tmp_path: Path, monkeypa
         queries.embed_image_query(FolderContents(tmp_path).get_features(0), file.getvalue())
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP"])
 def test_a_signal_ends_the_command_and_leaves_no_files(name: str, run: Path, tmp_path: Path) -> None:
     environment = {**os.environ, "TMPDIR": str(tmp_path), "PYTHONUNBUFFERED": "1"}

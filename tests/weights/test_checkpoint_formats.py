@@ -199,7 +199,7 @@ def test_every_truncation_is_refused(write, tmp_path):
             read_checkpoint(path)
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("write", WRITERS[:3])
 def test_random_damage_gives_tensors_or_a_one_line_refusal(write, tmp_path):
     path = write(small_state(), tmp_path / "model.pt")

@@ -144,6 +144,7 @@ def test_each_file_is_downloaded_once(kind: Kind, hub: Hub, tmp_path: Path, capl
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", ["speech", "timm by repository"])
 def test_command_with_a_worker_process_warns_once(name: str, hub: Hub, tmp_path: Path) -> None:
     """With empty caches, a worker inspects the model and downloads its configs; others need the weights."""

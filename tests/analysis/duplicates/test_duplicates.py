@@ -94,6 +94,7 @@ def test_share_is_weighted_by_duration() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("kind", "least"), [("unstructured", 0.99), ("topics", 0.99), ("narrow", 0.97)])
 def test_neighbor_search_recall(kind: str, least: float) -> None:
     assert measure_neighbor_recall(kind, 88, 250) >= least
@@ -105,6 +106,7 @@ def test_identical_vectors_are_not_compared_pairwise() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_one_of_many_static_videos_is_kept() -> None:
     for number, row in enumerate(np.random.default_rng(0).normal(1, 0.05, (500, 64))):
         write(f"{number:03}", [row] * 100)
@@ -176,6 +178,7 @@ def test_command_shows_samples_without_a_threshold() -> None:
     assert "recognizing them needs the model" in find_duplicates("out").warnings[0]
 
 
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("place", ["disk", pytest.param("store", marks=pytest.mark.slow)])
 def test_parquet_report_inside_a_dataset_folder(place: str, request: pytest.FixtureRequest) -> None:
     parquet = pytest.importorskip("pyarrow.parquet")

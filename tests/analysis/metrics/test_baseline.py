@@ -27,6 +27,7 @@ def draw(seed: int, videos: int, dim: int, steps: int = 1) -> Any:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("real", "generated", "dim", "steps"),
     [(128, 128, 32, 1), (64, 64, 200, 1), (200, 20, 64, 1), (80, 240, 64, 1), (64, 32, 64, 6)],

@@ -94,6 +94,7 @@ def test_folder_with_several_models_or_settings() -> None:
         compare("real", "made")
 
 
+@pytest.mark.sample(quick=1, ci=1)
 @pytest.mark.parametrize("place", ["disk", pytest.param("store", marks=pytest.mark.slow)])
 def test_other_formats_and_summaries_give_equal_results(place: str, request: pytest.FixtureRequest) -> None:
     root = "." if place == "disk" else f"{request.getfixturevalue('s3')}/scores"
@@ -158,6 +159,7 @@ def test_texts_are_matched_to_their_videos(content: bytes, monkeypatch: pytest.M
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_inception_score_uses_the_classifier_head() -> None:
     torch.manual_seed(0)
     model = torchvision.models.resnet18().eval()
@@ -172,6 +174,7 @@ def test_inception_score_uses_the_classifier_head() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_memory_does_not_grow_with_the_set_size() -> None:
     embeddings, peaks = np.random.default_rng(0).standard_normal((3000, 64), np.float32), []
     for videos in (16, 160):

@@ -42,7 +42,7 @@ def oracle_value(case: str, variant: str) -> Any:
     return next(iter(EXPECTED[case][variant].values()))
 
 
-@pytest.mark.sample(quick=5)
+@pytest.mark.sample(quick=5, ci=5)
 @pytest.mark.parametrize("in_blocks", [False, True])
 @pytest.mark.parametrize("case", CASES)
 def test_metrics_match_the_published_packages(case: str, in_blocks: bool, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -139,6 +139,7 @@ def test_symmetry_permutation_invariance_and_closed_forms(
 
 
 @pytest.mark.slow
+@pytest.mark.sweep
 def test_intervals_match_the_variation_between_sets(monkeypatch: pytest.MonkeyPatch) -> None:
     """A video's ten embeddings are nearly equal: an interval over embeddings would be a third as wide."""
     # The baselines would take most of the time, and no interval depends on them.

@@ -47,6 +47,7 @@ def load_embeddings(folder: Path) -> npt.NDArray[np.float64]:
     )
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("recipe", "ddof", "row_error", "score_errors"),
     [
@@ -101,6 +102,7 @@ def test_embeddings_and_metrics_match_the_published_code(
     assert [text for text in score.deviations if not text.startswith("model_name")] == [UNKNOWN_WEIGHTS]
 
 
+@pytest.mark.sample(ci=3)
 @pytest.mark.parametrize(
     ("frames", "settings", "ends"),
     [
@@ -132,6 +134,7 @@ def test_i3d_windows_of_the_rgb_stream_alone(
     assert planned.shapes["i3d"]["rgb"] == features.values["rgb"].shape == (len(ends), 1024)
 
 
+@pytest.mark.sweep
 def test_i3d_reads_only_the_tensors_of_torchscript(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     write_torchscript(synthetic_weights.state_dict("i3d", "i3d_rgb"), tmp_path / "whole.pt")
 

@@ -126,6 +126,7 @@ def index_image(model: tuple[Path, Any], image: Image.Image, **settings: Any) ->
     assert outcome.status == "done"
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("case", ["16 bits", "10 bits", "transparent", "palette", "rotated"])
 def test_query_image_is_read_with_the_settings_of_the_index(model: tuple[Path, Any], case: str) -> None:
     gray = np.random.default_rng(0).integers(0, 2, (4, 4), np.uint8).repeat(8, 0).repeat(8, 1) * 200
@@ -176,6 +177,7 @@ def test_video_is_not_a_query_image(model: tuple[Path, Any]) -> None:
         search("out", image=model[0] / "videos" / "a.mp4")
 
 
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("runtime", ["torch", "openvino"])
 def test_text_beyond_the_context_is_reported(
     model: tuple[Path, Any], runtime: str, caplog: pytest.LogCaptureFixture

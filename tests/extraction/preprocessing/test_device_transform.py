@@ -68,7 +68,7 @@ def assert_equal(transform: ImageTransform, frames: list[Frame]) -> None:
     assert np.array_equal(found.numpy(), expected)
 
 
-@pytest.mark.sample(quick=4)
+@pytest.mark.sample(quick=4, ci=4)
 @pytest.mark.parametrize("name", TRANSFORMS)
 @settings(max_examples=15, deadline=None)
 @given(height=sides, width=sides)
@@ -215,6 +215,7 @@ def test_small_frames_are_preprocessed_in_larger_chunks(
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("feature", ["resnet", "r21d", "raft"])
 def test_embeddings_do_not_depend_on_the_preprocessing_device(
     feature: str,

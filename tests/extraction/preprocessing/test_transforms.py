@@ -15,6 +15,7 @@ from video_features.extraction import resize_bilinear
 ROUNDING = 3e-7  # of the largest value; float32 has 1.2e-7 between 1 and the next number
 
 
+@pytest.mark.sample(quick=38, ci=38)
 @pytest.mark.parametrize(
     ("shape", "size", "scale"),
     [pytest.param(*case, marks=[pytest.mark.slow] if case[0] == (1080, 1919) else []) for case in CASES],

@@ -66,7 +66,7 @@ def by_constant_rate(path: Path, fps: float) -> list[tuple[int, int]]:
         ]
 
 
-@pytest.mark.sample(quick=8)
+@pytest.mark.sample(quick=8, ci=8)
 @pytest.mark.parametrize("fps", RATES)
 @pytest.mark.parametrize("name", ["bikes", "carphone", "variable", "late"])
 def test_same_frames_as_ffmpeg(name: str, fps: float, request: pytest.FixtureRequest) -> None:

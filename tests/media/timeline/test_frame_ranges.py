@@ -94,6 +94,7 @@ def random_notation(rng: random.Random, video: Sample) -> Callable[[int], float]
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("RANGE_SEEDS", "7"))))
 def test_all_ways_agree_and_select_no_frame_from_outside(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -172,6 +173,7 @@ def test_a_loaded_extractor_takes_one_time_range(video: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize("name", ["a.mp4", "a.mkv"])
 @pytest.mark.parametrize(("fps", "written"), [(NTSC, 29.97), (FILM, 23.976), (FILM, 23.98), (2 * NTSC, 59.94)])
 @pytest.mark.parametrize("skipped", [0, 80_000])
@@ -226,6 +228,7 @@ def as_legacy(root: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=3)
 @pytest.mark.parametrize(
     ("times", "settings", "is_segment", "is_affected"),
     [

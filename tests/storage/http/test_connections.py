@@ -166,6 +166,7 @@ def server_context(authority: trustme.CA, host: str = "localhost") -> ssl.SSLCon
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=4)
 @pytest.mark.parametrize(
     "source", ["PIP_CERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "system", "truststore"]
 )
@@ -184,7 +185,7 @@ def test_certificates_of_pip_are_trusted(
         assert download(url) == BODY
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.sample(quick=1, ci=1)
 def test_certifi_is_trusted_if_python_has_no_certificates(
     download: Callable[[str], bytes], authority: tuple[trustme.CA, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -193,7 +194,7 @@ def test_certifi_is_trusted_if_python_has_no_certificates(
         assert download(url) == BODY
 
 
-@pytest.mark.sample(quick=2)
+@pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("download", ["weights", "hub", "video"], indirect=True)
 @pytest.mark.parametrize("fault", ["unknown authority", "other host"])
 @pytest.mark.skipif(IS_WINE, reason="Wine's certificate store accepts any certificate")
