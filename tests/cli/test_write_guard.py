@@ -50,7 +50,7 @@ OTHER_DESTINATIONS = {("config", "output"), ("demo", "output"), ("extract", "out
 NOT_DESTINATIONS = {
     "models": "feature containing",
     "search": "folder text image like said queries feature key",
-    "embed-text": "feature texts model_name weights modality truncate_dim queries",
+    "embed-text": "feature texts model_name weights model_kwargs modality truncate_dim queries",
     "table": "folder segments where text feature duplicates video_root column_map",
     "classify": "folder labels background group feature classifier key label_column video_root column_map",
     "cut": "table size preset video_root audio_stream video_stream background column_map",
@@ -62,7 +62,7 @@ NOT_DESTINATIONS = {
     "weights": "feature model_name",
     "doctor": "features model_name weights device",
     "config": "features",
-    "view": "folder host segments video column_map",
+    "view": "folder feature host segments video column_map",
     "recipes": "name",
 }
 

@@ -34,7 +34,7 @@ def test_truncation_is_detected_from_the_first_lost_token(
     """Both have a context of 77 tokens, two of which mark the start and the end."""
     save_tokenizer(tmp_path)
     original: Any = SimpleTokenizer() if kind == "clip" else HFTokenizer(str(tmp_path))
-    monkeypatch.setattr("open_clip.get_tokenizer", lambda architecture: original)
+    monkeypatch.setattr("open_clip.get_tokenizer", lambda model_name, context_length=None: original)
     for tokenizer in (ClipTextTower(None, kind), convert_open_clip_tokenizer(original)):
         assert [tokenizer.is_truncated("dog " * count) for count in (0, 74, 75, 76, 500)] == [False] * 3 + [True] * 2
 
