@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from unittest import mock
 
 import numpy as np
 import pytest
+from torch import nn
 
 from plugins import command, install
 from support.media.ffmpeg_cli import ffmpeg
@@ -24,7 +26,11 @@ from support.waiting import wait_until
 from video_features import Features, MediaError, Outcome, Video, load, open_video
 from video_features.media.audio import shared_pass
 from video_features.media.containers.file_track import FileTrack
-from video_features.media.seeking import seek_points
+from video_features.media.seeking import seek, seek_points
+from video_features.models.base import ClipModel
+from video_features.runtimes.memory_budget import get_memory_budget
+from video_features.storage.caches import spool
+from video_features.weights import Weights
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
@@ -46,6 +52,22 @@ ENCODERS = {
 }
 VIDEOS = ["aac.mp4", "opus.webm", "mpeg4.avi", "open_gop.ts"]
 Recording = Callable[[str], Path]
+
+
+class FramesWithAudio(ClipModel):
+    """The embedding of a clip has each frame's brightness, and the first and last samples of the frame's audio."""
+
+    name, dimension, clip_length, weights = "frames_with_audio", 6, 2, Weights(path=Path(__file__))
+
+    def get_audio_rate(self) -> int:
+        return 16_000
+
+    def transform(self, item: Any) -> Any:
+        rgb, samples = item
+        return np.array([rgb.mean(), samples[0], samples[-1]], np.float32).reshape(3, 1, 1)
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        return nn.Flatten()
 
 
 @pytest.fixture(scope="module")
@@ -94,11 +116,14 @@ def summarize(features: Features) -> dict[str, Any]:
     return {"fps": features.fps} | {key: array.tobytes() for key, array in arrays.items()}
 
 
-def check_rows(rows: list[Video], outcomes: list[Outcome], feature: str, **settings: Any) -> None:
+def check_rows(rows: list[Video], outcomes: list[Outcome], feature: Any, **settings: Any) -> None:
     """Compare each outcome with its range extracted alone: outside of a run, and without seek points."""
     extractor = load(feature, device="cpu", **settings)
     assert any(outcome.features is not None for outcome in outcomes)
-    with mock.patch.object(seek_points, "FORMATS", set()):
+    with ExitStack() as stack:
+        stack.enter_context(mock.patch.object(seek_points, "FORMATS", set()))
+        if settings.get("deinterlace"):
+            stack.enter_context(mock.patch.object(seek, "SEEKABLE_FORMATS", set()))
         for row, outcome in zip(rows, outcomes, strict=True):
             if outcome.features is None:
                 with pytest.raises(MediaError) as raised:
@@ -127,13 +152,44 @@ def test_each_range_gets_its_own_audio(tmp_path: Path) -> None:
         (3, "colour", ["h264.avi", "dropped.avi", "mpeg2.ts", "refresh.ts", "wmv2.wmv", "h264.flv"], {}),
         (4, "colour", ["mpeg4.avi", "open_gop.ts"], {"extraction_total": 3}),
         (5, "quality", ["mpeg4.avi"], {}),
+        (6, "colour", [*VIDEOS, "h264.avi", "mpeg2.ts"], {"deinterlace": True}),
+        (7, "colour", ["aac.mp4", "open_gop.ts"], {"deinterlace": True, "fps": 2}),
+        (8, FramesWithAudio, VIDEOS, {"fps": 8}),
+        (9, FramesWithAudio, ["aac.mp4", "open_gop.ts"], {"fps": 8, "every": "0.5s", "deinterlace": True}),
+        (10, FramesWithAudio, ["opus.webm"], {"fps": 8, "per": "video"}),
     ],
 )
 def test_random_rows_equal_each_range_alone(
-    recording: Recording, seed: int, feature: str, names: list[str], settings: dict[str, Any]
+    recording: Recording, seed: int, feature: Any, names: list[str], settings: dict[str, Any]
 ) -> None:
     rows = draw_rows(map(recording, names), seed)
     check_rows(rows, extract_all(iter(rows), feature, None, **settings), feature, **settings)
+
+
+@pytest.mark.sample(quick=1, ci=2)
+@pytest.mark.parametrize(("feature", "settings"), [("loudness", {}), (FramesWithAudio, {"fps": 8})])
+def test_random_rows_of_more_files_than_stay_open(recording: Recording, feature: Any, settings: dict[str, Any]) -> None:
+    rows = draw_rows(map(recording, VIDEOS), seed=11, count=4)
+    with mock.patch.object(shared_pass, "MAX_OPEN_PASSES", 1):
+        outcomes = extract_all(iter(rows), feature, None, **settings)
+    check_rows(rows, outcomes, feature, **settings)
+
+
+@pytest.mark.parametrize("name", ["aac.mp4", "open_gop.ts"])
+@pytest.mark.parametrize("first", [35, 36, 37])  # frame 36 is a keyframe
+def test_deinterlaced_range_equals_ffmpegs_yadif(
+    recording: Recording, decoded: Counter[str], name: str, first: int
+) -> None:
+    raw = ffmpeg("-i", recording(name), "-vf yadif=mode=send_frame -vsync passthrough -f rawvideo -pix_fmt rgb24 -")
+    expected = np.frombuffer(raw, np.uint8).reshape(-1, 48, 64, 3)[first : first + 3]
+    with open_video(recording(name)) as video:
+        start, end = video.frame_seconds[[first, first + 3]]
+    decoded.clear()
+    with open_video(Video(recording(name), start, end), deinterlace=True) as video:
+        np.testing.assert_allclose(list(video), expected.astype(int), atol=3)
+    decoded.clear()
+    extract_all([Video(recording(name), start, end)], "colour", None, deinterlace=True)
+    assert decoded["video"] < first
 
 
 @pytest.mark.slow
@@ -180,6 +236,29 @@ def test_audio_is_decoded_once(recording: Recording, decoded: Counter[str]) -> N
     assert decoded["audio"] == one_pass
 
 
+def test_frames_with_audio_cost_one_pass(recording: Recording, decoded: Counter[str]) -> None:
+    path = recording("aac.mp4")
+    extract_all([path], FramesWithAudio, None, fps=8)
+    one_pass = decoded.copy()
+    decoded.clear()
+    extract_all([Video(path, start, start + 0.5) for start in (7, 5, 6)], FramesWithAudio, None, fps=8)
+    assert decoded["audio"] <= one_pass["audio"] and decoded["video"] <= one_pass["video"]
+
+
+@pytest.mark.slow
+def test_shuffled_rows_of_many_files_cost_about_one_pass(tmp_path: Path, decoded: Counter[str]) -> None:
+    paths = [
+        write_audio(tmp_path / f"{number}.wav", tones(SECONDS + number / 100, 8000), rate=8000) for number in range(30)
+    ]
+    extract_all(paths, "loudness", None)
+    one_pass = decoded.pop("audio")
+    rows = [Video(path, start, start + 0.5) for path in paths for start in (3, 4, 5, 6, 7)]
+    random.Random(0).shuffle(rows)
+    with mock.patch.object(shared_pass, "MAX_OPEN_PASSES", 10):
+        extract_all(rows, "loudness", None)
+    assert decoded["audio"] <= 1.1 * one_pass
+
+
 @pytest.mark.parametrize("name", ["mpeg4.avi", "h264.avi", "open_gop.ts", "mpeg2.ts"])
 def test_frames_are_decoded_from_a_nearby_keyframe(recording: Recording, decoded: Counter[str], name: str) -> None:
     row = Video(recording(name), 5, 5.5)
@@ -202,6 +281,9 @@ def test_frames_are_decoded_from_a_nearby_keyframe(recording: Recording, decoded
     [
         (shared_pass, "MAX_SAVED_BYTES", 300_000),  # less than five seconds
         (shared_pass, "MAX_PASSES", 1),
+        (shared_pass, "MAX_OPEN_PASSES", 0),
+        (spool.Spool, "read", mock.Mock(side_effect=OSError("Stale file handle"))),
+        (shutil, "disk_usage", mock.Mock(side_effect=FileNotFoundError)),
         (tempfile, "TemporaryFile", mock.Mock(side_effect=PermissionError)),
     ],
 )
@@ -210,6 +292,21 @@ def test_lack_of_temporary_space_changes_no_value(tmp_path: Path, module: Any, n
     rows = [Video(path, start, start + 0.5) for start in (3, 6, 4) for path in paths]
     with mock.patch.object(module, name, value):
         outcomes = extract_all(rows, "loudness", None)
+    check_rows(rows, outcomes, "loudness")
+
+
+@pytest.mark.parametrize("mount_type", ["tmpfs", "ext4"])
+def test_temporary_audio_in_memory_counts_as_memory(tmp_path: Path, mount_type: str) -> None:
+    path = write_audio(tmp_path / "a.wav", tones(30, 16_000))  # 1.9 MB as float32
+    rows = [Video(path, start, start + 0.5) for start in (29, 3, 20)]
+    limit = 2_000_000
+    with (
+        mock.patch.object(spool, "get_mount_type", return_value=mount_type),
+        mock.patch.object(get_memory_budget(), "reserve", wraps=get_memory_budget().reserve) as reserve,
+    ):
+        outcomes = extract_all(rows, "loudness", None, memory_limit=limit)
+    largest = max((call.args[0] for call in reserve.call_args_list), default=0)
+    assert (0.45 * limit < largest <= 0.5 * limit) == (mount_type == "tmpfs")
     check_rows(rows, outcomes, "loudness")
 
 

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +23,7 @@ from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
 from ..media.parsers.h264 import NalParser
 from ..media.seeking.seek import DELIVERY_CODECS, can_start_at, is_seekable
+from ..media.seeking.stream_start import find_first_dependent_keyframe
 from ..media.video.video_track import VideoFileTrack
 from .clip import ClipTask, CutResult, WrittenClip
 from .clip_encoder import empty_range_error
@@ -161,6 +163,13 @@ class CopyingPass:
             raise self._error("this range starts in an open GOP, so browsers could not play a copy")
         if self._video.codec in DELIVERY_CODECS and not can_start_at(self._video, [packet]):
             raise self._error("the keyframe before this range cannot be decoded on its own")
+        seconds = self._video.container.to_seconds(self._video.stream, packet.pts or 0)
+        if self._dependent_seconds is not None and seconds >= self._dependent_seconds:
+            raise self._error("this range cannot be decoded correctly without the video's first frame")
+
+    @cached_property
+    def _dependent_seconds(self) -> Fraction | None:
+        return find_first_dependent_keyframe(self._video)
 
     def _has_all_audio(self, span: CopyRange) -> bool:
         if self._audio is None or self._audio_until >= span.end_seconds:

@@ -35,6 +35,7 @@ from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
 from ..runtimes.conversion_status import disable_openvino
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
+from ..runtimes.memory_budget import get_memory_budget
 from ..runtimes.model_runner import describe_runtime
 from ..runtimes.thread_pools import set_num_cores
 from ..runtimes.timing import timed
@@ -144,7 +145,7 @@ class VideoProcessor:
         self.context = decider.context
         self.decider = decider
         self.batches = Batcher(across_videos=run.batch_across_videos)
-        self.audio_passes = SharedPasses()
+        self.audio_passes = SharedPasses(get_memory_budget)
         self._compute_thread = ComputeThread()
         self._is_loaded = False
 

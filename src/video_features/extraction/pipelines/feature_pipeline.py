@@ -31,7 +31,7 @@ from ...runtimes.timing import add_timing
 from ...settings import FeatureSettings
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.views import read_raw
-from ..sampling.audiovisual_sampler import share_resamplers
+from ..sampling.audiovisual_sampler import AudioPairing, share_resamplers
 from ..sampling.base import Sampler
 from ..sampling.keyframe_sampler import build_keyframe_filter
 from ..sampling.shared_audio import read_with_shared_audio
@@ -126,7 +126,7 @@ class FeaturePipeline(Pipeline):
                     stream, middle, reduction, weigh_by_duration=sampler.has_uneven_steps
                 )
         self._builder = ResultBuilder(source, segmentation)
-        self._last_end: Fraction | None = None  # the end of the latest sample, in seconds
+        self._last_end: Fraction | None = None  # of the latest sample; for a model of frames with audio, a frame
         # Set by `end`, because the source may be closed before the embeddings are complete.
         self._fps = Fraction(0)
         # Fail before decoding if the range clearly starts after the end. `end` checks again with the decoded end,
@@ -142,7 +142,8 @@ class FeaturePipeline(Pipeline):
         try:
             if isinstance(sample, MediaError):
                 raise sample
-            self._last_end = sample.end_seconds
+            if isinstance(sample, Frame) or not isinstance(self.sampler, AudioPairing):
+                self._last_end = sample.end_seconds
             self._builder.note_sample(sample)
             if self.on_frame is not None and isinstance(sample, Frame):
                 self.on_frame(sample)
@@ -594,13 +595,13 @@ def _read_samples(
 ) -> Iterator[tuple[Track, Frame | AudioChunk | MediaError]]:
     frame_filter = _choose_frame_filter(pipelines)
     interleave = any(pipeline.sampler.needs_interleaving for pipeline in pipelines)
-    if audio_passes is None or source.segment is None or interleave:
+    if audio_passes is None or source.segment is None:
         return source.samples(tracks, frame_filter, in_step=interleave)
     samplers = {}
     for track, consumers in _group_by_track(pipelines).items():
         # A segmented pipeline creates a sampler for each segment that it reaches.
         samplers[track] = [None if pipeline.segmentation else pipeline.sampler for pipeline in consumers]
-    return read_with_shared_audio(source, tracks, frame_filter, samplers, audio_passes)
+    return read_with_shared_audio(source, tracks, frame_filter, samplers, audio_passes, in_step=interleave)
 
 
 def _group_by_track(pipelines: Sequence[FeaturePipeline]) -> dict[Track, list[FeaturePipeline]]:

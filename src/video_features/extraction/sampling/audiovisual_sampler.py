@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from fractions import Fraction
 
 import numpy as np
 
@@ -56,8 +57,12 @@ class AudioPairing(VisualSampler):
 
     @property
     def is_sparse(self) -> bool:
-        # Skipping frames needs a separate decoding pass, but this sampler needs frames and audio together.
+        # Skipping frames needs a separate decoding pass, but a whole video's frames and audio are decoded together.
         return False
+
+    def skip(self, start_seconds: Fraction, count: int) -> None:
+        """Before the first `push`, pass over `count` resampled samples of a track that begins at `start_seconds`."""
+        self._start = round_half_away(start_seconds * self.resampler.rate) + count
 
     def push(self, sample: Frame | AudioChunk) -> Iterator[Frame]:
         """Add a chunk of audio or a decoded frame, and yield the selected frames whose audio is complete."""

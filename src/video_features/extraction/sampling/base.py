@@ -66,7 +66,7 @@ class Sampler:
 
     @property
     def needs_interleaving(self) -> bool:
-        """Whether the tracks must be decoded together, which rules out seeking."""
+        """Whether the tracks must arrive together, instead of one after the other."""
         return len(self.tracks) > 1
 
     def push(self, sample: Any) -> Iterator[Frame | AudioExcerpt]:

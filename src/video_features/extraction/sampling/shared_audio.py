@@ -16,6 +16,7 @@ from ...media.audio.downmix import MonoSamples
 from ...media.audio.resampling import MonoResampler
 from ...media.audio.shared_pass import AudioRequest, SharedPass, SharedPasses
 from .audio_sampler import AudioSampler
+from .audiovisual_sampler import AudioPairing
 from .base import Sampler
 
 MARGIN_SECONDS = 1  # samplers get this much audio before their range, as a time step may begin before it
@@ -43,11 +44,14 @@ def read_with_shared_audio(
     wants: FramePredicate | None,
     samplers: Mapping[Track, Sequence[Sampler | None]],
     passes: SharedPasses,
+    *,
+    in_step: bool,
 ) -> Generator[tuple[Track, Frame | AudioChunk | MediaError], None, None]:
-    """Like `source.samples(tracks, wants)`, but take the audio of the source's time range from shared passes.
+    """Like `source.samples`, but take the audio of the source's time range from shared passes.
 
     Args:
         samplers: The samplers that read each track. None stands for samplers that do not exist yet.
+        in_step: Yield each frame after the audio that plays until its end.
     """
     start = Fraction(0) if source.segment is None else source.segment.start
     with ExitStack() as stack:
@@ -55,28 +59,43 @@ def read_with_shared_audio(
         for track in tracks:
             if not isinstance(track, AudioFileTrack) or start < MIN_START_SECONDS:
                 continue
-            resampling = [sampler for sampler in samplers[track] if isinstance(sampler, AudioSampler)]
+            resampling = [sampler for sampler in samplers[track] if isinstance(sampler, (AudioSampler, AudioPairing))]
             formats = frozenset(sampler.resampler.format for sampler in resampling)
             request = AudioRequest(formats, needs_waveform=len(resampling) < len(samplers[track]))
-            shared = stack.enter_context(passes.borrow(track, request))
+            shared = stack.enter_context(passes.borrow(track, request, start))
             if shared is not None:
                 readers[track] = _play_back(shared, start - MARGIN_SECONDS, track, tracks, resampling)
-        tracks.difference_update(readers)
-        yield from source.samples(tracks, wants)
-        for track, reader in readers.items():
-            tracks.add(track)
-            for sample in reader:
-                yield track, sample
+        read_until = dict.fromkeys(readers, Fraction(0))
+        decoded = tracks.difference(readers)
+        # A single track needs no other track in step with it, so it may seek.
+        samples = source.samples(decoded, None if in_step else wants, in_step=in_step and len(decoded) > 1)
+        for track, sample in samples:
+            if in_step and not isinstance(sample, MediaError):
+                for audio, reader in readers.items():
+                    while read_until[audio] < sample.end_seconds and (chunk := next(reader, None)) is not None:
+                        yield audio, chunk
+                        if isinstance(chunk, AudioChunk):
+                            read_until[audio] = chunk.end_seconds
+            yield track, sample
+            del sample  # free a large frame before the next one is decoded
+            decoded.intersection_update(tracks)
+        for audio, reader in readers.items():
+            for chunk in reader:
+                yield audio, chunk
 
 
 def _play_back(
-    shared: SharedPass, seconds: Fraction, track: AudioFileTrack, tracks: set[Track], samplers: Sequence[AudioSampler]
+    shared: SharedPass,
+    seconds: Fraction,
+    track: AudioFileTrack,
+    tracks: set[Track],
+    samplers: Sequence[AudioSampler | AudioPairing],
 ) -> Iterator[AudioChunk | MediaError]:
     """Yield chunks from `seconds` on, until the caller removes `track` from `tracks`, and report their warnings."""
     resamplers = [_PlaybackResampler(sampler.resampler) for sampler in samplers]
-    for index, block in enumerate(shared.read_from(seconds)):
+    for index, block in enumerate(shared.read_from(track, seconds)):
         if index == 0:
-            track.first_byte = shared.track.first_byte
+            track.first_byte = shared.first_byte
             for sampler, resampler in zip(samplers, resamplers, strict=True):
                 sampler.resampler = resampler
                 sampler.skip(shared.start_seconds, block.num_before[resampler.format])

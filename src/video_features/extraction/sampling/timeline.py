@@ -180,7 +180,7 @@ def get_audio_extent(source: MediaSource, track: AudioTrack) -> tuple[Fraction, 
     return _audio_extents[track]
 
 
-@cached_scan(max_tracks=1024)
+@cached_scan(max_hours=1024)
 def _scan_audio_extent(track: AudioFileTrack) -> tuple[Fraction, Fraction]:
     return _measure_audio_extent(track, decode_track(track))
 

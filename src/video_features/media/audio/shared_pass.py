@@ -6,25 +6,29 @@ on the earlier audio. So one pass runs from the start, pauses between ranges, an
     first range      d d d d[d d]                  d: decoded, resampled and saved
     second range       [r r]                       r: read back
     third range               [r d d]
+
+Only a few passes can pause, because each holds a file and a decoder. In a shuffled list of more files than that, a pass
+therefore continues after its first range, and then closes its file.
 """
 
 from __future__ import annotations
 
 import copy
+import itertools
 import logging
 import pickle
-import shutil
-import tempfile
 from array import array
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import ExitStack, contextmanager
 from fractions import Fraction
 from typing import NamedTuple
 
 from ..._utils.logs import log_and_ignore
+from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError
+from ...storage.caches.spool import Budget, Spool
 from ..containers.container import get_same_stream
 from ..containers.file_track import decode_track
 from ..containers.media_file import MediaFile
@@ -38,7 +42,9 @@ from .resampling import MonoFormat, MonoResampler
 
 log = logging.getLogger(__name__)
 
-MAX_PASSES = 32  # each keeps two files open
+MAX_PASSES = 4096
+MAX_OPEN_PASSES = 32
+DECODE_AHEAD_FACTOR = 2  # later time ranges are expected to end before this multiple of the latest start so far
 MAX_SAVED_BYTES = 4 << 30  # of all passes together: 18 hours at 16 kHz
 
 
@@ -62,55 +68,106 @@ class AudioBlock(NamedTuple):
 class SharedPass:
     """A pass over an audio track that can be read again from any time. It has one reader at a time.
 
+    Blocks that could not be saved or read back are decoded again. Methods take the `track` of the current time range,
+    but decode a copy of it, which stays open after that range's source is closed.
+
     Attributes:
-        track: The pass's own copy of the track, which stays open after the source of the first range is closed.
+        first_byte: See `AudioFileTrack`. Set once a block has been read.
         start_seconds: The time of the first sample, once a block has been read.
         error: Why the audio ended early, once the last block has been read.
-        is_reusable: False once a block could not be saved. The current reader still gets all blocks.
-        max_bytes: The limit for `num_bytes`.
     """
 
-    def __init__(self, track: AudioFileTrack, origin: str, request: AudioRequest) -> None:
-        with ExitStack() as stack:
-            self._file = stack.enter_context(tempfile.TemporaryFile(buffering=0))
-            source = stack.enter_context(open_source(origin, identity=track.container.identity))
-            assert isinstance(source, MediaFile)
-            source.warnings.is_quiet = True  # each reader reports the warnings of the blocks that it reads
-            self.track = AudioFileTrack(source.container, get_same_stream(source.container.handle, track.stream))
-            self._resources = stack.pop_all()
+    def __init__(self, origin: str, request: AudioRequest, spool: Spool) -> None:
+        self.first_byte = 0
         self.start_seconds = Fraction(0)
         self.error: MediaError | None = None
-        self.is_reusable = True
-        self.max_bytes = MAX_SAVED_BYTES
-        self._chunk_starts = array("d")  # in seconds
-        self._offsets = array("q", [0])  # block k is saved in the bytes from offset k to offset k + 1
-        self._unread = self._decode(request)
+        self.spool = spool
+        self._origin = origin
+        self._request = request
+        # Of each saved block. The saved blocks are the first blocks of the pass.
+        self._offsets = array("q")
+        self._sizes = array("q")
+        self._chunk_starts = array("d")  # in seconds; the last block of the pass has none
+        self._source = ExitStack()
+        self._unread: Iterator[AudioBlock] | None = None  # None while the file is closed
+        self._num_decoded = 0  # blocks since the file was opened
 
     @property
-    def num_bytes(self) -> int:
-        return self._offsets[-1]
+    def is_open(self) -> bool:
+        return self._unread is not None
 
-    def read_from(self, seconds: Fraction) -> Iterator[AudioBlock]:
-        """Yield the blocks up to the end of the audio. The first block begins at or before `seconds`, if any does."""
-        first = max(0, bisect_right(self._chunk_starts, float(seconds)) - 1)
-        for index in range(first, len(self._offsets) - 1):
-            start, stop = self._offsets[index : index + 2]
-            self._file.seek(start)
-            yield pickle.loads(self._file.read(stop - start))  # the file is private to this process
-        for block in self._unread:
-            if self.is_reusable:
-                self.is_reusable = self._try_save(block)
+    def read_from(self, track: AudioFileTrack, seconds: Fraction) -> Iterator[AudioBlock]:
+        """Yield the blocks up to the end of the audio. The first is the last chunk that begins by `seconds`, if any."""
+        blocks = self._iter_blocks(track, first=max(0, bisect_right(self._chunk_starts, float(seconds)) - 1))
+        block = next(blocks)
+        while block.chunk is not None and block.chunk.end_seconds <= seconds:
+            following = next(blocks)
+            if following.chunk is None:  # the audio ends before `seconds`
+                yield block
+            block = following
+        yield block
+        yield from blocks
+
+    def save_until(self, track: AudioFileTrack, seconds: Fraction) -> None:
+        """Decode the audio up to `seconds`, for as long as its blocks can be saved."""
+        while self.is_open and self._num_decoded == len(self._offsets) and not self._has_saved(seconds):
+            raise_if_stopped()
+            self._decode_block(track, self._num_decoded)
+
+    def open_file(self, track: AudioFileTrack) -> None:
+        """Start decoding from the beginning. Raises MediaError or OSError if the file cannot be opened."""
+        self.close_file()
+        with ExitStack() as stack:
+            source = stack.enter_context(open_source(self._origin, identity=track.container.identity))
+            assert isinstance(source, MediaFile)
+            source.warnings.is_quiet = True  # each reader reports the warnings of the blocks that it reads
+            own_track = AudioFileTrack(source.container, get_same_stream(source.container.handle, track.stream))
+            self._source = stack.pop_all()
+        self._unread = self._decode(own_track)
+        self._num_decoded = 0
+
+    def close_file(self) -> None:
+        """Free the decoder and its file. To continue after the saved blocks, the pass must start again."""
+        self._unread = None
+        self._source.close()
+
+    def _has_saved(self, seconds: Fraction) -> bool:
+        return bool(self._chunk_starts) and self._chunk_starts[-1] >= seconds
+
+    def _iter_blocks(self, track: AudioFileTrack, first: int) -> Iterator[AudioBlock]:
+        for index in itertools.count(first):
+            block = self._load_block(index) or self._decode_block(track, index)
             yield block
+            if block.chunk is None:
+                return
 
-    def close(self) -> None:
-        self._unread = iter(())
-        self._resources.close()
+    def _load_block(self, index: int) -> AudioBlock | None:
+        block: AudioBlock | None = None
+        if index < len(self._offsets):
+            with log_and_ignore(OSError, log, "Decoding the saved audio again"):
+                data = self.spool.read(self._offsets[index], self._sizes[index])
+                block = pickle.loads(data)  # the file is private to this process
+        return block
 
-    def _decode(self, request: AudioRequest) -> Iterator[AudioBlock]:
-        track = self.track
+    def _decode_block(self, track: AudioFileTrack, index: int) -> AudioBlock:
+        """Decode up to the block with this index, and save the blocks that are new."""
+        if self._unread is None or self._num_decoded > index:
+            self.open_file(track)
+        assert self._unread is not None
+        for block in self._unread:
+            if self._num_decoded == len(self._offsets):
+                self._save(block)
+            self._num_decoded += 1
+            if self._num_decoded > index:
+                break
+        if block.chunk is None:
+            self.close_file()
+        return block
+
+    def _decode(self, track: AudioFileTrack) -> Iterator[AudioBlock]:
         warnings = track.container.warnings
         resamplers = {}
-        for mono in request.formats:
+        for mono in self._request.formats:
             resamplers[mono] = MonoResampler(mono.rate, Downmixer(track, mono.channels, in_16_bits=mono.in_16_bits))
         num_before = dict.fromkeys(resamplers, 0)
         for index, chunk in enumerate(decode_track(track)):
@@ -119,8 +176,9 @@ class SharedPass:
                 break
             if index == 0:
                 self.start_seconds = chunk.seconds
+                self.first_byte = track.first_byte
             # Copy the chunk first, because mixing makes it cache its samples in a second dtype.
-            if request.needs_waveform:
+            if self._request.needs_waveform:
                 saved = copy.copy(chunk)
                 saved.warnings = None
             else:
@@ -132,31 +190,38 @@ class SharedPass:
         resampled = {mono: resampler.finish() for mono, resampler in resamplers.items()}
         yield AudioBlock(None, resampled, num_before, warnings.texts(), has_read_all_packets=True)
 
-    def _try_save(self, block: AudioBlock) -> bool:
+    def _save(self, block: AudioBlock) -> None:
         data = pickle.dumps(block, pickle.HIGHEST_PROTOCOL)
-        try:
-            self._file.seek(self.num_bytes)
-            if self.num_bytes + len(data) > self.max_bytes or self._file.write(data) != len(data):
-                raise OSError("the temporary file has no more room")
-        except OSError as error:
-            log.debug("%s: later time ranges will decode the audio again: %s", self.track.container.location, error)
-            return False
-        self._offsets.append(self.num_bytes + len(data))
-        if block.chunk is not None:
-            self._chunk_starts.append(float(block.chunk.seconds))
-        return True
+        with log_and_ignore(OSError, log, "Later time ranges will decode the audio again"):
+            self._offsets.append(self.spool.append(data))
+            self._sizes.append(len(data))
+            if block.chunk is not None:
+                self._chunk_starts.append(float(block.chunk.seconds))
 
 
 class SharedPasses:
-    """The shared passes of the files that one worker has read most recently. Not thread-safe."""
+    """The shared passes of one worker. Not thread-safe.
 
-    def __init__(self) -> None:
-        self._passes: dict[Hashable, SharedPass] = {}  # the least recently used comes first
-        self._seen_once = deque[Hashable](maxlen=MAX_PASSES)
+    All passes save to one temporary file. When that file is full, they are all discarded.
+
+    Args:
+        get_budget: Returns the worker's memory budget, which includes a temporary file that is held in memory.
+    """
+
+    def __init__(self, get_budget: Callable[[], Budget]) -> None:
+        self._get_budget = get_budget
+        self._spool: Spool | None = None
+        self._passes: dict[Hashable, SharedPass] = {}
+        self._open_passes: list[SharedPass] = []  # the least recently used comes first
+        self._seen_once = deque[int](maxlen=MAX_PASSES)  # hashes of keys
+        self._last_origin = ""
+        self._latest_seconds = Fraction(0)  # the latest start of any time range so far
+        self._is_shuffled = False  # whether a time range has returned to a file after another file
+        self._has_overflowed = False
 
     @contextmanager
-    def borrow(self, track: AudioFileTrack, request: AudioRequest) -> Iterator[SharedPass | None]:
-        """Yield the pass over a track, or None if the caller should decode the track itself.
+    def borrow(self, track: AudioFileTrack, request: AudioRequest, start: Fraction) -> Iterator[SharedPass | None]:
+        """Yield the pass for a time range that begins at `start`, or None if the caller should decode the track itself.
 
         After an exception, the pass is discarded, so that the next time range starts afresh.
         """
@@ -165,49 +230,78 @@ class SharedPasses:
             yield None
             return
         key = origin, get_track_key(track), request
-        shared = self._passes.pop(key, None)
-        if shared is None and self._admit(track, key):
-            with log_and_ignore((OSError, MediaError), log, "The audio is not shared between time ranges"):
-                shared = SharedPass(track, origin, request)
+        self._is_shuffled |= key in self._passes and origin != self._last_origin
+        self._last_origin = origin
+        self._latest_seconds = max(self._latest_seconds, start)
+        self._make_room(key)
+        shared = self._take_pass(key) or self._create_pass(track, key, origin, request)
         if shared is None:
             yield None
             return
         try:
-            self._make_room(shared)
             yield shared
-            may_be_network_error = shared.error is not None and not track.container.is_local
-            if shared.is_reusable and not may_be_network_error:
-                self._passes[key] = shared
+            if shared.spool is self._spool:  # else the pass of another track has made room
+                with log_and_ignore(MediaError, log, "The audio is not kept for other time ranges"):
+                    self._keep(key, shared, track)
         finally:
             if key not in self._passes:
-                shared.close()
+                shared.close_file()
+            shared.spool.count_as_memory()
 
     def close(self) -> None:
-        while self._passes:
-            self._close_oldest()
+        for shared in self._open_passes:
+            shared.close_file()
+        self._open_passes.clear()
+        self._passes.clear()
+        if self._spool is not None:
+            self._spool.close()
+            self._spool = None
 
-    def _admit(self, track: AudioFileTrack, key: Hashable) -> bool:
-        """Note a time range of a track that has no pass, and return whether to start a pass."""
+    def _make_room(self, key: Hashable) -> None:
+        """Discard all passes if there is no room for more audio, unless the only pass is the one that is needed."""
+        if self._spool is None:
+            return
+        if (self._spool.is_full or len(self._passes) > MAX_PASSES) and self._passes.keys() != {key}:
+            self._has_overflowed |= self._is_shuffled
+            self.close()
+        else:
+            self._spool.update_limit()
+
+    def _take_pass(self, key: Hashable) -> SharedPass | None:
+        shared = self._passes.pop(key, None)
+        if shared is not None and shared.is_open:
+            self._open_passes.remove(shared)
+        return shared
+
+    def _create_pass(
+        self, track: AudioFileTrack, key: Hashable, origin: str, request: AudioRequest
+    ) -> SharedPass | None:
         container = track.container
         packed = container.identity.packed
         is_temporary_copy = packed is not None and not packed.members[0].is_in_place  # deleted after each range
         if container.is_live or is_temporary_copy:
-            return False
-        if container.is_local or key in self._seen_once:
-            return True
-        self._seen_once.append(key)  # opening a URL again costs requests, so wait for a second range
-        return False
+            return None
+        if not container.is_local and hash(key) not in self._seen_once:
+            self._seen_once.append(hash(key))  # opening a URL again costs requests, so wait for a second range
+            return None
+        with log_and_ignore((OSError, MediaError), log, "The audio is not shared between time ranges"):
+            self._spool = self._spool or Spool(MAX_SAVED_BYTES, self._get_budget())
+            shared = SharedPass(origin, request, self._spool)
+            shared.open_file(track)
+            return shared
+        return None
 
-    def _make_room(self, shared: SharedPass) -> None:
-        """Close old passes until they take at most half of the space, and let `shared` have the rest."""
-        available = shutil.disk_usage(tempfile.gettempdir()).free + self._count_bytes() + shared.num_bytes
-        limit = min(MAX_SAVED_BYTES, available // 4)  # other workers and the outputs may be on the same disk
-        while len(self._passes) >= MAX_PASSES or self._count_bytes() > limit // 2:
-            self._close_oldest()
-        shared.max_bytes = limit - self._count_bytes()
-
-    def _count_bytes(self) -> int:
-        return sum(shared.num_bytes for shared in self._passes.values())
-
-    def _close_oldest(self) -> None:
-        self._passes.pop(next(iter(self._passes))).close()
+    def _keep(self, key: Hashable, shared: SharedPass, track: AudioFileTrack) -> None:
+        """Keep a pass for later time ranges. Raises MediaError if the file cannot be read further."""
+        if self._is_shuffled and len(self._passes) >= MAX_OPEN_PASSES and not self._has_overflowed:
+            # Not all passes can stay open, so decode now what the file's later time ranges will probably need.
+            shared.save_until(track, DECODE_AHEAD_FACTOR * self._latest_seconds)
+            shared.close_file()
+        may_be_network_error = shared.error is not None and not track.container.is_local
+        if may_be_network_error:
+            return
+        self._passes[key] = shared
+        if shared.is_open:
+            self._open_passes.append(shared)
+        if len(self._open_passes) > MAX_OPEN_PASSES:
+            self._open_passes.pop(0).close_file()

@@ -182,7 +182,7 @@ class MediaFile:
         Yields nothing if the entire video must be decoded. Audio never seeks, because its decoder state, resampling and
         gap filling depend on all previous samples. It is read from the beginning in a later pass.
         """
-        if not isinstance(track, VideoFileTrack) or track.needs_every_frame:
+        if not isinstance(track, VideoFileTrack) or not track.can_start_at_keyframes:
             return
         for reader in self._list_seeking_readers(track, tracks, wants):
             with closing(reader):
@@ -206,10 +206,12 @@ class MediaFile:
         """
         start = Fraction(0) if self.segment is None else self.segment.start
         first_needed = start
+        # "drop" and "fail" must see every frame.
+        can_skip_frames = track.options.damaged == "keep" and not track.needs_every_frame
         readers = []
         if isinstance(wants, FramesFrom):
             first_needed = max(start, wants.seconds)
-        elif wants is not None and track.options.damaged == "keep":  # "drop" and "fail" must see every frame
+        elif wants is not None and can_skip_frames:
             readers.append(decode_sparsely(track, self.segment, wants))
         if start:
             readers.append(decode_from(track, start))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Hashable
 from dataclasses import replace
@@ -15,34 +16,48 @@ from .file_track import AnyFileTrack
 T = TypeVar("T")
 AnyTrack = TypeVar("AnyTrack", bound=AnyFileTrack)
 
+MAX_TRACKS = 1024
+MAX_MINUTES = 60  # a longer track, or one of unknown length, counts for this much
+
 
 class ScanCache(Generic[T]):
     """Holds one value for each of the most recently used tracks of local files. A changed file is another file.
 
     The values outlive their tracks, so they must not refer to a track or a container.
+    Most values grow with their tracks, so `max_hours` limits the total duration of the tracks.
     """
 
-    def __init__(self, max_tracks: int) -> None:
-        self._max_tracks = max_tracks
-        self._values: dict[Hashable, T] = {}  # the least recently used comes first
+    def __init__(self, max_hours: int) -> None:
+        self._free_minutes = 60 * max_hours
+        self._values: dict[Hashable, tuple[T, int]] = {}  # with their minutes; the least recently used comes first
         self._reset_lock()
         on_fork(in_child=self._reset_lock)
 
     def get(self, track: AnyFileTrack) -> T | None:
-        value = self._values.get(get_track_key(track))
-        if value is not None:
-            self.put(track, value)
+        entry = self._values.get(get_track_key(track))
+        if entry is None:
+            return None
+        value, _ = entry
+        self.put(track, value)
         return value
 
     def put(self, track: AnyFileTrack, value: T) -> None:
         if not is_cacheable(track):
             return
         key = get_track_key(track)
+        seconds = track.container.end_seconds
+        minutes = MAX_MINUTES if seconds is None else min(MAX_MINUTES, math.ceil(abs(seconds) / 60))
         with self._lock:
-            self._values.pop(key, None)
-            self._values[key] = value
-            if len(self._values) > self._max_tracks:
-                del self._values[next(iter(self._values))]
+            if key in self._values:
+                self._remove(key)
+            self._values[key] = value, minutes
+            self._free_minutes -= minutes
+            while self._free_minutes < 0 or len(self._values) > MAX_TRACKS:
+                self._remove(next(iter(self._values)))
+
+    def _remove(self, key: Hashable) -> None:
+        _, minutes = self._values.pop(key)
+        self._free_minutes += minutes
 
     def _reset_lock(self) -> None:
         self._lock = threading.Lock()
@@ -64,14 +79,14 @@ def get_track_key(track: AnyFileTrack) -> Hashable:
     return identity, identity.inode, identity.changed_ns, track.stream.index, track.options, track.container.source_fps
 
 
-def cached_scan(*, max_tracks: int) -> Callable[[Callable[[AnyTrack], T]], Callable[[AnyTrack], T]]:
+def cached_scan(*, max_hours: int) -> Callable[[Callable[[AnyTrack], T]], Callable[[AnyTrack], T]]:
     """Decorate a function that reads a track from its start. The function gets a reopened copy of the caller's track.
 
     Every caller gets the scan's warnings, also with a cached result. Exceptions are not cached.
     """
 
     def decorate(scan: Callable[[AnyTrack], T]) -> Callable[[AnyTrack], T]:
-        cache = ScanCache[tuple[T, tuple[str, ...]]](max_tracks)
+        cache = ScanCache[tuple[T, tuple[str, ...]]](max_hours)
 
         @wraps(scan)
         def get_result(track: AnyTrack) -> T:

@@ -10,6 +10,7 @@ FFmpeg's decoder outputs frames, but the packets, rates and durations that it re
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from fractions import Fraction
@@ -26,13 +27,15 @@ if TYPE_CHECKING:
 
 START_CODE = b"\0\0\1"  # precedes each unit in Annex B streams
 
-SPS_NAL_TYPE = 7
+SEI_NAL_TYPE, SPS_NAL_TYPE = 6, 7
 SLICE_NAL_TYPES = (1, 2, 5)  # the H.264 units that have a slice header
 # The NAL unit types that hold slices, and the types that hold parameter sets.
 H264_SLICE_TYPES, H264_PARAMETER_TYPES = range(1, 6), (7, 8)
 HEVC_SLICE_TYPES, HEVC_PARAMETER_TYPES = range(32), (32, 33, 34)
 H264_IDR_TYPE, HEVC_IDR_TYPE = 5, 20  # for HEVC, the IDR frames without leading frames
 CHROMA_PROFILES = (100, 110, 122, 244, 44, 83, 86, 118, 128, 138, 139, 134, 135)  # their SPS has a chroma format
+X264_VERSION = re.compile(rb"x264 - core (\d+)")
+FIRST_CONFORMING_X264 = 151  # older versions violate the standard in the 4:4:4 profiles, which include lossless video
 SLICE_HEADER_BYTES = 32  # enough to reach the field flags
 FIELD_PROBE_PACKETS = 100
 TIME_SCALE_TOLERANCE = Fraction(1, 10)
@@ -44,6 +47,7 @@ class NalParser:
 
     is_hevc: bool  # else H.264
     length_bytes: int  # size of each unit's length prefix; 0 for start codes
+    is_444: bool = False  # whether the stream has one of H.264's 4:4:4 profiles
 
     @classmethod
     def from_stream(cls, stream: VideoStream) -> NalParser | None:
@@ -55,7 +59,8 @@ class NalParser:
         at = 21 if codec == "hevc" else 4  # the offset of lengthSizeMinusOne in an hvcC or avcC record
         is_record = header[0] == 1 and len(header) > at  # else Annex B
         length_bytes = (header[at] & 3) + 1 if is_record else 0
-        return cls(codec == "hevc", length_bytes)
+        is_444 = codec == "h264" and "4:4:4" in (stream.codec_context.profile or "")
+        return cls(codec == "hevc", length_bytes, is_444)
 
     def split(self, data: bytes) -> Iterator[tuple[int, bytes]]:
         """Yield the type and the bytes of each unit."""
@@ -85,6 +90,16 @@ class NalParser:
             if unit_type in parameter_types:
                 units.append(unit)
         return tuple(units)
+
+    def is_old_x264(self, packet: Packet[Stream]) -> bool | None:
+        """Return whether a packet turns FFmpeg's workaround for x264 on or off, or None if it does neither."""
+        if not self.is_444:
+            return None
+        for unit_type, unit in self.split(bytes(packet)):
+            version = X264_VERSION.search(unit) if unit_type == SEI_NAL_TYPE else None
+            if version is not None:
+                return int(version[1]) < FIRST_CONFORMING_X264
+        return None
 
     def starts_closed_gop(self, packet: Packet[Stream]) -> bool:
         """Return whether a packet holds an IDR frame, which is displayed before the frames of all later packets."""

@@ -231,7 +231,7 @@ def decode_frame_times(track: VideoFileTrack, until: Fraction | None = None) -> 
         return collect_frame_times(decode_track(reopened), until)
 
 
-@cached_scan(max_tracks=4)  # an hour of video takes about 12 MB
+@cached_scan(max_hours=4)  # an hour of video takes about 12 MB
 def _decode_all_frame_times(track: VideoFileTrack) -> tuple[ReadableFrames, Fraction]:
     """Return the times of all frames, and the corrected frame rate."""
     times, error = collect_frame_times(decode_track(track), None)
@@ -266,7 +266,7 @@ def get_packet_index(track: VideoFileTrack) -> PacketIndex | None:
     return _indexes[track]
 
 
-@cached_scan(max_tracks=16)  # an hour of video takes about 3 MB
+@cached_scan(max_hours=16)  # an hour of video takes about 3 MB
 def _scan_packets(track: VideoFileTrack) -> PacketIndex | None:
     return build_packet_index(track, trusts_order=True)
 
@@ -316,6 +316,7 @@ class _IndexBuilder:
         self._displayed = _new_integers()  # the indices of the packets that no edit list hides
         self._durations = _new_integers()  # in ticks
         self._parameter_sets: set[object] = set()  # the distinct parameter sets that come with keyframes
+        self._x264_workarounds: set[bool] = set()  # whether FFmpeg's workaround for x264 is on, off, or each in turn
         self._has_ended = False  # an empty packet has flushed the decoder
 
     def try_add(self, packet: Packet[Stream]) -> bool:
@@ -354,6 +355,9 @@ class _IndexBuilder:
             packets.keyframes.append(index)
             # Collect the distinct SPS and PPS headers. If they vary between keyframes, no GOP can be skipped.
             self._parameter_sets.add(parser.parameter_sets(packet) if parser else ())
+            is_old_x264 = parser.is_old_x264(packet) if parser else None
+            if is_old_x264 is not None or not self._x264_workarounds:
+                self._x264_workarounds.add(bool(is_old_x264))
         if self._is_hevc and (parser is None or not parser.is_base_layer(packet)):
             packets.can_skip_nonreference = False  # a higher temporal layer may refer to "non-reference" frames
 
@@ -373,7 +377,8 @@ class _IndexBuilder:
             last = displayed[-1] if container.format == MP4 else packets.display_order[-1]
             packets.last_duration = self._durations[last] * get_time_base(stream)
         # Parameter sets apply until they are replaced, so GOPs can be skipped only if all keyframes have equal sets.
-        packets.can_skip_gops = _has_ordered_gops(packets) and len(self._parameter_sets) == 1
+        has_constant_state = len(self._parameter_sets) == 1 and len(self._x264_workarounds) == 1
+        packets.can_skip_gops = _has_ordered_gops(packets) and has_constant_state
         return packets
 
     def _list_displayed_packets(self) -> MutableSequence[int]:

@@ -57,7 +57,7 @@ class FrameReader:
             MediaError: Decoding failed. Later ranges may still be readable.
         """
         has_frames = False
-        if isinstance(self._track, VideoFileTrack) and not self._track.needs_every_frame:
+        if isinstance(self._track, VideoFileTrack) and self._track.can_start_at_keyframes:
             with closing(decode_from(self._track, seconds)) as frames:
                 for frame in frames:
                     if isinstance(frame, MediaError):

@@ -5,6 +5,8 @@ they are replaced. In concatenated clips, new sets may be stored only once, with
 
     packets      S K . . . K . . . S K . . . K . . .      K: keyframe, S: parameter sets
                                              ^ a decoder that starts here would use the sets in the file's header
+
+The same holds for the version of x264 that encoded each clip. See `stream_start` for the state from the first keyframe.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from ..containers.scan_cache import cached_scan
 from ..parsers.h264 import NalParser
 from ..source import Frame
 from ..video.video_track import VideoFileTrack
+from .stream_start import decode_first_keyframe
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -37,7 +40,7 @@ FramesOrError = Generator[Frame | MediaError, None, None]  # an error is the las
 
 SEEKABLE_FORMATS = {MP4, MATROSKA}  # these have a keyframe index and preserve the encoder's timestamps
 SEEKABLE_AUDIO_FORMATS = {*SEEKABLE_FORMATS, "wav", "flac"}
-# Decoders of these codecs need nothing from before a keyframe.
+# Decoders of these codecs can start at any keyframe, once they have seen the first.
 DELIVERY_CODECS = {"av1", "h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4", "vp8", "vp9"}
 SEEKABLE_CODECS = DELIVERY_CODECS | {"dnxhd", "ffv1", "mjpeg", "prores"}
 HIDDEN_FRAME_CODECS = {"vp8"}  # a packet may hold a reference frame that is never displayed
@@ -81,6 +84,17 @@ def is_seekable(track: VideoFileTrack) -> bool:
     return track.container.format in SEEKABLE_FORMATS and track.codec in SEEKABLE_CODECS and track.time_scale == 1
 
 
+def find_first_exact_frame(track: VideoFileTrack, keyframe: Frame, later: Iterator[Any]) -> Frame | None:
+    """Return the first frame after a seek that equals its counterpart in a full decode, or None if decoding ends.
+
+    A deinterlaced frame depends on the frame before it, so a deinterlaced keyframe is inexact.
+    """
+    if not track.options.deinterlace:
+        return keyframe
+    following = next(later, None)
+    return following if isinstance(following, Frame) else None
+
+
 def are_pts_in_decoding_order(stream: VideoStream, pts: list[int]) -> bool:
     """Return whether the PTS are really DTS: they never decrease although the codec reorders frames (B-frames)."""
     return bool(stream.codec_context.has_b_frames) and pts == sorted(pts)
@@ -94,11 +108,15 @@ def can_start_at(track: VideoFileTrack, packets: Sequence[Packet[Stream]]) -> bo
     # New codec parameters are delivered only once, so they would be lost when the caller seeks again.
     if any(packet.has_sidedata("new_extradata") for packet in packets):
         return False
-    return _is_keyframe(track, packets) and not _needs_earlier_parameter_sets(track, packets[0])
+    if not _is_keyframe(track, packets):
+        return False
+    return not _needs_earlier_parameter_sets(track, packets[0]) and not _follows_encoder_change(track, packets[0])
 
 
 def _seek(track: VideoFileTrack, seconds: Fraction) -> Fraction | None:
-    """Seek to the last keyframe before `seconds` and return its time, or None if that fails or is unreliable."""
+    """Seek an unread track to the last keyframe before `seconds`. Returns its time, or None if that is unreliable."""
+    with log_and_ignore((MediaError, *FFMPEG_ERRORS), log, "The first keyframe cannot be decoded"):
+        decode_first_keyframe(track)
     handle, stream = track.container.handle, track.stream
     ticks = math.floor(seconds / get_time_base(stream)) + track.container.start_ticks(stream)
     try:
@@ -126,6 +144,9 @@ def _decode_from_keyframe(track: VideoFileTrack, keyframe: Fraction, seconds: Fr
     # Skip the leading frames of an open GOP: they are displayed before the keyframe, and may need earlier frames.
     first = next((sample for sample in samples if isinstance(sample, MediaError) or sample.seconds >= keyframe), None)
     if not isinstance(first, Frame) or first.seconds != keyframe:  # decoding did not start at the expected keyframe
+        return
+    first = find_first_exact_frame(track, first, samples)
+    if first is None or first.seconds > seconds:
         return
     pending: list[Frame | MediaError] = [first]  # the frame that is displayed at `seconds`, and any error after it
     while _ends_before(pending[-1], seconds):
@@ -171,14 +192,37 @@ def _needs_earlier_parameter_sets(track: VideoFileTrack, keyframe: Packet[Stream
     return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_parameter_set_changes(track))
 
 
-@cached_scan(max_tracks=1024)
+def _follows_encoder_change(track: VideoFileTrack, keyframe: Packet[Stream]) -> bool:
+    """Return whether an earlier keyframe, other than the first, has turned the workaround for x264 on or off."""
+    parser = NalParser.from_stream(track.stream)
+    if parser is None or not parser.is_444 or parser.is_old_x264(keyframe) is not None or not track.container.is_local:
+        return False
+    return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_encoder_changes(track))
+
+
+@cached_scan(max_hours=1024)
+def _find_encoder_changes(track: VideoFileTrack) -> list[int]:
+    """Return the PTS of the keyframes whose version of x264 needs other decoding than the first keyframe's."""
+    parser = NalParser.from_stream(track.stream)
+    assert parser is not None
+    keyframes = [(pts, parser.is_old_x264(packet)) for pts, packet in _read_indexed_keyframes(track)]
+    starts_old = bool(keyframes and keyframes[0][1])
+    return [pts for pts, is_old in keyframes if is_old not in (None, starts_old)]
+
+
+@cached_scan(max_hours=1024)
 def _find_parameter_set_changes(track: VideoFileTrack) -> list[int]:
     """Return the PTS of the keyframes whose parameter sets differ from the header's. Reads every keyframe."""
     parser = NalParser.from_stream(track.stream)
     assert parser is not None
     header = track.stream.codec_context.extradata or b""
-    changed_pts = []
-    with log_and_ignore(FFMPEG_ERRORS, log, "The scan of parameter sets ended early"):
+    keyframes = _read_indexed_keyframes(track)
+    return [pts for pts, packet in keyframes if any(sets not in header for sets in parser.parameter_sets(packet))]
+
+
+def _read_indexed_keyframes(track: VideoFileTrack) -> Iterator[tuple[int, Packet[Stream]]]:
+    """Yield the PTS and the packet of each keyframe in the file's index."""
+    with log_and_ignore(FFMPEG_ERRORS, log, "The scan of keyframes ended early"):
         handle, stream = track.container.handle, track.stream
         handle.seek(0)  # FFmpeg loads a Matroska index only on the first seek
         # Copy the timestamps before reading packets, which can invalidate the index entries before PyAV 18.1.1.
@@ -186,6 +230,5 @@ def _find_parameter_set_changes(track: VideoFileTrack) -> list[int]:
         for timestamp in keyframes:
             handle.seek(timestamp, stream=stream)
             for packet in islice(iter_packets(handle, stream), 1):
-                if packet.pts is not None and any(sets not in header for sets in parser.parameter_sets(packet)):
-                    changed_pts.append(packet.pts)
-    return changed_pts
+                if packet.pts is not None:
+                    yield packet.pts, packet

@@ -21,9 +21,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-from av.video.frame import PictureType
+from typing import TYPE_CHECKING, NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
@@ -38,7 +36,8 @@ from ..timeline.timestamps import CLOCK_RESET_SECONDS, FRAME_COUNT_TOLERANCE, LO
 from ..video.video_metadata import MAX_FRAME_COUNT_ERROR
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .packet_index import MAX_PLACEHOLDER_BYTES, SCANNABLE_FORMATS, decode_frame_times
-from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, FramesOrError
+from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, FramesOrError, find_first_exact_frame
+from .stream_start import decode_alone, decode_first_keyframe
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -47,7 +46,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FORMATS = SCANNABLE_FORMATS | {"asf", "mpeg"}
-# The decoders of these codecs need nothing from before a keyframe. Nor do those of intra-only codecs.
+# Like those of intra-only codecs, these decoders can start at any keyframe, once they have seen the first.
 CODECS = (SEEKABLE_CODECS - HIDDEN_FRAME_CODECS) | {"flv1", "h263", "msmpeg4v2", "msmpeg4v3", "wmv1", "wmv2"}
 MIN_POINT_DISTANCE_SECONDS = Fraction(1, 2)  # keeps the list short if every frame is a keyframe
 MAX_DELAY_FRAMES = 18  # between decoding a frame and displaying it: 16 B-frames, and two levels of reordering
@@ -80,6 +79,7 @@ class _Scan:
     has_one_frame_per_packet: bool = True  # False if that is in doubt
     is_reordered: bool = False
     parameter_sets: tuple[bytes, ...] | None = None  # of the first keyframe; None before that keyframe
+    is_old_x264: bool = False  # according to the first keyframe
     last_dts: int | None = None
     first_step: int | None = None  # the ticks between the first two packets
     uneven_dts: int | None = None  # of the first packet that follows another step
@@ -100,7 +100,7 @@ class _Scan:
         return replace(self, points=self.points.copy(), recent_pts=self.recent_pts.copy())
 
 
-_scans = ScanCache[_Scan](max_tracks=64)
+_scans = ScanCache[_Scan](max_hours=64)
 
 
 def decode_from_seek_point(
@@ -122,7 +122,7 @@ def decode_from_seek_point(
     for index in islice(range(nearest, 0, -1), MAX_ATTEMPTS):
         with ExitStack() as stack:
             if claim_container():
-                unread = VideoFileTrack(track.container, track.stream, track.options)
+                unread = type(track)(track.container, track.stream, track.options)
             else:
                 unread = stack.enter_context(track.reopen())
             samples = None
@@ -149,7 +149,7 @@ def _to_ticks(track: VideoFileTrack, seconds: Fraction) -> int:
 def _is_supported(track: VideoFileTrack) -> bool:
     if track.container.format not in FORMATS or not is_cacheable(track) or not track.stream.time_base:
         return False
-    if track.needs_every_frame or track.fields is not None:
+    if not track.can_start_at_keyframes or track.fields is not None:
         return False
     context = track.stream.codec_context
     if context.format is None or context.format.has_palette:  # any packet may change a palette
@@ -238,12 +238,14 @@ class _Scanner:
         return 0 <= pts - dts <= self._max_delay_ticks and pts not in scan.recent_pts
 
     def _try_add_keyframe(self, packet: Packet[Stream]) -> bool:
-        """Make a keyframe a seek point if it is suitable. Returns False if it changes the stream's parameter sets."""
+        """Make a keyframe a seek point if it is suitable. Returns False if it changes the decoder's state."""
         scan = self._scan
         parameter_sets = () if self._parser is None else self._parser.parameter_sets(packet)
+        is_old_x264 = None if self._parser is None else self._parser.is_old_x264(packet)
         if scan.parameter_sets is None:
             scan.parameter_sets = parameter_sets
-        if not set(parameter_sets) <= set(scan.parameter_sets):
+            scan.is_old_x264 = bool(is_old_x264)
+        if not set(parameter_sets) <= set(scan.parameter_sets) or is_old_x264 not in (None, scan.is_old_x264):
             return False
         if packet.pts is None or packet.dts is None or packet.pos is None:
             return True
@@ -283,11 +285,9 @@ def _start_decoding(
     track: VideoFileTrack, previous: _SeekPoint, point: _SeekPoint, seconds: Fraction
 ) -> Iterator[Frame | MediaError] | None:
     """Return an unread track's frames from a seek point on, or None if they are inexact or begin after `seconds`."""
-    # The first keyframe may have the only parameter sets. It also names the encoder, whose bugs FFmpeg works around.
-    packets = iter_packets(track.container.handle, track.stream)
-    first_keyframe = _decode_alone(track, next((packet for packet in packets if packet.is_keyframe), None))
+    first_keyframe = decode_first_keyframe(track)
     packet = _seek(track, previous, point)
-    keyframe = _decode_alone(track, packet)
+    keyframe = decode_alone(track, packet)
     if packet is None or keyframe is None or first_keyframe is None:
         return None
     if (keyframe.width, keyframe.height) != (first_keyframe.width, first_keyframe.height):
@@ -300,17 +300,9 @@ def _start_decoding(
         if isinstance(sample, MediaError) or sample.seconds > seconds:
             break
         if sample.is_keyframe and not sample.is_damaged:
-            return chain([sample], samples)
+            first = find_first_exact_frame(track, sample, samples)
+            return None if first is None or first.seconds > seconds else chain([first], samples)
     return None
-
-
-def _decode_alone(track: VideoFileTrack, packet: Packet[Stream] | None) -> Any:
-    """Return a packet's frame if it is an intact intra frame, or else None. The decoder is reset afterward."""
-    if packet is None:
-        return None
-    frames = [*track.decoder.decode(packet), *track.decoder.decode(None)]
-    track.decoder.flush_buffers()
-    return next((frame for frame in frames if frame.pict_type == PictureType.I and not frame.is_corrupt), None)
 
 
 def _with_header_check(

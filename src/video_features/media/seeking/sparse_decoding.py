@@ -7,6 +7,7 @@ from its keyframe to its last wanted frame. It skips all other GOPs, the rest of
     wanted             x                                 x
     decoded      d d n d                         d d n n d                            n: only if a frame refers to it
 
+The first keyframe is always decoded, because it sets some of the decoder's state.
 To verify the index, the first few frames and the last frame are also decoded, unless only keyframes are wanted.
 """
 
@@ -192,6 +193,7 @@ class _SparseReader:
         count = len(self._packets.display_order)
         next_index = 0  # display index of the next frame
         next_needed = next(self._needed, count)  # display index of the next needed frame
+        self._decode_stream_start()
         for run in self._runs:
             for decoded in self._decode(run):
                 decoded_index = self._packets.find_frame(decoded.pts)
@@ -209,6 +211,13 @@ class _SparseReader:
             raise _PacketMismatch
         if next_index < count:
             yield Frame(self._times.starts[next_index], self._times.end, self._fail_on_skipped_frame)
+
+    def _decode_stream_start(self) -> None:
+        """Decode the first keyframe even if no run has it. See `stream_start` for what the decoder keeps from it."""
+        first = self._packets.keyframes[0]
+        if self._runs and self._runs[0].first > first:
+            for _ in self._decode_packets(PacketRun(first, first + 1)):
+                pass
 
     def _fail_on_skipped_frame(self) -> Any:
         raise AssertionError(f"{self._track.container.location}: the pixels of a skipped frame were requested")

@@ -176,7 +176,19 @@ class VideoTrackMetadata(FileTrack[Frame, "VideoStream"]):
             return 0
         riff_bytes = int.from_bytes(self.container.read_first_bytes(8)[4:], "little") + 8  # the declared file size
         is_truncated = riff_bytes > (self.container.handle.size or 0)
-        return 0 if is_truncated else int(entries[-1].timestamp) + 1  # AVI timestamps are frame numbers
+        count = int(entries[-1].timestamp) + 1  # AVI timestamps are frame numbers
+        if is_truncated or (count != self.stream.frames and self._has_packets_from(count)):
+            return 0
+        return count
+
+    def _has_packets_from(self, dts: int) -> bool:
+        """Return whether an AVI continues after its index. Without one, FFmpeg indexes the packets that it has read."""
+        with self.container.probe() as handle:
+            stream = handle.streams[self.stream.index]
+            with suppress(*FFMPEG_ERRORS):  # if the index has no keyframe, read from the start
+                handle.seek(dts - 1, stream=stream)
+            return any(packet.size and (packet.dts or 0) >= dts for packet in iter_packets(handle, stream))
+        return False
 
     @cached_property
     def _declared_frames(self) -> int:

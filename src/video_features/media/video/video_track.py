@@ -65,12 +65,13 @@ class VideoFileTrack(VideoTrackMetadata):
 
     @property
     def needs_every_frame(self) -> bool:
-        """True if no packet may be skipped.
+        """True if no packet may be skipped once decoding has begun. Deinterlacing needs each frame's neighbors."""
+        return self.options.deinterlace or not self.can_start_at_keyframes
 
-        Deinterlacing needs the neighbors of each frame, and the keyframes of a WebM alpha channel need not coincide
-        with the video's keyframes.
-        """
-        return self.options.deinterlace or self._converter.needs_alpha_decoder
+    @property
+    def can_start_at_keyframes(self) -> bool:
+        """False for a WebM alpha channel, whose keyframes need not coincide with the video's keyframes."""
+        return not self._converter.needs_alpha_decoder
 
     @cached_property
     def decoder(self) -> Any:

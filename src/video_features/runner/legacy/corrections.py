@@ -11,7 +11,7 @@ from ...messages import Message
 from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION
 from ...outputs.provenance import REVISION_KEY, get_revision
 from ...results import Features
-from .decoding_defects import had_guessed_times
+from .decoding_defects import could_seek, had_guessed_times, may_skip_first_keyframe, skipped_first_keyframe
 from .family_defects import (
     dropped_last_frames,
     had_other_task,
@@ -55,6 +55,8 @@ class Correction:
         applies: Whether the correction concerns an extractor's model and settings. Must be fast.
         changes: Whether the correction changes a given output. By default, it changes all outputs of the model.
         suffixes: The file suffixes of the videos that may be affected. By default, any video may be.
+        concerns: Whether the correction concerns an output with this metadata. It may read only the settings and the
+            names of the source's fields, which the outputs of a run share.
     """
 
     revision: int
@@ -62,6 +64,7 @@ class Correction:
     applies: Callable[[Extractor], bool]
     changes: Callable[[VideoProbe, Features], bool] = lambda probe, features: True
     suffixes: tuple[str, ...] = ("",)
+    concerns: Callable[[Mapping[str, Any]], bool] = lambda metadata: True
 
 
 CORRECTIONS = (
@@ -95,6 +98,13 @@ CORRECTIONS = (
     ),
     Correction(6, "it saved the predictions of the middle input instead of their mean", pools_predictions),
     Correction(7, "its predictions have wrong class names; the embeddings are correct", is_swin_22k, has_predictions),
+    Correction(
+        8,
+        "it skipped the video's first frame, which the decoder needs for all later frames",
+        could_seek,
+        skipped_first_keyframe,
+        concerns=may_skip_first_keyframe,
+    ),
 )
 
 
@@ -103,6 +113,8 @@ def list_missing_corrections(extractor: Extractor, metadata: Mapping[str, Any]) 
     if not metadata.get("weights") and REVISION_KEY not in metadata.get("versions", {}):  # another tool's output
         return []
     revision = get_revision(metadata.get("versions", {}))
-    newer = (correction for correction in CORRECTIONS if correction.revision > revision)
+    newer = (
+        correction for correction in CORRECTIONS if correction.revision > revision and correction.concerns(metadata)
+    )
     path = metadata.get("source", {}).get("path", "").lower()
     return [correction for correction in newer if path.endswith(correction.suffixes) and correction.applies(extractor)]

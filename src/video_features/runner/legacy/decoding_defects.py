@@ -13,7 +13,7 @@ from ...inputs.tasks import Task
 from ...media import MediaSource, ReadOptions, open_source
 from ...outputs.provenance import DECODER_VERSION
 from ...results import Features
-from ...settings.views import read_raw
+from ...settings.views import read_raw, read_shared
 from ...storage.paths.locations import is_remote
 from .time_ranges import find_changed_range, has_legacy_ranges
 from .video_probe import VideoProbe
@@ -26,6 +26,8 @@ WAV_LIKE_FORMATS = {"wav", "w64", "aiff"}  # FFmpeg's names for a WAV file whose
 MAX_FPS_RATIO = 1.25
 CHECKED_FRAMES = 32  # enough to reach the first B-frames
 MAX_WAV_BYTES = 2**32 - 1  # the size field of a WAV header has 32 bits
+# At this rate or more, the first sampled frame lies in the first second, where x264 by default has no second keyframe.
+MIN_DENSE_FPS = 0.5
 
 
 def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
@@ -104,3 +106,37 @@ def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
         if not isinstance(track, VideoFileTrack):
             return False
         return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
+
+
+def could_seek(extractor: Extractor) -> bool:
+    """Return whether older releases seeked in the video for this extractor."""
+    takes_audio = extractor.audio is not None or extractor.audio_rate is not None
+    return not takes_audio and not ReadOptions.of(extractor.settings).deinterlace
+
+
+def may_skip_first_keyframe(metadata: Mapping[str, Any]) -> bool:
+    """Return whether an output has a time range, or so few frames that none may lie between the first two keyframes."""
+    source, settings = metadata.get("source", {}), metadata.get("settings", {})
+    if "segment" in source or "segments" in source:
+        return True
+    has_low_rate = (settings.get("extraction_fps") or MIN_DENSE_FPS) < MIN_DENSE_FPS
+    return has_low_rate or any(settings.get(name) for name in ("extraction_total", "every", "steps"))
+
+
+def skipped_first_keyframe(probe: VideoProbe, features: Features) -> bool:
+    """Return whether the video's first keyframe is needed for later frames, and the output may not include it."""
+    # These modules import FFmpeg.
+    from ...media.seeking.seek import is_seekable
+    from ...media.seeking.stream_start import find_first_dependent_keyframe
+    from ...media.video.video_track import VideoFileTrack
+
+    if is_remote(probe.task.video.path):
+        return False
+    with open_source(probe.task.video.source, identity=probe.task.identity) as source:
+        track = source.frame_track(ReadOptions.of(probe.extractor.settings))
+        if not isinstance(track, VideoFileTrack):
+            return False
+        if not is_seekable(track) and not read_shared(probe.extractor.settings).keyframes:
+            return False  # seeking in other formats has always begun with the first keyframe
+        seconds = find_first_dependent_keyframe(track)
+    return seconds is not None and bool(seconds < features.end_seconds[0])

@@ -1,0 +1,201 @@
+"""Every way of seeking gives the frames of a plain decoding loop, even if only the first frame has what they need."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import struct
+from collections.abc import Callable
+from fractions import Fraction
+from pathlib import Path
+from typing import Any
+
+import av
+import numpy as np
+import pytest
+
+from support.media.ffmpeg_cli import ffmpeg
+from support.running import extract_all
+from video_features import Video, cut, load, open_video
+from video_features.media import Frame, open_source
+from video_features.media.seeking.range_readers import FrameReader
+from video_features.media.timeline.segments import Segment
+
+pytestmark = pytest.mark.usefixtures("installed_families")
+
+FPS, NUM_FRAMES = 5, 40
+# Four seconds of testsrc2 from x264 0.138, with `--output-csp i444 --keyint 5`. No current x264 writes such a stream.
+OLD_X264 = Path(__file__).parents[1] / "golden" / "x264_138_i444.mp4"
+
+
+def encode(path: Path, options: str, count: int = NUM_FRAMES) -> Path:
+    ffmpeg(f"-f lavfi -i testsrc2=s=48x32:r={FPS} -frames:v {count} -g 5 -threads 1", options, path)
+    return path
+
+
+def remux(path: Path, *clips: Path, edit: Callable[[bytes], bytes] = bytes) -> Path:
+    """Join clips without re-encoding, under the first clip's header. `edit` changes all packets but the first."""
+    with av.open(clips[0]) as first, av.open(path, "w") as output:
+        stream = output.add_stream_from_template(first.streams.video[0])
+        count = 0
+        for clip in clips:
+            with av.open(clip) as container:
+                packets: list[Any] = [packet for packet in container.demux(video=0) if packet.size]
+            ticks_per_frame = round(1 / packets[0].time_base / FPS)
+            start = min(packet.pts for packet in packets)
+            offset = count
+            for packet in packets:
+                copy = av.Packet(edit(bytes(packet)) if count else bytes(packet))
+                copy.pts, copy.dts = offset + (packet.pts - start) // ticks_per_frame, count - 2
+                copy.duration, copy.time_base, copy.is_keyframe = 1, Fraction(1, FPS), packet.is_keyframe
+                copy.stream = stream
+                output.mux(copy)
+                count += 1
+    return path
+
+
+def drop_x264_version(data: bytes) -> bytes:
+    return data.replace(b"x264 - core", b"other coder")
+
+
+def old_x264(path: Path) -> Path:
+    return remux(path, OLD_X264, OLD_X264, edit=drop_x264_version)
+
+
+def old_then_new_x264(path: Path) -> Path:
+    """Join clips whose later one has its parameter sets with each keyframe, and its encoder's version only once."""
+    clips = [path.with_name("old.ts"), path.with_name("new.ts")]
+    ffmpeg("-i", OLD_X264, "-c copy", clips[0])
+    encode(clips[1], "-c:v libx264 -pix_fmt yuv444p", count=20)
+    remux(path.with_name("joined.ts"), *clips)
+    ffmpeg("-i", path.with_name("joined.ts"), "-c copy", path)
+    return path
+
+
+def xvid(path: Path) -> Path:
+    """Xvid's name selects its own inverse DCT. Keep the name out of the header and of the later keyframes."""
+    clip = encode(path.with_name("clip.avi"), "-c:v libxvid -vtag FMP4 -q:v 9")
+    remux(path, clip, edit=lambda data: data.replace(b"XviD", b"none"))
+    head, name, rest = path.read_bytes().rpartition(b"XviD")
+    path.write_bytes(head.replace(b"XviD", b"none") + name + rest)
+    return path
+
+
+def mjpeg_range(path: Path) -> Path:
+    """A comment declares the limited range of values."""
+    clip = encode(path.with_name("clip.avi"), "-c:v mjpeg -pix_fmt yuv420p -strict unofficial")
+    return remux(path, clip, edit=lambda data: data.replace(b"CS=ITU601", b"no remark"))
+
+
+def mjpeg_tables(path: Path) -> Path:
+    """Turn the later quantization tables into comments."""
+    clip = encode(path.with_name("clip.avi"), "-c:v mjpeg -q:v 5")
+    return remux(path, clip, edit=lambda data: data.replace(b"\xff\xdb", b"\xff\xfe", 1))
+
+
+def hevc_transfer(path: Path) -> Path:
+    """A message of type 147 declares HLG. Later keyframes get a reserved type instead."""
+    clip = encode(path.with_name("clip.mp4"), "-c:v libx265 -color_trc bt709 -x265-params atc-sei=18:open-gop=0")
+    return remux(path, clip, edit=lambda data: data.replace(b"\x4e\x01\x93\x01\x12", b"\x4e\x01\xf0\x01\x12"))
+
+
+FILES = {
+    "old_x264.mp4": old_x264,
+    "old_x264.mkv": old_x264,
+    "old_x264.ts": old_x264,
+    "old_then_new.mkv": old_then_new_x264,
+    "old_then_new.ts": old_then_new_x264,
+    "xvid.mkv": xvid,
+    "range.mov": mjpeg_range,
+    "tables.mkv": mjpeg_tables,
+    "transfer.mp4": hevc_transfer,
+}
+
+
+def describe(frame: av.VideoFrame) -> tuple[bytes, int, int]:
+    return frame.to_ndarray(format=frame.format.name).tobytes(), frame.color_range, frame.color_trc
+
+
+def decode_plainly(path: Path) -> list[tuple[bytes, int, int]]:
+    with av.open(path) as container:
+        return [describe(frame) for frame in container.decode(video=0)]
+
+
+def describe_ours(frame: Any) -> tuple[bytes, int, int]:
+    assert isinstance(frame, Frame), frame
+    return describe(frame.decoded().pixels)
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_seeking_gives_the_frames_of_a_plain_loop(tmp_path: Path, name: str) -> None:
+    path = FILES[name](tmp_path / name)
+    expected = decode_plainly(path)
+    assert len(expected) == NUM_FRAMES
+    for index in (12, 22, 32):
+        seconds = Fraction(index, FPS)
+
+        def is_wanted(start: Fraction, end: Fraction, seconds: Fraction = seconds) -> bool:
+            return start <= seconds < end
+
+        for segment, wants in ((Segment(seconds), None), (None, is_wanted)):
+            with open_source(path, segment=segment) as source:
+                frames = {frame.seconds: frame for _, frame in source.samples({source.video}, wants)}
+                assert describe_ours(frames[seconds]) == expected[index]
+        with open_source(path) as source:
+            frames = {frame.seconds: frame for frame in FrameReader(source, source.video).read_from(seconds)}
+            assert describe_ours(frames[seconds]) == expected[index]
+
+
+def test_ranges_of_old_x264_equal_ffmpegs_frames() -> None:
+    expected = np.frombuffer(ffmpeg("-i", OLD_X264, "-f rawvideo -pix_fmt rgb24 -"), np.uint8).reshape(20, 32, 48, 3)
+    with open_video(Video(OLD_X264, 2, 3)) as video:
+        np.testing.assert_allclose(list(video), expected[10:15].astype(int), atol=3)
+
+
+def test_cut_copies_only_what_needs_no_first_frame(tmp_path: Path) -> None:
+    table = tmp_path / "ranges.csv"
+    table.write_text(f"path,start_seconds,end_seconds\n{OLD_X264},0,1\n{OLD_X264},2,3\n")
+    first, second = cut(table, output=tmp_path / "clips", copy=True)
+    assert first.status == "done"
+    assert second.status == "failed" and "first frame" in second.reason
+
+
+def test_older_outputs_that_skipped_the_first_frame_are_reported(tmp_path: Path) -> None:
+    ordinary = encode(tmp_path / "ordinary.mp4", "-c:v libx264 -pix_fmt yuv444p")
+    old, renamed = shutil.copy(OLD_X264, tmp_path / "old.mp4"), xvid(tmp_path / "xvid.mkv")
+    videos = [Video(old, 2, 3), Video(renamed, 2, 3), Video(old, 0, 3), Video(old), Video(ordinary, 2, 3)]
+    output = tmp_path / "out"
+    extract_all(videos, "colour", output)
+    for sidecar in output.glob("colour/**/*.json"):
+        metadata = json.loads(sidecar.read_text())
+        metadata["versions"]["video_features_revision"] = "6"
+        sidecar.write_text(json.dumps(metadata))
+    affected = [True, True, False, False, False]
+    assert ["first frame" in str(outcome.warnings) for outcome in extract_all(videos, "colour", output)] == affected
+    assert [outcome.status == "done" for outcome in extract_all(videos, "colour", output, overwrite=True)] == affected
+
+
+def remove_index(path: Path, copy: Path) -> Path:
+    """Copy an AVI file without its optional last chunk, `idx1`."""
+    data = path.read_bytes()
+    data = data[: data.rfind(b"idx1")]
+    copy.write_bytes(b"RIFF" + struct.pack("<I", len(data) - 8) + data[8:])
+    return copy
+
+
+@pytest.mark.sample(quick=3, ci=6)
+@pytest.mark.parametrize("settings", [{}, {"extraction_total": 3}, {"fps": 1}, {"steps": 2}], ids=str)
+@pytest.mark.parametrize(
+    "options",
+    ["-c:v mpeg4", "-c:v mpeg4 -bf 2", "-c:v libx264", "-c:v msmpeg4", "-c:v mjpeg -vf select='mod(n+1,7)' -vsync vfr"],
+)
+def test_avi_without_index_reads_as_with_it(tmp_path: Path, options: str, settings: dict[str, Any]) -> None:
+    indexed = encode(tmp_path / "indexed.avi", options)
+    bare = remove_index(indexed, tmp_path / "bare.avi")
+    extractor = load("colour", device="cpu", **settings)
+    for time_range in ((), (3, 5), (6.5,)):
+        expected, actual = (extractor.extract(Video(path, *time_range)) for path in (indexed, bare))
+        np.testing.assert_array_equal(actual.embeddings, expected.embeddings)
+        np.testing.assert_array_equal(actual.end_seconds, expected.end_seconds)
+        if "select" not in options:  # else only the index shows that the header's count includes repeated frames
+            assert actual.warnings == expected.warnings
