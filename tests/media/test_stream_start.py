@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import struct
 from collections.abc import Callable
@@ -158,6 +159,15 @@ def test_cut_copies_only_what_needs_no_first_frame(tmp_path: Path) -> None:
     first, second = cut(table, output=tmp_path / "clips", copy=True)
     assert first.status == "done"
     assert second.status == "failed" and "first frame" in second.reason
+
+
+def test_cut_copies_old_x264_without_the_faulty_transform(tmp_path: Path) -> None:
+    path = encode(tmp_path / "screen.mp4", "-c:v libx264 -qp 0 -preset ultrafast")
+    path.write_bytes(re.sub(rb"x264 - core \d{3}", b"x264 - core 148", path.read_bytes()))
+    table = tmp_path / "ranges.csv"
+    table.write_text(f"path,start_seconds,end_seconds\n{path},2,3\n")
+    (clip,) = cut(table, output=tmp_path / "clips", copy=True)
+    assert decode_plainly(clip.file)[:5] == decode_plainly(path)[10:15]
 
 
 def test_older_outputs_that_skipped_the_first_frame_are_reported(tmp_path: Path) -> None:

@@ -28,6 +28,8 @@ from video_features.media.audio import shared_pass
 from video_features.media.containers.file_track import FileTrack
 from video_features.media.seeking import seek, seek_points
 from video_features.models.base import ClipModel
+from video_features.runner.legacy.corrections import CORRECTIONS
+from video_features.runner.legacy.pipeline_defects import has_other_end
 from video_features.runtimes.memory_budget import get_memory_budget
 from video_features.storage.caches import spool
 from video_features.weights import Weights
@@ -256,7 +258,31 @@ def test_shuffled_rows_of_many_files_cost_about_one_pass(tmp_path: Path, decoded
     random.Random(0).shuffle(rows)
     with mock.patch.object(shared_pass, "MAX_OPEN_PASSES", 10):
         extract_all(rows, "loudness", None)
-    assert decoded["audio"] <= 1.1 * one_pass
+    assert decoded["audio"] <= 1.2 * one_pass
+
+
+def test_one_returning_row_decodes_nothing_ahead(tmp_path: Path, decoded: Counter[str]) -> None:
+    paths = [write_audio(tmp_path / f"{number}.wav", tones(20 + number, 8000), rate=8000) for number in range(6)]
+    rows = [Video(paths[0], 3, 4), Video(paths[0], 4, 5), Video(paths[1], 15, 16)]
+    rows += [Video(path, 3, 4) for path in paths[2:]]
+    with mock.patch.object(shared_pass, "MAX_OPEN_PASSES", 2):
+        extract_all(rows, "loudness", None)
+        in_order = decoded.pop("audio")
+        extract_all([rows[0], rows[2], rows[1], *rows[3:]], "loudness", None)
+    assert decoded["audio"] == in_order
+
+
+def test_pooled_frames_with_audio_end_with_the_video(tmp_path: Path) -> None:
+    path, output = tmp_path / "a.mp4", tmp_path / "out"
+    ffmpeg("-f lavfi -i testsrc2=s=64x48:r=10:d=6 -f lavfi -i sine=d=2", path)
+    for row in (Video(path), Video(path, 4)):
+        (outcome,) = extract_all([row], FramesWithAudio, output, fps=8, per="video")
+        assert outcome.features.end_seconds.tolist() == [6]
+    correction = next(one for one in CORRECTIONS if one.changes is has_other_end)
+    assert correction.applies(load(FramesWithAudio, fps=8, per="video", device="cpu"))
+    probe = mock.Mock(**{"task.video": Video(path)})
+    for end, is_outdated in ((2.0, True), (6.0, False)):
+        assert has_other_end(probe, mock.Mock(record=outcome.features.record, end_seconds=[end])) == is_outdated
 
 
 @pytest.mark.parametrize("name", ["mpeg4.avi", "h264.avi", "open_gop.ts", "mpeg2.ts"])

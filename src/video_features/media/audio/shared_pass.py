@@ -7,8 +7,8 @@ on the earlier audio. So one pass runs from the start, pauses between ranges, an
     second range       [r r]                       r: read back
     third range               [r d d]
 
-Only a few passes can pause, because each holds a file and a decoder. In a shuffled list of more files than that, a pass
-therefore continues after its first range, and then closes its file.
+Only a few passes can pause, because each holds a file and a decoder. A shuffled list of more files than that returns
+to a pass that had to be closed. Whenever this happens, the next few passes decode ahead, and then close their files.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ log = logging.getLogger(__name__)
 
 MAX_PASSES = 4096
 MAX_OPEN_PASSES = 32
+PASSES_TO_DECODE_AHEAD = 32
 DECODE_AHEAD_FACTOR = 2  # later time ranges are expected to end before this multiple of the latest start so far
 MAX_SAVED_BYTES = 4 << 30  # of all passes together: 18 hours at 16 kHz
 
@@ -95,6 +96,10 @@ class SharedPass:
     @property
     def is_open(self) -> bool:
         return self._unread is not None
+
+    @property
+    def is_complete(self) -> bool:
+        return len(self._offsets) > len(self._chunk_starts)
 
     def read_from(self, track: AudioFileTrack, seconds: Fraction) -> Iterator[AudioBlock]:
         """Yield the blocks up to the end of the audio. The first is the last chunk that begins by `seconds`, if any."""
@@ -216,8 +221,8 @@ class SharedPasses:
         self._seen_once = deque[int](maxlen=MAX_PASSES)  # hashes of keys
         self._last_origin = ""
         self._latest_seconds = Fraction(0)  # the latest start of any time range so far
-        self._is_shuffled = False  # whether a time range has returned to a file after another file
-        self._has_overflowed = False
+        self._num_to_decode_ahead = 0  # passes
+        self._has_overflowed = False  # whether audio was discarded while passes were decoding ahead
 
     @contextmanager
     def borrow(self, track: AudioFileTrack, request: AudioRequest, start: Fraction) -> Iterator[SharedPass | None]:
@@ -230,9 +235,7 @@ class SharedPasses:
             yield None
             return
         key = origin, get_track_key(track), request
-        self._is_shuffled |= key in self._passes and origin != self._last_origin
-        self._last_origin = origin
-        self._latest_seconds = max(self._latest_seconds, start)
+        self._note_range(key, origin, start)
         self._make_room(key)
         shared = self._take_pass(key) or self._create_pass(track, key, origin, request)
         if shared is None:
@@ -257,12 +260,21 @@ class SharedPasses:
             self._spool.close()
             self._spool = None
 
+    def _note_range(self, key: Hashable, origin: str, start: Fraction) -> None:
+        shared = self._passes.get(key)
+        was_closed_early = shared is not None and not shared.is_open and not shared.is_complete
+        if was_closed_early and origin != self._last_origin and not self._has_overflowed:
+            self._num_to_decode_ahead = PASSES_TO_DECODE_AHEAD
+        self._last_origin = origin
+        self._latest_seconds = max(self._latest_seconds, start)
+
     def _make_room(self, key: Hashable) -> None:
         """Discard all passes if there is no room for more audio, unless the only pass is the one that is needed."""
         if self._spool is None:
             return
         if (self._spool.is_full or len(self._passes) > MAX_PASSES) and self._passes.keys() != {key}:
-            self._has_overflowed |= self._is_shuffled
+            self._has_overflowed |= self._num_to_decode_ahead > 0
+            self._num_to_decode_ahead = 0
             self.close()
         else:
             self._spool.update_limit()
@@ -293,8 +305,8 @@ class SharedPasses:
 
     def _keep(self, key: Hashable, shared: SharedPass, track: AudioFileTrack) -> None:
         """Keep a pass for later time ranges. Raises MediaError if the file cannot be read further."""
-        if self._is_shuffled and len(self._passes) >= MAX_OPEN_PASSES and not self._has_overflowed:
-            # Not all passes can stay open, so decode now what the file's later time ranges will probably need.
+        if self._num_to_decode_ahead and shared.is_open:
+            self._num_to_decode_ahead -= 1
             shared.save_until(track, DECODE_AHEAD_FACTOR * self._latest_seconds)
             shared.close_file()
         may_be_network_error = shared.error is not None and not track.container.is_local

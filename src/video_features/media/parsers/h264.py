@@ -92,13 +92,14 @@ class NalParser:
         return tuple(units)
 
     def is_old_x264(self, packet: Packet[Stream]) -> bool | None:
-        """Return whether a packet turns FFmpeg's workaround for x264 on or off, or None if it does neither."""
+        """Return whether the x264 version in a packet needs FFmpeg's workaround, or None if the packet has none."""
         if not self.is_444:
             return None
         for unit_type, unit in self.split(bytes(packet)):
             version = X264_VERSION.search(unit) if unit_type == SEI_NAL_TYPE else None
             if version is not None:
-                return int(version[1]) < FIRST_CONFORMING_X264
+                # The message also lists the encoder's options. Only its 8×8 transform was faulty.
+                return int(version[1]) < FIRST_CONFORMING_X264 and b"8x8dct=0" not in unit
         return None
 
     def starts_closed_gop(self, packet: Packet[Stream]) -> bool:

@@ -31,6 +31,8 @@ from ...settings.views import read_shared
 from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
+MAX_END_ERROR_SECONDS = 0.25  # a declared duration may be this inexact
+
 # For each saved dtype, how far the norm of a unit vector may be from 1 because of rounding.
 NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
 # The built-in families that older releases resized and cropped through `ModelFamily`. The others had their own code.
@@ -114,6 +116,17 @@ def took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
         return False
     with probe.task.open(probe.source_fps) as source:
         return num_stored > sum(segment.start == 0 for segment in probe.extractor.table.get_segments(source))
+
+
+def pools_frames_with_audio(extractor: Extractor) -> bool:
+    return extractor.audio_rate is not None and read_shared(extractor.settings).per == "video"
+
+
+def has_other_end(probe: VideoProbe, features: Features) -> bool:
+    """Return whether a pooled embedding does not end with its video or time range."""
+    ends = [features.record["source"].get("duration_seconds"), probe.task.video.end_seconds]
+    expected = min(end for end in ends if end is not None)
+    return bool(abs(features.end_seconds[-1] - expected) > MAX_END_ERROR_SECONDS)
 
 
 def pools_predictions(extractor: Extractor) -> bool:
