@@ -137,3 +137,55 @@ def test_plugin_keeps_its_own_setting_of_this_name(annotated: None, monkeypatch:
     monkeypatch.setattr(colour, "Settings", Settings)
     run("extract colour a.mp4 --column-map narrow -o out")
     assert load_features("out").record["settings"]["column_map"] == "narrow"
+
+
+@pytest.mark.parametrize(
+    ("text", "column_map", "times"),
+    [
+        ("path,start,end\na.mp4,1,2\n", "start_seconds=,end_seconds=", (None, None)),
+        ("path,start_seconds,end_seconds\na.mp4,1,2\n", "end_seconds=", (1, None)),
+        ("path,onset,offset\na.mp4,1,2\n", {"start_seconds": ""}, (None, 2)),
+        ("path,start,duration\na.mp4,1,60\n", "duration_seconds=,end_seconds=", (1, None)),
+        ("path,start,end,p\na.mp4,1,9,2\n", "start_seconds=start,end_seconds=,duration_seconds=p", (1, 3)),
+        ("path,p,end_seconds\na.mp4,1,2\n", "start_seconds=p,end_seconds=", (1, None)),
+        ("path,start,end,first_frame,last_frame\na.mp4,1,2,0,1\n", "start_frame=,end_frame=", (1, 2)),
+        ("path,start_frame,end_frame,fps\na.mp4,10,20,5\n", {"fps": None}, (1, 2)),
+        ("path,time\na.mp4,12:30\n", "start_seconds=,end_seconds=", (None, None)),
+        ("path,actions\na.mp4,c092 0.0 1.5\n", "start_seconds=,end_seconds=", (None, None)),
+        ("path,id,id,start,end\na.mp4,x/y,z,1,2\n", "id=", (1, 2)),
+    ],
+)
+def test_empty_entry_rules_out_a_meaning(
+    text: str, column_map: Any, times: tuple[Any, Any], caplog: pytest.LogCaptureFixture
+) -> None:
+    assert read(text, column_map, source_fps=10) == [("a.mp4", *times)]
+    assert not caplog.text
+
+
+def test_empty_path_makes_a_label_file(annotated: None) -> None:
+    Path("a.csv").write_text("file,start,end\nnotes.txt,0.2,0.4\n")
+    (video,) = read_list("a.csv", column_map="path=")
+    assert (Path(video.path).name, video.start_seconds) == ("a.mp4", 0.2)
+
+
+def test_id_column_that_holds_an_animal(annotated: None) -> None:
+    Path("t.csv").write_text("path,start,end,id\na.mp4,0,0.2,rat\na.mp4,0.2,0.4,rat\n")
+    refused = CliRunner().invoke(cli, "extract colour --from-list t.csv -o refused")
+    assert refused.exit_code == 1 and "--column-map id=" in refused.output
+
+    names = ["a_0_0.2", "a_0.2_0.4"]
+    Path("c.yaml").write_text("column_map:\n  id:\n")
+    run("extract colour --from-list t.csv --column-map id= -o option")
+    run("extract colour --from-list t.csv --config c.yaml -o config")
+    rows = read_segment_table("t.csv", column_map="id=")
+    assert [row.id for row in rows] == ["rat", "rat"]
+    assert [outcome.status for outcome in extract(rows, "colour", output="rows")] == ["done", "done"]
+    for folder in ("option", "config", "rows"):
+        assert [load_features(folder, video=name).start_seconds[0] for name in names] == pytest.approx([0, 0.2])
+    assert all(clip.file.name.startswith("a_") for clip in cut("t.csv", output="clips", column_map="id="))
+
+
+@pytest.mark.parametrize("text", ["path,id\na.mp4,x/y\n", "path,id,ID\na.mp4,1,2\n"])
+def test_errors_about_ids_suggest_the_empty_entry(text: str) -> None:
+    with pytest.raises(SettingsError, match='column_map="id="'):
+        read(text)

@@ -26,8 +26,10 @@ from ..errors import pluralize
 from ..inputs.tables.root_listing import CUT_JOURNAL_NAME
 from ..media import Identity
 from ..media.sources.source_paths import source_exists
+from ..messages import to_message
 from ..outputs.segments import SEGMENT_COLUMNS, parse_cell
 from ..outputs.segments.csv import escape_formula
+from ..settings.column_map import NO_ID_HINT
 from ..storage.atomic_write import (
     atomic_replace,
     fsync_path,
@@ -223,7 +225,8 @@ def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -
     if renamed:
         count = pluralize(len(renamed), "clip")
         first = renamed[0]
-        log.warning("%s renamed, as the id is repeated or no valid file name: %r → %s", count, first.id, first.name)
+        cause = f"{count} renamed, as the id is repeated or no valid file name: {first.id!r} → {first.name}"
+        log.warning(to_message(cause, hints=[NO_ID_HINT]))
 
 
 def _reuse_existing_names(choices: Mapping[ClipTask, tuple[str, str]], existing: Mapping[str, list[Any]]) -> set[str]:

@@ -424,7 +424,7 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], Hint]) ->
             log_traceback(log, f"Row {index + 1} failed", error)
             failed[index] = Clip(row, "failed", reason=failure_reason(error, display_location(str(row.path))))
             continue
-        id_cell = _to_cells(row).get("id")
+        id_cell = _to_cells(row).get("id") if row.is_named_by_id else None
         clip_id = None if id_cell in (None, "") else str(id_cell)
         task = ClipTask(video, identity, clip_id)
         task = tasks.setdefault((task.source_key, task.segment, task.id), task)  # equal rows share a file

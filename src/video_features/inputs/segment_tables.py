@@ -32,7 +32,7 @@ from ..outputs.readers.videos.saved_videos import SavedVideo, split_path
 from ..outputs.readers.videos.video_names import Match, VideoNames, describe_file, list_stems
 from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
 from ..results.vectors import SEGMENTING_FEATURES
-from ..settings.column_map import ColumnMap
+from ..settings.column_map import ColumnMap, parse_column_map
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path, canonical_location, display_location, get_address, is_remote
 from ..storage.paths.member_paths import get_holding_file
@@ -79,8 +79,11 @@ def read_segment_table(
     is_untyped = any(row.separator for _, row in entries)  # CSV or .xlsx
     records = [row.cells for _, row in entries]
     spellings = _type_columns(records, is_untyped=is_untyped)
+    has_ids = not parse_column_map(column_map).excludes("id")
     return SegmentTable(
-        SegmentRow(video.path, video.start_seconds, video.end_seconds, record, written_as=written_as)
+        SegmentRow(
+            video.path, video.start_seconds, video.end_seconds, record, written_as=written_as, is_named_by_id=has_ids
+        )
         for (video, _), record, written_as in zip(entries, records, spellings, strict=True)
     )
 

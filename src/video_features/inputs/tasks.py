@@ -36,6 +36,7 @@ from ..outputs.provenance import SourceMetadata
 from ..outputs.sink_factory import DEFAULT_FORMAT
 from ..results import Change, Outcome
 from ..settings import RunSettings
+from ..settings.column_map import NO_ID_HINT
 from ..storage.atomic_write import short_hash
 from ..storage.concurrency import map_concurrently
 from ..storage.file_versions import is_unchanged
@@ -420,13 +421,12 @@ def _with_name_clash(task: Task, first: Video, clash: str) -> Task:
         error = OutputError(f"{clash} of a previous video", hints=["pass a dictionary of unique names and videos"])
         return Task(task.video, task.index, "", error=error)
     note = " (the URLs differ in their query or credentials)" if first.location == task.location else ""
-    error = OutputError(
-        f"{clash} of {first.location}, which comes first{note}",
-        hints=[
-            either(
-                "give each video an id (a CSV with the columns path and id)",
-                Hint("give their folder with {recursive}", recursive=True),
-            )
-        ],
-    )
+    if task.video.id is None:
+        hint = either(
+            "give each video an id (a CSV with the columns path and id)",
+            Hint("give their folder with {recursive}", recursive=True),
+        )
+    else:
+        hint = either("give each row its own id", NO_ID_HINT)
+    error = OutputError(f"{clash} of {first.location}, which comes first{note}", hints=[hint])
     return Task(task.video, task.index, "", error=error)

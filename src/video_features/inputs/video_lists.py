@@ -32,10 +32,10 @@ from ..errors import (
 )
 from ..media.containers.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
-from ..media.video_spec import Video
+from ..media.video_spec import Video, is_file_name
 from ..messages import Hint, Message
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
-from ..settings.column_map import ColumnMap, parse_column_map
+from ..settings.column_map import NO_ID_HINT, ColumnMap, parse_column_map
 from ..storage import open_storage
 from ..storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
@@ -157,7 +157,8 @@ def read_list(
             this is detected from the files' durations.
         column_map: The table's columns, if they cannot be guessed: `{"path": "video-name", "start_seconds": "t-init"}`,
             or text as for `--column-map`. The keys are `path`, `id`, `label`, `fps`, and times with their unit, such as
-            `end_seconds`, `duration_ms` or `start_frame`. Once a time is mapped, no other time is guessed.
+            `end_seconds`, `duration_ms` or `start_frame`. Once a time is mapped, no other time is guessed. An empty
+            entry, such as `id=` or `{"id": ""}`, says that no column has this meaning.
 
     Raises:
         SettingsError: The list cannot be read or is ambiguous. The message names the line.
@@ -449,7 +450,7 @@ class _ListReader:
         rows = boris.convert(self._skip_repeated_headers(rows))
         if self.column_map:
             self.column_map, rows = fit_column_map(self.column_map, rows, self._warn)
-        if not self.column_map.has_times:
+        if not self.column_map.decides_times:
             rows = unpack_ranges(rows, self._warn)
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
@@ -461,7 +462,7 @@ class _ListReader:
         columns = None  # {role: column name}, such as {"start": "onset"}
         for row in chain(sample, rows):
             try:
-                nested_column = None if self.column_map.has_times else find_nested_column(row.cells)
+                nested_column = None if self.column_map.decides_times else find_nested_column(row.cells)
                 if nested_column and self._needs_times:
                     raise ColumnError(f"time ranges nested in {nested_column!r} are not supported; {CONVERT_HINT}")
                 if columns is None:
@@ -484,8 +485,8 @@ class _ListReader:
                 yield row
 
     def _is_label_table(self, names: Collection[str]) -> bool:
-        unmapped = [name for name in names if name not in self.column_map.values()]
-        return is_label_table([*self.column_map, *unmapped])
+        unmapped = [name for name in names if name not in self.column_map.names]
+        return self.column_map.excludes("path") or is_label_table([*self.column_map.mapped_keys, *unmapped])
 
     def _find_labeled_video(self, names: Collection[str]) -> str:
         """For a table without a path column, return the video that is named like the table: talk.mp4 for talk.csv.
@@ -540,13 +541,19 @@ class _ListReader:
         """If {role: column} lacks a start or an end, look for a column that holds both times, or else warn."""
         if "start" in columns and ("end" in columns or "length" in columns):
             return columns
+        is_start_settled = "start" in columns or self.column_map.excludes("start")
+        is_end_settled = "end" in columns or "length" in columns or self.column_map.excludes("end")
+        if is_start_settled and is_end_settled:
+            return columns
         if self.column_map.has_times:
-            if "start" not in columns and not self._precut:
+            if not is_start_settled and not self._precut:
                 self._warn(Message("{column_map} names no start, so each segment starts at 0 s"))
             elif not self._precut:
                 self._warn(Message("{column_map} names no end, so each segment extends to the end of its video"))
             return columns
         range_column, unknown_columns = inspect_other_columns(rows, columns)
+        if range_column and (self.column_map.excludes("start") or self.column_map.excludes("end")):
+            raise ColumnError(f"{range_column!r} holds both a start and an end")
         if "start" in columns and not self._precut:  # files that are already cut need no end
             hints = [PRECUT_HINT] if self._precut is None else []
             self._warn(
@@ -572,6 +579,10 @@ class _ListReader:
             name = decode_cp1252(name)
             if NOT_UTF8.search(original) and original != path + name:
                 self._warn("not UTF-8, read as Windows-1252")
+        if name and not is_file_name(name):
+            raise SettingsError(
+                f"{display_location(path)}: the id is part of file names and cannot be {name!r}", hints=[NO_ID_HINT]
+            )
         try:
             start, end = self._parse_times(columns, row, path)
         except ColumnError as error:

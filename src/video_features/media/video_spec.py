@@ -23,7 +23,7 @@ EXPECTED_SOURCE = "the path or the URL of a video, or its frames as an array"
 TIME_RANGE_PATTERN = re.compile(r"(.+) \[([\d.]+(?:e-\d+)?)-([\d.]*) s\]", re.DOTALL)  # see `Video.location`
 
 
-def _is_file_name(name: str) -> bool:
+def is_file_name(name: str) -> bool:
     return bool(name) and name not in (".", "..") and set(name).isdisjoint("/\\\0")
 
 
@@ -54,7 +54,7 @@ class Video:
             return  # a fast path for plain paths, of which there may be millions
         self._normalize_source()
         self._normalize_time_range()
-        if self.id is not None and not _is_file_name(self.id):
+        if self.id is not None and not is_file_name(self.id):
             raise SettingsError(f"{self.location}: the id is part of file names and cannot be {self.id!r}")
 
     def _normalize_source(self) -> None:

@@ -13,7 +13,11 @@ from ..messages import Hint, Message
 
 COLUMN_MAP_HELP = (
     "Name a table's columns instead of having them guessed, as in path=video-name,start_seconds=t-init,"
-    "end_seconds=t-end. Other keys include id, label, fps, duration_seconds, start_ms and start_frame."
+    "end_seconds=t-end. Other keys include id, label, fps, duration_seconds, start_ms and start_frame. "
+    "An empty entry, such as id=, says that no column has this meaning."
+)
+NO_ID_HINT = Hint(
+    "if the table's id column is not meant to name outputs, read the table with {column_map}", column_map="id="
 )
 ENTRY_SEPARATOR = re.compile(r",(?=[^,=]*=)")  # any other comma belongs to a column's name
 
@@ -52,6 +56,8 @@ KEYS = {
 class ColumnMap(Mapping[str, str]):
     """Maps our column names (`KEYS`) to a table's, as in {"start_seconds": "t-init"}. Build it with `parse_column_map`.
 
+    An empty entry, such as {"id": ""}, says that no column has this meaning.
+
     Attributes:
         is_shared: Whether a command applies the map to several tables, some of which may not need it.
     """
@@ -74,16 +80,39 @@ class ColumnMap(Mapping[str, str]):
     @cached_property
     def columns(self) -> dict[str, str]:
         """The mapped columns by role, such as {"start": "t-init"}."""
-        return {KEYS[key].role: column for key, column in self.entries}
+        return {KEYS[key].role: column for key, column in self.entries if column}
+
+    @cached_property
+    def names(self) -> tuple[str, ...]:
+        """The names of the mapped columns."""
+        return tuple(column for _, column in self.entries if column)
+
+    @property
+    def mapped_keys(self) -> list[str]:
+        return [key for key, column in self.entries if column]
+
+    @cached_property
+    def excluded(self) -> frozenset[Meaning]:
+        """The meanings that no column has."""
+        return frozenset(KEYS[key] for key, column in self.entries if not column)
+
+    def excludes(self, role: str) -> bool:
+        """Return whether the map has an empty entry for a role, such as "id" or "start", in any unit."""
+        return any(meaning.role == role for meaning in self.excluded)
 
     @cached_property
     def units(self) -> dict[str, str]:
         """The unit of each column that is mapped to a time, such as {"t-init": "s"}."""
-        return {column: KEYS[key].unit for key, column in self.entries if KEYS[key].unit}
+        return {column: KEYS[key].unit for key, column in self.entries if column and KEYS[key].unit}
 
     @property
     def has_times(self) -> bool:
         return bool(self.units)
+
+    @property
+    def decides_times(self) -> bool:
+        """Whether the map names a time, or says that the table has neither a start nor an end."""
+        return self.has_times or (self.excludes("start") and self.excludes("end"))
 
     def for_tables(self, num_tables: int) -> ColumnMap:
         return replace(self, is_shared=num_tables > 1)
@@ -99,13 +128,15 @@ def parse_column_map(value: object) -> ColumnMap:
     if isinstance(value, ColumnMap):
         return value
     if isinstance(value, str):
-        parts = (entry.partition("=") for entry in ENTRY_SEPARATOR.split(value))
+        parts = [entry.partition("=") for entry in ENTRY_SEPARATOR.split(value)]
+        if not all(equals_sign for _, equals_sign, _ in parts):
+            raise _syntax_error(value)
         entries = [(key.strip(), column.strip()) for key, _, column in parts]
     elif isinstance(value, Mapping):
-        entries = list(value.items())
+        entries = [(key, "" if column is None else column) for key, column in value.items()]  # `id:` in YAML
     else:
         raise _syntax_error(value)
-    if not all(isinstance(column, str) and column for _, column in entries):
+    if not all(isinstance(column, str) for _, column in entries):
         raise _syntax_error(value)
     _check_keys(entries)
     return ColumnMap(tuple((str(key), str(column)) for key, column in entries))
@@ -123,6 +154,10 @@ def _check_keys(entries: list[tuple[str, str]]) -> None:
         if key not in KEYS:
             hint = f"the key comes first: {column}={key}" if column in KEYS else f"the keys are {', '.join(KEYS)}"
             raise SettingsError(Message("{column_map}: unknown key {}", short_repr(key)), hints=[hint])
+        if not column:
+            if any(other == key and other_column for other, other_column in entries):
+                raise SettingsError(Message("{column_map}: {} is given twice", key), hints=["remove one"])
+            continue
         role = "end" if KEYS[key].role == "length" else KEYS[key].role
         if role in key_by_role:
             cause = Message("{column_map}: {} and {} both define the {}", key_by_role[role], key, role)

@@ -220,7 +220,8 @@ class SegmentLane:
     def __init__(self, file: str | PathLike[str], column_map: ColumnMap) -> None:
         table = read_segment_table(file, allow_names=True, column_map=column_map)
         self.title = escape_unprintable(PurePath(display_location(fspath(file))).name)
-        self._label_column = next((name for name in LABEL_COLUMNS if name in table.columns), "")
+        candidates = () if column_map.excludes("label") else LABEL_COLUMNS
+        self._label_column = next((name for name in candidates if name in table.columns), "")
         labels = dict.fromkeys(self._get_label(row) for row in table)
         self._colors = {label: number for number, label in enumerate(labels)}
         self._rows = defaultdict[str, list[SegmentRow]](list)

@@ -175,6 +175,11 @@ def read_labels(
                 )
             _add_folder_names(labels, parse_location(source))
             folder_names.add(PurePath(source).name.lower())
+        elif column_map.excludes("label") and label_column == "label":
+            raise SettingsError(
+                Message("{column_map} says that no column holds labels"),
+                hints=[Hint("name the column with {column_map}", column_map="label=COLUMN")],
+            )
         else:
             table = read_segment_table(
                 source, source_fps, video_root, allow_names=True, precut=precut, column_map=column_map

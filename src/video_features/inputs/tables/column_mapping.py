@@ -7,7 +7,7 @@ from itertools import chain, islice
 
 from ...errors import SettingsError, short_repr, shorten
 from ...messages import Hint, Message, to_message
-from ...settings.column_map import KEYS, ColumnMap
+from ...settings.column_map import KEYS, NO_ID_HINT, ColumnMap
 from .cells import TableRow
 
 PATH_KEYS = ("path",)
@@ -28,7 +28,10 @@ class ColumnError(SettingsError):
         """Return the message with the table's column `names`, and an example that extends the user's `column_map`."""
         example = dict(column_map) | dict.fromkeys(self.keys, "COLUMN")
         hint = Hint("name the right ones with {column_map}", column_map=ColumnMap(tuple(example.items())))
-        return to_message(self, hints=[f"the table's columns are {format_columns(names)}", hint])
+        hints: list[str | Hint] = [f"the table's columns are {format_columns(names)}", hint]
+        if list(self.keys) == ["id"]:
+            hints.append(NO_ID_HINT)
+        return to_message(self, hints=hints)
 
 
 def format_columns(names: Collection[str]) -> str:
@@ -49,19 +52,19 @@ def fit_column_map(
     for row in islice(rows, MAX_SEARCHED_ROWS):
         head.append(row)
         names |= dict.fromkeys(row.cells)
-        if row.separator or names.keys() >= set(column_map.values()):
+        if row.separator or names.keys() >= set(column_map.names):
             break
     if not head:
         return column_map, rows
     if column_map.is_shared:
         column_map = _drop_absent_columns(column_map, names, warn)
-    missing = {key: column for key, column in column_map.items() if column not in names}
+    missing = {key: column for key, column in column_map.items() if column and column not in names}
     if missing:
         cause = f"no column {format_columns(missing.values())}"
         if _is_plain_list(names):
             cause += f", and it was read as a list of paths that starts with {short_repr(head[0].cells['path'])}"
         raise SettingsError(ColumnError(cause, list(missing)).explain(names, column_map))
-    return column_map, (_add_empty_cells(row, column_map.values()) for row in chain(head, rows))
+    return column_map, (_add_empty_cells(row, column_map.names) for row in chain(head, rows))
 
 
 def _is_plain_list(names: Collection[str]) -> bool:
@@ -73,7 +76,10 @@ def _drop_absent_columns(column_map: ColumnMap, names: Collection[str], warn: Ca
     has_mapped_time = any(column in names for column in column_map.units)
     kept, absent = [], []
     for key, column in column_map.items():
-        if column in names or (has_mapped_time and KEYS[key].unit):
+        if not column:
+            if not _is_plain_list(names):
+                kept.append((key, column))
+        elif column in names or (has_mapped_time and KEYS[key].unit):
             kept.append((key, column))
         else:
             absent.append(column)

@@ -23,7 +23,7 @@ from typing import Any
 
 from ...errors import SettingsError, pluralize, short_repr
 from ...outputs.segments import SEGMENT_COLUMNS
-from ...settings.column_map import KEYS, ColumnMap
+from ...settings.column_map import KEYS, ColumnMap, Meaning
 from .cells import TableRow, cell_text, cell_value, has_media_suffix, parse_time_pair, try_parse_time
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError
 
@@ -226,7 +226,7 @@ def assign_columns(
         if tuple(rows[0])[:3] != SEGMENT_COLUMNS:
             raise
     # A table that starts with path, start_seconds and end_seconds is unambiguous, whatever other columns it has.
-    columns = {name: name for name in ("path", "id", "fps") if name in rows[0]}
+    columns = {name: name for name in ("path", "id", "fps") if name in rows[0] and not column_map.excludes(name)}
     return columns | _find_standard_times(rows[0], column_map) | column_map.columns
 
 
@@ -242,16 +242,35 @@ def _infer_columns(
     by_role: dict[str, list[str]] = {}  # each role's columns, with the preferred unit first
     units = list(UNIT_WORDS)
     for name in sorted(_list_relevant_columns(rows), key=lambda name: units.index(column_unit(name))):
-        if name not in taken:
+        if name not in taken and not is_excluded(name, rows[0], column_map):
             by_role.setdefault(column_role(name), []).append(name)
 
     times = _find_standard_times(rows[0], column_map) if column_map.has_times else _choose_time_columns(by_role, rows)
-    path = mapped.get("path") or _find_path_column(by_role, rows[0], fields, has_root=has_root)
+    path = mapped.get("path", "")
+    if "path" not in column_map:
+        path = _find_path_column(by_role, rows[0], fields, has_root=has_root)
     columns = {"path": path, "fps": by_role.get("fps", [""])[0], **times, **mapped}
     # If the videos are listed by their IDs, `id` is a row ID or the path, not an output name.
-    if "id" not in mapped and column_role(path) not in ("video_id", "id"):
+    if "id" not in column_map and column_role(path) not in ("video_id", "id"):
         columns["id"] = _choose_column("id", by_role, rows)
     return {role: name for role, name in columns.items() if name}
+
+
+def is_excluded(column: str, names: Iterable[str], column_map: ColumnMap) -> bool:
+    """Return whether an empty entry of the map rules out the time or frame rate that a column's name suggests.
+
+    `names` are all columns of the table. `start_frame=` rules out `first_frame`, but not `start_seconds`.
+    """
+    role = column_role(column)
+    if role == "fps":
+        return column_map.excludes(role)
+    if role == "offset":
+        role = "end" if _has_onset(names) else "start"
+    return Meaning(role, column_unit(column) or "s") in column_map.excluded
+
+
+def _has_onset(names: Iterable[str]) -> bool:
+    return any(column_role(name) == "start" and "onset" in column_words(name) for name in names)
 
 
 def _find_standard_times(row: Mapping[str, Any], column_map: ColumnMap) -> dict[str, str]:
@@ -259,7 +278,8 @@ def _find_standard_times(row: Mapping[str, Any], column_map: ColumnMap) -> dict[
     standard = {"start": "start_seconds"}
     if "length" not in column_map.columns:
         standard["end"] = "end_seconds"
-    return {role: name for role, name in standard.items() if name in row and name not in column_map.values()}
+    available = {name for name in row if name not in column_map.names and not is_excluded(name, row, column_map)}
+    return {role: name for role, name in standard.items() if name in available}
 
 
 def _list_relevant_columns(rows: Sequence[Mapping[str, Any]]) -> list[str]:
@@ -297,7 +317,7 @@ def _choose_time_columns(by_role: Mapping[str, list[str]], rows: Sequence[Mappin
     start, end, length, offset = (_choose_column(role, by_role, rows) for role in ("start", "end", "length", "offset"))
     is_range_complete = start and (end or length)
     if offset and not is_range_complete:
-        if "onset" in column_words(start):  # onset, offset
+        if _has_onset([start] if start else rows[0]):  # onset, offset. The map may have ruled out the onset.
             end = offset
         elif length and not end:  # offset, duration
             start = offset

@@ -24,7 +24,7 @@ from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
 from ...storage.text_files import read_text_file
 from .cells import NumberedLines, TableRow, TextCell, cell_text, has_media_suffix, looks_like_path, try_parse_time
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
-from .columns import PATH_ROLES, column_role, column_words, is_header, looks_like_data
+from .columns import PATH_ROLES, column_role, column_words, is_excluded, is_header, looks_like_data
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
 from .limits import check_column_count, check_line_length, limit_line_length
 
@@ -205,7 +205,7 @@ class _TextFormatDetector:
                 continue
             _check_is_text(text)
             if JSON_START.match(text) and not has_media_suffix(text) and not self._is_name(text):
-                return _read_json_rows(chain([(number, line)], lines), self._column_map.get("path"))
+                return _read_json_rows(chain([(number, line)], lines), self._column_map.columns.get("path"))
             check_line_length(number, line)
             rows = self._try_known_formats(number, line, following)
             if rows is None:
@@ -251,7 +251,7 @@ class _TextFormatDetector:
         if header is None:
             return self._try_first_row(number, line, following)
         is_lone_path_column = len(header.names) == 1 and column_role(header.names[0]) in PATH_ROLES
-        if is_lone_path_column and header.names[0] not in self._column_map.values():
+        if is_lone_path_column and header.names[0] not in self._column_map.names:
             # A lone path column does not prove that the file is a table, so let the next line decide.
             self._tentative_header = header
             self._preamble = []
@@ -292,7 +292,7 @@ class _TextFormatDetector:
             if any("frame" in column_words(name) for name in names):
                 hints = [f"if it has one row per frame, {CONVERT_HINT}"]
             cause = Message("no column is recognized", hints=hints)
-            error = ColumnError(cause, list(self._column_map) or [*PATH_KEYS, *TIME_KEYS])
+            error = ColumnError(cause, self._column_map.mapped_keys or [*PATH_KEYS, *TIME_KEYS])
             raise SettingsError(error.explain(names, self._column_map)) from None
 
     def _remember_comment(self, number: int, line: str) -> None:
@@ -303,7 +303,7 @@ class _TextFormatDetector:
             self._tentative_header = header
 
     def _find_header(self, text: str) -> _Header | None:
-        mapped_header = _parse_mapped_header(text, self._separators, set(self._column_map.values()))
+        mapped_header = _parse_mapped_header(text, self._separators, set(self._column_map.names))
         if mapped_header is not None:
             return mapped_header
         follows_only_comments = all(line.lstrip().startswith("#") for _, line in self._preamble)
@@ -514,15 +514,17 @@ def _without_trailing_blanks(names: list[str]) -> list[str]:
 
 def _check_unique_names(names: list[str], column_map: ColumnMap) -> None:
     """Raise SettingsError if a column that would be used, such as `start`, occurs twice."""
-    mapped = set(column_map.values())
+    mapped = set(column_map.names)
     for name, count in Counter(names).items():
         if count == 1 or f"{name}_2" in mapped:  # the user has chosen between them
             continue
-        is_time = column_role(name) not in (*PATH_ROLES, "fps")
-        is_guessed = column_role(name) and not (is_time and column_map.has_times)
+        role = column_role(name)
+        is_time = role not in (*PATH_ROLES, "fps")
+        is_ruled_out = is_excluded(name, names, column_map) or (role == "id" and column_map.excludes(role))
+        is_guessed = role and not is_ruled_out and not (is_time and column_map.has_times)
         if is_guessed or name in mapped:
             cause = f"two columns are called {name!r}; rename or remove one, or map the second as {name}_2"
-            error = ColumnError(cause, list(column_map) or (TIME_KEYS if is_time else PATH_KEYS))
+            error = ColumnError(cause, column_map.mapped_keys or (TIME_KEYS if is_time else PATH_KEYS))
             raise SettingsError(error.explain(_number_repeated(names), column_map))
 
 
@@ -770,7 +772,7 @@ def read_workbook_rows(
     file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str], column_map: ColumnMap
 ) -> Iterable[TableRow]:
     """Return the rows of the first sheet that lists videos, using the cached values of formulas."""
-    lines = _read_sheet_as_tsv(file, column_map.values())
+    lines = _read_sheet_as_tsv(file, column_map.names)
     return read_text_rows(lines, is_name, separators="\t", fields=fields, column_map=column_map)
 
 

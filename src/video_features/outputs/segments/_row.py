@@ -36,6 +36,7 @@ class SegmentRow:
             milliseconds when saved as CSV.
         written_as: The original text of cells that were read as numbers, booleans or None, such as `0.10` or `NA`.
             Saving as CSV writes this text.
+        is_named_by_id: Whether a column `id` names the row's outputs and clips. `column_map="id="` turns this off.
     """
 
     path: str
@@ -44,6 +45,7 @@ class SegmentRow:
     columns: Mapping[str, Any] = field(default_factory=dict, hash=False)
     fps: float | None = field(default=None, repr=False, compare=False)
     written_as: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+    is_named_by_id: bool = field(default=True, kw_only=True, repr=False, compare=False)
 
     def __getattr__(self, name: str) -> Any:
         columns = vars(self).get("columns", {})  # unset during unpickling
@@ -58,7 +60,7 @@ class SegmentRow:
 
     def to_video(self) -> Video:
         """Return the time range as an input of `extract`, named after the `id` column if there is one."""
-        name = self.columns.get("id")
+        name = self.columns.get("id") if self.is_named_by_id else None
         video_id = None if name in (None, "") else str(name)
         return Video(self.path, self.start_seconds, self.end_seconds, video_id, columns=dict(self.columns) or None)
 

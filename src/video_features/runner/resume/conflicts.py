@@ -17,6 +17,7 @@ from ...outputs.code_versions import get_code_settings, is_same_code, list_equiv
 from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
+from ...settings.column_map import NO_ID_HINT
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.spellings import StoredSpellings, fold_name
 from ..legacy import align_legacy_settings
@@ -93,9 +94,10 @@ def _is_same_file(path: str, other: str) -> bool:
 
 
 def describe_source_conflict(
-    match: SourceMatch, stored: SourceMetadata, current: SourceMetadata, content: Content
+    match: SourceMatch, stored: SourceMetadata, current: SourceMetadata, content: Content, *, has_id: bool
 ) -> str | None:
-    """Return an error message, unless the stored output belongs to this video."""
+    """Return an error message, unless the stored output belongs to this video. `has_id`: an ID names the output."""
+    id_hints = [NO_ID_HINT] if has_id else []
     if match is SourceMatch.OTHER_VIDEO:
         rename_hint = Hint("give its folder with {recursive}", recursive=True)
         if current.path.startswith("array sha256:"):  # in memory, and so in no folder
@@ -103,14 +105,14 @@ def describe_source_conflict(
         return Message(
             "the outputs of this name belong to another video, {}",
             redact_location(stored.path),
-            hints=[either(rename_hint, *CONFLICT_HINTS)],
+            hints=[either(rename_hint, *CONFLICT_HINTS), *id_hints],
         )
     if match is SourceMatch.OTHER_SEGMENT:
         return Message(
             "the outputs of this name belong to another segment: expected {}, found {}",
             _describe_segment(current.segment),
             _describe_segment(stored.segment),
-            hints=[either("give each segment an id", OVERWRITE_HINT)],
+            hints=[either("give each segment an id", OVERWRITE_HINT), *id_hints],
         )
     if match is SourceMatch.CHANGED:
         # Without a stored hash, a file with the same size and sampled bytes may only have a new timestamp.

@@ -213,6 +213,7 @@ class UpdateDecider:
                 content=task.fingerprint,
                 fingerprints=self.fingerprints,
                 cells=add_file_cells(task.video.columns, task.fingerprint.identity),
+                has_id=task.video.id is not None and not task.video.is_in_memory,
             )
         return Decision(task, actions)
 
@@ -359,6 +360,7 @@ def decide_by_name(
     content: Content | None = None,
     fingerprints: LegacyFingerprints | None = None,
     cells: Mapping[str, Any] | None = None,
+    has_id: bool = False,
 ) -> Action:
     """Choose an action by comparing the output saved under `name` with what a run would write there.
 
@@ -375,6 +377,7 @@ def decide_by_name(
         fingerprints: The digests of videos whose outputs an older release saved without digests.
         cells: The values in the video's table row, from `add_file_cells`. By default, `source.columns` is compared, if
             it is set.
+        has_id: Whether `name` is the video's ID, which changes the hints of a conflict.
     """
     wanted = _WantedOutput(
         sink=sink,
@@ -387,6 +390,7 @@ def decide_by_name(
         content=content or source,
         fingerprints=fingerprints,
         cells=cells,
+        has_id=has_id,
     )
     try:
         return _update_if_unlinked(wanted.decide(), provenance)
@@ -408,6 +412,7 @@ class _WantedOutput:
     content: Content
     fingerprints: LegacyFingerprints | None
     cells: Mapping[str, Any] | None
+    has_id: bool
 
     def decide(self) -> Action:
         """Look up what is stored under the output's name. Raises OutputError if the sink cannot be read."""
@@ -444,7 +449,7 @@ class _WantedOutput:
         if isinstance(self.content, Fingerprint) and self.content.error is not None:
             return Action.conflict(_explain_unreadable(self.content))
 
-        conflict = describe_source_conflict(match, saved, self.source, self.content)
+        conflict = describe_source_conflict(match, saved, self.source, self.content, has_id=self.has_id)
         if conflict is None:
             conflict = describe_settings_conflict(
                 stored.metadata, self.provenance, self.source, overwrite=self.overwrite
