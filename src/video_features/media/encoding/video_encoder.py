@@ -19,6 +19,7 @@ from av.packet import Packet
 from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import ColorRange
 
+from ..rendering.scaler_tags import YUV_MATRICES, FrameTags, create_hiding_filter
 from ..source import DecodedFrame, Frame
 
 if TYPE_CHECKING:
@@ -47,7 +48,6 @@ Size = tuple[int, int]  # width, height
 
 # Matrix coefficients, as numbered in ITU-T H.273.
 BT601 = 6
-SCALER_MATRICES = {1, 4, 5, 6, 7, 9}
 INTERLACED_HEIGHT_STEP = 4  # each field of a 4:2:0 frame needs an even height
 
 
@@ -196,7 +196,9 @@ class FrameFormatter:
             self._graph = self._build_graph(decoded)
             self._input = key
         self._graph.push(pixels)
-        return cast(VideoFrame, self._graph.pull())
+        converted = cast(VideoFrame, self._graph.pull())
+        FrameTags.read(pixels).restore(converted)
+        return converted
 
     def _get_decoded(self, frame: Frame) -> DecodedFrame:
         decoded = None if self._is_blended else frame.decoded()
@@ -206,7 +208,9 @@ class FrameFormatter:
         """Build the filters that rotate, crop, resize and convert frames like this one."""
         pixels = decoded.pixels
         width, height = self.size
-        filters = [("transpose", "cclock_flip")] if decoded.is_transposed else []
+        filters = [create_hiding_filter(hides_matrix=FrameTags.read(pixels).is_matrix_refused)]
+        if decoded.is_transposed:
+            filters.append(("transpose", "cclock_flip"))
         for axis in decoded.mirrored:
             filters.append(("vflip" if axis == 0 else "hflip", ""))
         filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
@@ -260,7 +264,7 @@ def _choose_colors(pixels: VideoFrame) -> str:
     if pixels.format.is_rgb or pixels.format.has_palette or pixels.format.name.startswith(("gray", "ya", "mono")):
         matrix, color_range = BT601, ColorRange.MPEG  # what extraction assumes by default
     options = f"out_range={color_range:d}"
-    if matrix in SCALER_MATRICES:
+    if matrix in YUV_MATRICES:
         options += f":out_color_matrix={matrix:d}"
     return options
 

@@ -264,7 +264,14 @@ def frame_to_cpu(frame: VideoFrame) -> VideoFrame:
 
     The copy is yuv420p, like the CPU decoder's output, because converting the GPU's NV12 to RGB rounds differently.
     """
-    return frame.reformat(format="yuv420p", threads=1) if frame.format.name == CUDA_FORMAT else frame
+    if frame.format.name != CUDA_FORMAT:
+        return frame
+    # Only the layout changes, so any matrix will do. The frame's own may be one that FFmpeg's scaler refuses.
+    copy = frame.reformat(
+        format="yuv420p", src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601, threads=1
+    )
+    copy.colorspace = frame.colorspace
+    return copy
 
 
 def frame_signature(decoded: VideoFrame) -> object:

@@ -15,6 +15,7 @@ from ...messages import Hint, Message, Setting
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..source import ReadOptions
 from .container_crop import Margins
+from .scaler_tags import FrameTags, create_hiding_filter
 
 if TYPE_CHECKING:
     from av.video.stream import VideoStream
@@ -33,19 +34,22 @@ class Deinterlacer:
     def __init__(self, location: str) -> None:
         self._location = location
         self._graph: Graph | None = None
-        self._input: tuple[str, int, int] | None = None  # the format and size that the graph was built for
-        self._waiting: deque[tuple[Any, ...]] = deque()  # timestamps of the frames inside the graph
+        self._input: tuple[object, ...] | None = None  # what the graph was built for
+        self._waiting: deque[tuple[Any, ...]] = deque()  # timestamps and color tags of the frames inside the graph
         self._count = 0
 
     def push(self, decoded: VideoFrame) -> Iterator[VideoFrame]:
         """Add a frame, and yield the deinterlaced frames that are ready. The output lags, because yadif looks ahead."""
-        input_format = decoded.format.name, decoded.width, decoded.height
+        tags = FrameTags.read(decoded)
+        input_format = decoded.format.name, decoded.width, decoded.height, tags.is_matrix_refused
         if input_format != self._input:
             yield from self.flush()
-            self._graph = _build_graph(self._location, Setting("deinterlace"), decoded, ("yadif", "mode=send_frame"))
+            # FFmpeg inserts its scaler for the pixel formats that yadif lacks, such as yuyv422.
+            filters = create_hiding_filter(hides_matrix=tags.is_matrix_refused), ("yadif", "mode=send_frame")
+            self._graph = _build_graph(self._location, Setting("deinterlace"), decoded, *filters)
             self._input = input_format
         # Save the frame's real timing, which `_pull` restores.
-        self._waiting.append((decoded.pts, decoded.dts, decoded.time_base, decoded.duration))
+        self._waiting.append((decoded.pts, decoded.dts, decoded.time_base, decoded.duration, tags))
         self._count += 1
         decoded.pts = self._count  # yadif needs timestamps, and changes them
         assert self._graph is not None
@@ -66,7 +70,8 @@ class Deinterlacer:
                 frame = cast(VideoFrame, graph.pull())
             except (BlockingIOError, EOFError):  # the filter needs more input, or is drained
                 return
-            frame.pts, frame.dts, frame.time_base, frame.duration = self._waiting.popleft()
+            frame.pts, frame.dts, frame.time_base, frame.duration, tags = self._waiting.popleft()
+            tags.restore(frame)
             yield frame
 
 
@@ -141,7 +146,8 @@ class Scaler:
         if graph is None or graph_key != key:
             flags = f":flags={ACCURATE_SCALE_FLAGS}" if self._through_jpeg or is_hdr else ""
             scale = "scale", f"{width}:{height}:in_color_matrix={matrix}{flags}"
-            graph = _build_graph(self._location, self._get_responsible_setting(), decoded, scale, ("format", format))
+            filters = create_hiding_filter(), scale, ("format", format)
+            graph = _build_graph(self._location, self._get_responsible_setting(), decoded, *filters)
         graph.push(decoded)
         converted = cast(VideoFrame, graph.pull())
         self._graphs.append((key, graph))
