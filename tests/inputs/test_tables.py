@@ -138,7 +138,7 @@ REFUSED = {
     '{"path": "a.mp4", "frames": [30, 90]}': r"item 1: a\.mp4: frames=30: this counts frames",
     "path,end\na.mp4,inf\n": r"line 2: a\.mp4: ",
     "path,start\na.mp4,-1\n": r"line 2: a\.mp4: a segment must start at 0 s or later and end after that",
-    "path,start,end\na.mp4,0,1\na.mp4,5,5\n": r"line 3: a\.mp4: a segment must start at 0 s or later",
+    "path,start,end\na.mp4,0,1\na.mp4,5,4\n": r"line 3: a\.mp4: a segment must start at 0 s or later",
     "path,id\na.mp4,x/y\n": r"line 2: a\.mp4: the id is part of file names and cannot be 'x/y'",
     # Invalid text, CSV and JSON.
     "\0\0ftyp": r"not a text file; is it a video\?",

@@ -26,7 +26,7 @@ from ..errors import MediaError, SettingsError, escape_unprintable
 from ..media import MediaSource
 from ..media.sources.memory_sources import PIPE_LOCATION
 from ..media.timeline.segments import Segment
-from ..media.video_spec import Video
+from ..media.video_spec import Video, has_empty_range
 from ..messages import Message
 from ..outputs.readers.videos.saved_videos import SavedVideo, split_path
 from ..outputs.readers.videos.video_names import Match, VideoNames, describe_file, list_stems
@@ -192,6 +192,8 @@ class SegmentFile:
                 raise
             expected = f"{', '.join(SEGMENTING_FEATURES)}, or a table of path, start_seconds and end_seconds"
             raise SettingsError(error, hints=[f"expected {expected}"]) from None  # perhaps a typo, such as `shot`
+        empty_rows = [video for video in videos if has_empty_range(video)]
+        videos = [video for video in videos if not has_empty_range(video)]
         if not videos:
             raise SettingsError(Message("{segments}: has no segments", segments=file))
         self.fits_any_video = self.is_label_file  # a label file, such as subtitles, names no video
@@ -202,6 +204,8 @@ class SegmentFile:
         self._names_by_ending = defaultdict[tuple[str, str], set[str]](set)  # by folder name and stem
         for video in videos:
             self._segments[_resolve_name(video.path)].append(video.segment or Segment())
+        for video in empty_rows:  # a video that has only such rows is still listed, and gets its own error
+            self._segments.setdefault(_resolve_name(video.path), [])
         for name in self._segments:
             for stem in list_stems(name):
                 self._names_by_stem[stem].add(name)
@@ -308,8 +312,14 @@ class SegmentFile:
             )
         if inexact_names:
             log.warning("%s", escape_unprintable(f"{source.location}: using the segments of {inexact_names[0]}"))
+        segments = [self._fit_to_clip(name, segment, source) for name in names for segment in self._segments[name]]
+        if segments:
+            return segments
         if names:
-            return [self._fit_to_clip(name, segment, source) for name in names for segment in self._segments[name]]
+            raise MediaError(
+                Message("{}: {segments} has only empty time ranges for it", source.location, segments=self._file),
+                hints=["correct its rows, or leave the video out"],
+            )
         raise MediaError(
             Message(
                 "{}: {segments} has no row with its path, the end of its path or its name",

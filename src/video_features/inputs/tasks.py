@@ -28,7 +28,7 @@ from ..media.identification.fingerprint import Fingerprint
 from ..media.identification.identity import get_stem
 from ..media.sources.image_folders import is_series_path
 from ..media.sources.source_paths import ArchiveMember
-from ..media.video_spec import Video
+from ..media.video_spec import Video, has_empty_range
 from ..messages import Hint, Message, either, to_message
 from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
 from ..outputs.formats import find_format
@@ -353,6 +353,9 @@ def _create_task(
 
     `folders` are the run's input folders. Symlinks inside them are not resolved in the video's saved path.
     """
+    if has_empty_range(video):
+        cause = f"{video.shown}: the time range is empty, because its start equals its end"
+        return Task(video, index, "", error=MediaError(cause, hints=["correct or remove this row"]))
     try:
         identity = identify(video.source, array_name=video.id or "array", get_address=addresses.get)
         if folders and identity.is_stills and identity.modified_ns is not None:  # perhaps a folder of frames

@@ -32,7 +32,7 @@ from ..errors import (
 )
 from ..media.containers.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
-from ..media.video_spec import Video, is_file_name
+from ..media.video_spec import Video, create_listed_video, has_empty_range, is_file_name
 from ..messages import Hint, Message
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
 from ..settings.column_map import NO_ID_HINT, ColumnMap, parse_column_map
@@ -146,7 +146,8 @@ def read_list(
 ) -> list[Video]:
     """Read videos from a list of paths or a table: CSV with any common delimiter, JSON (Lines), Parquet, .xlsx or EDL.
 
-    A label file (SRT, WebVTT, Audacity, PySceneDetect) provides the segments of the video with the same stem.
+    A label file (SRT, WebVTT, Audacity, PySceneDetect) provides the segments of the video with the same stem. A row
+    whose start equals its end causes a warning, and `extract` fails only that row.
 
     Args:
         file: The path or URL of the list, or `-` for standard input.
@@ -385,9 +386,21 @@ class _ListReader:
     def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         """Yield each row with its video."""
         entries = self._follow_moves(self._parse_rows(rows))
-        if self._precut is None:
-            return self._detect_clips(entries)
-        return map(_drop_range, entries) if self._precut else entries
+        if self._precut:
+            return map(_drop_range, entries)
+        entries = self._report_empty_ranges(entries)
+        return self._detect_clips(entries) if self._precut is None else entries
+
+    def _report_empty_ranges(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
+        """Yield the entries unchanged, and then warn about those whose start equals their end."""
+        count, first_place = 0, ""
+        for entry in entries:
+            if has_empty_range(entry.video):
+                count += 1
+                first_place = first_place or entry.row.place
+            yield entry
+        if count:
+            self._warn(f"cannot use {pluralize(count, 'row')} whose start equals the end, such as {first_place}")
 
     def _detect_clips(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
         """Drop the time range of each entry whose file is already cut to that range.
@@ -398,14 +411,20 @@ class _ListReader:
         detector = self._detector
         buffered: list[_Entry] = []
         for entry in entries:
-            path, segment = entry.video.path, entry.video.segment
-            detector.add_row(path, segment)
-            if buffered or may_be_precut(segment, detector.measure_row(path, segment)):
+            may_be_cut = False
+            if not has_empty_range(entry.video):
+                path, segment = entry.video.path, entry.video.segment
+                detector.add_row(path, segment)
+                may_be_cut = not buffered and may_be_precut(segment, detector.measure_row(path, segment))
+            if buffered or may_be_cut:
                 buffered.append(entry)
             else:
                 yield entry
         unclear_paths = []
         for entry in buffered:
+            if has_empty_range(entry.video):
+                yield entry
+                continue
             path, segment = entry.video.path, entry.video.segment
             verdict = detector.judge(path, segment, detector.measure_row(path, segment))
             if verdict is Verdict.CUT:
@@ -595,7 +614,7 @@ class _ListReader:
             if self._precut is None:  # the user has not said whether the files are cut
                 self._warn("files that are named after their time ranges are already cut, so each is read whole")
             start = end = None
-        return Video(precut_file or path, start, end, name or None)
+        return create_listed_video(precut_file or path, start, end, name or None)
 
     def _find_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
         path = self._resolve_path(columns, cells)
@@ -756,7 +775,7 @@ def _to_float(seconds: Decimal | None) -> float | None:
 
 
 def _drop_range(entry: _Entry) -> _Entry:
-    return entry._replace(video=replace(entry.video, start_seconds=None, end_seconds=None))
+    return entry._replace(video=Video(entry.video.source, id=entry.video.id))
 
 
 def _read_id(row: TableRow, column: str, path: str) -> str:

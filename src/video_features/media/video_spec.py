@@ -17,7 +17,7 @@ from ..storage.paths.locations import EMPTY_PATH_MESSAGE, URL_PREFIX, display_lo
 from .identification.identity import Source
 from .sources.memory_frames import as_source
 from .sources.memory_sources import MemoryVideo
-from .timeline.segments import Segment, make_segment
+from .timeline.segments import Segment, is_empty_range, make_segment
 
 EXPECTED_SOURCE = "the path or the URL of a video, or its frames as an array"
 TIME_RANGE_PATTERN = re.compile(r"(.+) \[([\d.]+(?:e-\d+)?)-([\d.]*) s\]", re.DOTALL)  # see `Video.location`
@@ -65,14 +65,17 @@ class Video:
             raise SettingsError(EMPTY_PATH_MESSAGE)
 
     def _normalize_time_range(self) -> None:
-        try:
-            make_segment(self.start_seconds, self.end_seconds)  # raises if the range is invalid
-        except SettingsError as error:
-            raise SettingsError(Message("{}: {}", self.shown, error)) from None
+        self._check_time_range()
         for name in ("start_seconds", "end_seconds"):
             seconds = getattr(self, name)
             if seconds is not None and not isinstance(seconds, (int, float)):
                 object.__setattr__(self, name, float(seconds))  # JSON cannot hold fractions or NumPy scalars
+
+    def _check_time_range(self) -> None:
+        try:
+            make_segment(self.start_seconds, self.end_seconds)
+        except SettingsError as error:
+            raise SettingsError(Message("{}: {}", self.shown, error)) from None
 
     @property
     def is_in_memory(self) -> bool:
@@ -133,3 +136,31 @@ class Video:
         """Return `key` as it is stored in metadata: URLs have no credentials."""
         path, start_seconds, end_seconds, name = self.key()
         return to_stored_location(path), start_seconds, end_seconds, name
+
+
+class EmptyRangeVideo(Video):
+    """A table's row whose start equals its end. It stays in its list, so that a run can fail this row alone.
+
+    It has no `segment`: reading that property raises SettingsError.
+    """
+
+    def _check_time_range(self) -> None:
+        if not has_empty_range(self):
+            super()._check_time_range()
+
+
+def has_empty_range(video: Video) -> bool:
+    return video.end_seconds is not None and is_empty_range(video.start_seconds, video.end_seconds)
+
+
+def create_listed_video(
+    source: Source,
+    start_seconds: float | None,
+    end_seconds: float | None,
+    id: str | None,
+    *,
+    columns: Mapping[str, Any] | None = None,
+) -> Video:
+    """Like `Video`, but accept an empty time range."""
+    cls = EmptyRangeVideo if is_empty_range(start_seconds, end_seconds) else Video
+    return cls(source, start_seconds, end_seconds, id, columns=columns)

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ..errors import OutputError, WriteError, format_exception, redact_urls
-from ..media.video_spec import Video
+from ..media.video_spec import Video, create_listed_video
 from ..messages import Message, to_message
 from ..results import Outcome
 from ..settings import RunSettings
@@ -189,7 +189,7 @@ class RunLog:
                 f"{display_location(self._storage.root)}: no run of video-features has written here; give the "
                 "output folder of `extract -o`, by default `output`"
             )
-        create_video = cache(Video)  # each rerun on a growing folder lists the same videos again
+        create_video = cache(create_listed_video)  # each rerun on a growing folder lists the same videos again
 
         def read(name: str) -> RunMetadata | None:
             try:
@@ -286,7 +286,7 @@ class RunLog:
                     previous = outcomes.setdefault(key, outcome)
                     if outcome.status == "failed" and previous.status != "failed":
                         outcomes[key] = outcome
-        return ((Video(*key), outcome) for key, outcome in outcomes.items())
+        return ((create_listed_video(*key), outcome) for key, outcome in outcomes.items())
 
 
 def _may_have_path(line: bytes, paths: set[bytes]) -> bool:
@@ -389,7 +389,7 @@ class RunMetadata:
 
     @classmethod
     def parse(
-        cls, text: bytes, root: Location, modified: datetime, create_video: Callable[..., Video] = Video
+        cls, text: bytes, root: Location, modified: datetime, create_video: Callable[..., Video] = create_listed_video
     ) -> RunMetadata | None:
         """Parse a run file below `root`. Returns None if it is damaged, for example by a power failure."""
         try:

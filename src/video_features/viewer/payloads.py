@@ -22,6 +22,7 @@ from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
 from ..inputs.segment_tables import is_missing_cell, read_segment_table
+from ..media.timeline.segments import is_empty_range
 from ..messages import Message
 from ..outputs.readers.index import OutputIndex
 from ..outputs.segments import SegmentRow
@@ -226,7 +227,8 @@ class SegmentLane:
         self._colors = {label: number for number, label in enumerate(labels)}
         self._rows = defaultdict[str, list[SegmentRow]](list)
         for row in table:
-            self._rows[row.path].append(row)
+            if not is_empty_range(row.start_seconds, row.end_seconds):
+                self._rows[row.path].append(row)
         self._get_rows_by_video = lru_cache(maxsize=1)(self._match_rows)
 
     def check_videos(self, index: OutputIndex) -> None:

@@ -28,6 +28,7 @@ from ...inputs.scanning.globbing import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
 from ...inputs.tables.column_mapping import format_columns
+from ...media.timeline.segments import is_empty_range
 from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
@@ -458,6 +459,8 @@ def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str
     unlabeled_cells = []
     used_rows = []
     for row in table:
+        if is_empty_range(row.start_seconds, row.end_seconds):  # covers no time step
+            continue
         label = _read_cell_as_written(row, label_column)
         group = _read_cell_as_written(row, group_column or "")
         if is_missing_cell(label_column, label):

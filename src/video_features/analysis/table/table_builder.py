@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from ...errors import SettingsError, escape_unprintable, pluralize
-from ...media.timeline.segments import Segment
+from ...media.timeline.segments import Segment, is_empty_range
 from ...messages import Hint, Message, name_choices, shell_quote
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
@@ -235,6 +235,8 @@ def _assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVi
     matched: dict[SavedVideo, list[int]] = defaultdict(list)
     unmatched = []
     for number, row in enumerate(rows):
+        if is_empty_range(row.start_seconds, row.end_seconds):  # covers no time step, so its added cells stay empty
+            continue
         candidates = videos[row.path]  # several if time ranges of the video were extracted separately
         if candidates:
             best = max(candidates, key=lambda video: _get_overlap_seconds(video.segment, row))

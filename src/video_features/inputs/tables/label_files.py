@@ -15,6 +15,7 @@ from __future__ import annotations
 import html
 import logging
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import PurePath
@@ -147,8 +148,14 @@ def read_edl_rows(lines: NumberedLines, is_name: Callable[[str], bool]) -> list[
         elif events:
             _attach_note(text, events)
     # Generated reels, such as black or color bars, have no file.
-    clips = (event for event in events if event.reel not in GENERATED_REELS and event.start != event.end)
-    return [_event_to_row(event, is_name) for event in clips]
+    clips = [event for event in events if event.reel not in GENERATED_REELS]
+    # A dissolve starts with an empty event for the outgoing clip, which has the same number as the next event.
+    numbers = Counter(event.number for event in events)
+    empty_lines = [event.line for event in clips if event.start == event.end and numbers[event.number] == 1]
+    if empty_lines:
+        count = pluralize(len(empty_lines), "EDL event")
+        log.warning("skipped %s without a duration, such as line %d", count, empty_lines[0])
+    return [_event_to_row(event, is_name) for event in clips if event.start != event.end]
 
 
 def _attach_note(line: str, events: list[_EdlEvent]) -> None:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 from fractions import Fraction
+from numbers import Real
 
 from ...errors import SettingsError, short_repr
 from .frame_rates import as_fraction
 
 MAX_SECONDS = 100_000_000  # three years, longer than any recording
+MAX_ROUNDING_SECONDS = 1e-5  # `as_fraction` never merges times that differ by more
 
 
 @dataclass(frozen=True)
@@ -60,6 +62,15 @@ def make_segment(start_seconds: float | None, end_seconds: float | None) -> Segm
     start = _validate_seconds("start_seconds", 0 if start_seconds is None else start_seconds)
     end = None if end_seconds is None else _validate_seconds("end_seconds", end_seconds)
     return Segment(start, end)
+
+
+def is_empty_range(start_seconds: float | None, end_seconds: float | None) -> bool:
+    """Return whether two valid times are equal, perhaps but for rounding, as 0.3 and 0.1 + 0.2 are."""
+    start = start_seconds or 0
+    if not (isinstance(start, Real) and isinstance(end_seconds, Real) and 0 <= start <= MAX_SECONDS):
+        return False
+    is_close = abs(end_seconds - start) <= MAX_ROUNDING_SECONDS
+    return is_close and as_fraction(float(start)) == as_fraction(float(end_seconds))
 
 
 def _validate_seconds(name: str, seconds: float) -> Fraction:

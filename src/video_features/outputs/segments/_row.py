@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from ...media.video_spec import Video
+from ...media.video_spec import Video, create_listed_video
 
 SEGMENT_COLUMNS = ("path", "start_seconds", "end_seconds")
 
@@ -62,7 +62,9 @@ class SegmentRow:
         """Return the time range as an input of `extract`, named after the `id` column if there is one."""
         name = self.columns.get("id") if self.is_named_by_id else None
         video_id = None if name in (None, "") else str(name)
-        return Video(self.path, self.start_seconds, self.end_seconds, video_id, columns=dict(self.columns) or None)
+        return create_listed_video(
+            self.path, self.start_seconds, self.end_seconds, video_id, columns=dict(self.columns) or None
+        )
 
 
 @dataclass(frozen=True)

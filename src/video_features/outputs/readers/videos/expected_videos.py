@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol
 
 from ....media.sources.source_paths import source_exists
 from ....media.timeline.segments import Segment
-from ....media.video_spec import Video
+from ....media.video_spec import Video, has_empty_range
 from ....storage.paths.locations import (
     URL_PREFIX,
     LocalAddresses,
@@ -243,6 +243,8 @@ class RunGroup:
 
 def _find_saved_video(video: Video, run: RunMetadata, index: VideoIndex) -> SavedVideo | None:
     """Look up an input by its logged path, and then by the form of that path that metadata stores."""
+    if has_empty_range(video):
+        return None
     saved_video = index.get_by_path(video.path, video.segment, video.id)
     if saved_video is None and run.folders and not is_remote(video.path):
         address = local_address(to_local_path(video.path), run.folders)
@@ -261,6 +263,8 @@ def _find_finished_in_place(
 
     Returns the video together with that output, or None if there is no such output.
     """
+    if has_empty_range(video):
+        return None
     lookup = index.listing.lookup
     positions = lookup.find_recorded_path(video.path)
     if not positions and not URL_PREFIX.match(video.path):
