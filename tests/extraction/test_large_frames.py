@@ -20,7 +20,7 @@ from torch import Tensor, nn
 from plugins import colour
 from support.media.media_files import gray_frames, write_video
 from support.platforms import press_ctrl_c
-from video_features import SettingsError, extract
+from video_features import SettingsError, extract, search
 from video_features._utils.signals import set_stop_condition, wait_for_result
 from video_features.extraction import ImageTransform, Window, WithHead, as_clip, channels_first
 from video_features.media.formats.stills import FrameArray
@@ -71,6 +71,28 @@ def test_extreme_sizes_fail_with_their_limit(tmp_path: Path, change: Callable[..
     thin, huge = extract([tmp_path / "thin.png", tmp_path / "huge.pgm"], "colour")
     assert "enlarged to 401 megapixels, and the limit is 150" in thin.reason
     assert "the limit is 264 megapixels" in huge.reason
+
+
+@pytest.fixture
+def searchable(tmp_path: Path, change: Callable[..., None]) -> Path:
+    list(extract(write_video(tmp_path / "a.mp4", gray_frames(3)), "colour", output=tmp_path / "out"))
+    return tmp_path / "out"
+
+
+@pytest.mark.filterwarnings("error::PIL.Image.DecompressionBombWarning")
+@pytest.mark.parametrize(
+    "size", [(8160, 6144), pytest.param((16_320, 12_240), marks=[pytest.mark.slow, pytest.mark.sweep])]
+)
+def test_photo_of_a_phone_is_a_query_image(size: tuple[int, int], searchable: Path, tmp_path: Path) -> None:
+    """These are the sizes of "50 MP" and "200 MP" photos."""
+    PIL.Image.new("L", size, 90).save(tmp_path / "photo.jpg")
+    assert search(searchable, image=tmp_path / "photo.jpg")
+
+
+def test_oversized_query_image_names_the_limit(searchable: Path, tmp_path: Path) -> None:
+    PIL.Image.new("1", (17_000, 17_000)).save(tmp_path / "huge.png")
+    with pytest.raises(SettingsError, match="the limit is 264 megapixels"):
+        search(searchable, image=tmp_path / "huge.png")
 
 
 def test_thin_frame_is_accepted_unless_it_is_enlarged(tmp_path: Path, installed_families: None) -> None:

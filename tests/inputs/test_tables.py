@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import datetime
 import io
 import unicodedata
@@ -14,7 +15,7 @@ from click.testing import CliRunner
 
 from support.platforms import is_allowed_name
 from support.table_forms import FORMS, Form, workbook
-from video_features import SettingsError, Video, read_list
+from video_features import SettingsError, Video, read_list, read_segment_table
 from video_features.cli import reference
 from video_features.cli.main import cli
 from video_features.inputs.video_lists import iter_list
@@ -164,8 +165,9 @@ def test_invalid_table_is_rejected_with_its_line(text: str, tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("head", "repeated", "count", "limit"),
     [
-        ("", "a", 1_000_001, "1,000,000"),
-        ("path,label\n", "a", 1_000_001, "1,000,000"),
+        ("", "a", 50_000_001, "50,000,000"),
+        ("path,label\n", "a", 50_000_001, "50,000,000"),
+        pytest.param('path,label\na.mp4,"', "a" * 9_999 + "\n", 5001, "50,000,000", id="multi-line cell"),
         ("", "a.mp4 ", 3000, "16,384"),
         ("path", ",x", 20_000, "16,384"),
     ],
@@ -177,8 +179,20 @@ def test_oversized_list_is_refused_briefly(head: str, repeated: str, count: int,
     assert len(str(error.value)) < 500
 
 
+@pytest.mark.parametrize("separator", [" ", "\n"])
+def test_long_transcript_is_read_and_saved_twice(separator: str, tmp_path: Path) -> None:
+    transcript = separator.join(["one, two three four five six seven"] * 50_000)
+    (tmp_path / "list.csv").write_text(f'path,transcript\na.mp4,"{transcript}"\n')
+    host_limit = csv.field_size_limit()
+    table = read_segment_table(tmp_path / "list.csv")
+    table.save(tmp_path / "saved.csv")
+    table.save(tmp_path / "saved.csv")
+    assert read_segment_table(tmp_path / "saved.csv")[0].transcript == transcript
+    assert csv.field_size_limit() == host_limit
+
+
 def test_json_on_one_line_has_no_length_limit(tmp_path: Path) -> None:
-    (tmp_path / "list").write_text('["a.mp4",' + " " * 1_000_000 + '"b.mp4"]')
+    (tmp_path / "list").write_text('["a.mp4",' + " " * 50_000_000 + '"b.mp4"]')
     assert read_list(tmp_path / "list") == [Video("a.mp4"), Video("b.mp4")]
 
 

@@ -398,6 +398,7 @@ def test_static_export_is_self_contained(run: Path, tmp_path: Path) -> None:
     assert "The video is not included in this export." in index.with_name("saved.js").read_text()
 
 
-def test_upload_that_is_too_large_is_refused(address: str) -> None:
+def test_upload_that_is_too_large_is_refused(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("video_features.viewer.app.MAX_REQUEST_BYTES", 50_000_000)
     status, body, _ = fetch(address, "api/spans.csv", b"[]".ljust(60_000_000))
     assert (status, body) == (413, {"error": "the upload is larger than 50 MB"})

@@ -10,6 +10,7 @@ from typing import IO, Literal
 
 from .._utils.logs import log_and_ignore
 from ..storage.paths.member_paths import FIRST_PART_END, find_archive_format, has_archive_suffix
+from .checks.frame_size import open_image_header
 from .checks.placeholders import describe_pointer
 
 log = logging.getLogger(__name__)
@@ -120,9 +121,7 @@ def _classify_content(name: str, suffix: str, file: IO[bytes]) -> FileKind:
 
 
 def _is_animated(file: IO[bytes]) -> bool:
-    import PIL.Image
-
     # Pillow raises errors of any type; a damaged file is reported when it is read.
-    with log_and_ignore(Exception, log, "Taking a file as one image"), PIL.Image.open(file) as image:
+    with log_and_ignore(Exception, log, "Taking a file as one image"), open_image_header(file) as image:
         return bool(getattr(image, "is_animated", False))
     return False

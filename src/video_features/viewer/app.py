@@ -27,7 +27,7 @@ from .thumbnails import render_filmstrip, render_flow, render_frame, render_lane
 from .transcoding import PreviewTranscoder, get_browser_media_type
 
 STATIC = Path(__file__).parent / "static"
-MAX_REQUEST_BYTES = 50_000_000
+MAX_REQUEST_BYTES = 250_000_000  # a photo of 50 megapixels takes up to 150 MB as PNG
 MAX_SECONDS = 1e9  # later than the end of any video
 DOWNLOAD_BLOCK_BYTES = 1 << 20
 THUMBNAIL_CACHE_SIZE = 4096

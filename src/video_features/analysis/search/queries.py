@@ -35,6 +35,7 @@ from ...errors import (
     strip_location,
 )
 from ...media import RGB, iter_samples, open_source
+from ...media.checks.frame_size import ImageTooLargeError, open_image_header
 from ...media.formats.stills import render_image
 from ...media.rendering.renderer import ColorTags, Renderer
 from ...media.source import ReadOptions, SourceWarnings
@@ -77,7 +78,6 @@ MATCH_PROBABILITY = 1e-3  # a warning is logged if a text's best hit has a lower
 # Settings that do not apply to a query image.
 VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *list_settings(Group.SKIPPING))
 
-MAX_QUERY_PIXELS = 50_000_000
 UNSUPPORTED_IMAGE_MESSAGE = "unsupported image format: choose a JPEG, PNG or WebP file"
 # The hint for an unusual query image. The decoder's own hints name options that only `extract` has.
 IMAGE_ADVICE = "convert the image to opaque 8-bit RGB first"
@@ -544,18 +544,15 @@ def _read_file(path: Path, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
 
 def _check_header(file: Path | IO[bytes]) -> str | None:
     """Return Pillow's name for the format, or None if it is unknown. Raises SettingsError if the image is too large."""
-    too_large = SettingsError(f"the image is too large: the limit is {MAX_QUERY_PIXELS:,} pixels")
     try:
-        with Image.open(file) as image:
-            if image.width * image.height <= MAX_QUERY_PIXELS:
-                return image.format
+        with open_image_header(file) as image:
+            return image.format
     except UnidentifiedImageError:
         return None
-    except Image.DecompressionBombError as error:
-        raise too_large from error
+    except ImageTooLargeError as error:
+        raise SettingsError(str(error), hints=["downscale it"]) from error
     except (OSError, ValueError) as error:
         raise SettingsError(f"the image cannot be read ({one_line_message(error)})") from error
-    raise too_large
 
 
 def _render_pil_image(image: Image.Image, options: ReadOptions) -> tuple[RGB, SourceWarnings]:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sized
 
+from ..._utils.csv_parser import MAX_CELL_CHARACTERS
 from ...errors import SettingsError
 from .cells import NumberedLines
 
-MAX_LINE_CHARACTERS = 1_000_000  # except in JSON, where a whole dataset may be on one line
+MAX_LINE_CHARACTERS = MAX_CELL_CHARACTERS  # except in JSON, where a whole dataset may be on one line
 MAX_PATH_CHARACTERS = 16_384  # leaves room for signed URLs
 MAX_COLUMNS = 16_384  # as in Excel
 

@@ -16,6 +16,7 @@ from itertools import chain, dropwhile, islice, repeat
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
+from ..._utils.csv_parser import MAX_CELL_CHARACTERS, load_csv_parser
 from ..._utils.logs import log_and_ignore
 from ...errors import MAX_REPR_CHARACTERS, SettingsError, missing_extra_message, one_line_message, short_repr, shorten
 from ...messages import Message
@@ -351,9 +352,10 @@ def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name:
 
 
 def _split_cells(line: str, separator: str) -> list[str]:
+    parser = load_csv_parser()
     try:
-        return [cell.strip() for cell in next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])]
-    except csv.Error:  # a cell of more than 128 KiB
+        return [cell.strip() for cell in next(parser.reader([line], delimiter=separator, skipinitialspace=True), [])]
+    except parser.Error:  # such as a line break in an unquoted cell
         return [line]
 
 
@@ -541,15 +543,30 @@ class _CsvRecord(NamedTuple):
 
 def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *, strict: bool) -> Iterator[_CsvRecord]:
     """Parse CSV lines, which are numbered from `first_number`, and skip blank records."""
-    reader = csv.reader(texts, delimiter=separator, skipinitialspace=strict, strict=strict)
+    parser = load_csv_parser()
     number = first_number
+    num_characters = 0  # of the current record
+
+    def iter_lines() -> Iterator[str]:
+        nonlocal num_characters
+        for text in texts:
+            num_characters += len(text)
+            if num_characters > MAX_CELL_CHARACTERS:
+                raise SettingsError(
+                    f"line {number}: the row that starts here is too long: the limit is {MAX_CELL_CHARACTERS:,} characters",
+                    hints=["shorten it, or add its closing quote if that is missing"],
+                )
+            yield text
+
+    reader = parser.reader(iter_lines(), delimiter=separator, skipinitialspace=strict, strict=strict)
     try:
         for cells in reader:
+            num_characters = 0
             next_number = first_number + reader.line_num
             if "".join(cells).strip():
                 yield _CsvRecord(cells, number, next_number - 1)
             number = next_number
-    except csv.Error as error:
+    except parser.Error as error:
         raise SettingsError(f"line {number}: invalid CSV ({error}); double any quotes inside cells") from None
 
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 import logging
 import math
 from io import BytesIO
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, cast
 
 from ...errors import MediaError
 
 if TYPE_CHECKING:
+    from PIL import Image
+
     from ..containers.container import Container
 
 log = logging.getLogger(__name__)
@@ -31,6 +34,37 @@ def check_enlarged_size(source: tuple[int, ...], resized: tuple[int, ...]) -> No
         )
 
 
+class ImageTooLargeError(ValueError):
+    def __init__(self, max_megapixels: int = MAX_MEGAPIXELS) -> None:
+        super().__init__(f"the image is too large: the limit is {max_megapixels} megapixels")
+
+
+def open_image_header(file: Path | IO[bytes]) -> Image.Image:
+    """Like `PIL.Image.open`, but accept JPEG and PNG up to `MAX_MEGAPIXELS`. Raises ImageTooLargeError.
+
+    Pillow warns about the 108 MP photos of phones, and refuses those of 200 MP. Its limit is a global variable, which
+    belongs to the host program, so these two formats are opened through their plug-ins.
+    """
+    from PIL import Image, JpegImagePlugin, PngImagePlugin
+
+    for open_format in (JpegImagePlugin.jpeg_factory, PngImagePlugin.PngImageFile):
+        if not isinstance(file, Path):
+            file.seek(0)
+        try:
+            image = open_format(cast(IO[bytes], file))  # Pillow also takes a path here, and then owns the file
+        except SyntaxError:  # another format
+            continue
+        if image.width * image.height > MAX_MEGAPIXELS * 1e6:
+            with image:
+                raise ImageTooLargeError
+        return image
+    try:
+        return Image.open(file)
+    except Image.DecompressionBombError as error:
+        assert Image.MAX_IMAGE_PIXELS is not None
+        raise ImageTooLargeError(2 * Image.MAX_IMAGE_PIXELS // 1_000_000) from error
+
+
 def check_image_size(container: Container, location: str) -> None:
     """Raise MediaError if an image is too large for FFmpeg, which would report it as damaged."""
     is_image = container.format == "image2" or container.format.endswith("_pipe")
@@ -48,6 +82,4 @@ def check_image_size(container: Container, location: str) -> None:
         log.debug("%s: the image's size is unknown: %s", location, error)
         return
     if is_too_large:
-        raise MediaError(
-            f"{location}: the image is too large: the limit is {MAX_MEGAPIXELS} megapixels", hints=["downscale it"]
-        )
+        raise MediaError(f"{location}: {ImageTooLargeError()}", hints=["downscale it"])

@@ -23,6 +23,7 @@ from ..archives.packed_video import MemberFile
 from ..checks.placeholders import describe_pointer_file
 from ..identification.identity import Identity
 from ..parsers.tiff_pages import is_multipage_tiff
+from ..checks.frame_size import ImageTooLargeError, open_image_header
 from ..rendering.renderer import ColorTags, Renderer
 from ..source import (
     DEFAULT_READ_OPTIONS,
@@ -225,6 +226,8 @@ class ImageFolder(Stills):
                 return render_image(image, lambda: copies.enter_context(open_image()), tags, self._renderer, str(path))
         except MediaError:
             raise
+        except ImageTooLargeError as error:
+            raise MediaError(f"{path}: {error}", hints=["downscale it"]) from error
         except Exception as error:  # for damaged files, Pillow raises errors of any type
             cause = describe_pointer_file(path) or f"not an image that Pillow can read ({one_line_message(error)})"
             raise MediaError(f"{path}: {cause}") from error
@@ -341,7 +344,7 @@ def render_image(
 def _open_image(path: Path | MemberFile) -> Image.Image:
     file = path if isinstance(path, Path) else path.open()  # the file is closed when the image releases it
     if path.suffix.lower() not in (".heic", ".heif"):
-        return Image.open(file)
+        return open_image_header(file)
     try:
         import pillow_heif
     except ImportError:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import csv
 import io
 import json
 import logging
@@ -12,13 +11,14 @@ import pkgutil
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
-from itertools import chain, islice
+from itertools import chain, islice, zip_longest
 from pathlib import Path, PurePath
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, overload
 
 from ..._utils.logs import log_and_ignore
 from ..._utils.text_tables import ELLIPSIS, format_full_table, format_html_table, shorten_rows
+from ..._utils.csv_parser import load_csv_parser
 from ...errors import SettingsError, missing_extra_message, pluralize
 from ...storage import Storage
 from ...storage.paths.locations import display_location, parse_location, split_location
@@ -183,15 +183,18 @@ def peek_table(storage: Storage, name: str) -> dict[str, Any]:
 
     Returns {} for a file that cannot be parsed.
     """
+    parser = load_csv_parser()
     with (
-        log_and_ignore((ValueError, LookupError, TypeError, ImportError, csv.Error), log, "%s is not a table", name),
+        log_and_ignore((ValueError, LookupError, TypeError, ImportError, parser.Error), log, "%s is not a table", name),
         storage.open(name) as file,
     ):
         if name.endswith(".json"):
             return dict(json.load(file)[0])
         if name.endswith(".csv"):
-            reader = csv.DictReader(io.TextIOWrapper(file, "utf-8", "surrogateescape", newline=""))
-            return next(reader, dict.fromkeys(reader.fieldnames or ()))
+            records = parser.reader(io.TextIOWrapper(file, "utf-8", "surrogateescape", newline=""))
+            names = next(records, [])
+            cells = next(filter(None, records), [])
+            return dict(zip_longest(names, cells))
         import pyarrow.parquet as pq
 
         table = pq.ParquetFile(file)
