@@ -52,7 +52,24 @@ def open_filesystem(url: str, *, error: type[VideoFeaturesError]) -> tuple[Any, 
 def describe_url_error(error: BaseException, url: str) -> str:
     """Format an error without the URL's credentials, which some backends quote in their messages."""
     credentials = re.match(r"\w+://([^/]*:[^/]*@)", url)
-    return format_exception(error).replace(credentials[1], "") if credentials else format_exception(error)
+    text = format_exception(error).replace(credentials[1], "") if credentials else format_exception(error)
+    if isinstance(error, FileNotFoundError | PermissionError) and not is_http_url(url):  # the server has responded
+        return text
+    return text + _explain_socks_proxy(url)
+
+
+def _explain_socks_proxy(url: str) -> str:
+    """Return a clause for an error message if a SOCKS proxy may have caused the error, and otherwise ""."""
+    from .http.connection import explain_skipped_proxy, list_socks_variables
+
+    if is_http_url(url):
+        return explain_skipped_proxy(url)
+    variables = list_socks_variables()
+    if not url.lower().startswith("hf:"):  # the clients of object storage ignore ALL_PROXY
+        variables = [name for name in variables if name.lower() != "all_proxy"]
+    if not variables:
+        return ""
+    return f"; the cause may be the SOCKS proxy in {' and '.join(variables)}: unset it, or name an HTTP proxy"
 
 
 def _http_options() -> dict[str, Any]:

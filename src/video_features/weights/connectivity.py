@@ -13,7 +13,7 @@ from typing import Any
 
 from .._utils.message_queue import MessageQueue
 from .._utils.signals import POLL_SECONDS, raise_if_stopped
-from ..storage.http.connection import get_proxy
+from ..storage.http.connection import explain_skipped_proxy, get_proxy
 from ..storage.http.retries import is_temporary_dns_failure
 
 log = logging.getLogger(__name__)
@@ -55,7 +55,7 @@ def check_reachable(url: str, *, with_socks: bool = False, is_optional: bool = F
         log.info("Waiting for a connection to %s", label)
         failure = _wait_for(result)
     if failure is not None:
-        raise failure
+        raise failure if proxy else OSError(f"{failure}{explain_skipped_proxy(url)}")
 
 
 def _wait_for(result: Results) -> OSError | None:

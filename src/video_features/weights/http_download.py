@@ -17,7 +17,7 @@ from tqdm import tqdm
 
 from ..errors import WeightsError
 from ..storage.atomic_write import atomic_replace, remove_file
-from ..storage.http.connection import get_proxies, is_certificate_error, ssl_context
+from ..storage.http.connection import get_proxies, is_certificate_error, is_socks, ssl_context
 from ..storage.http.retries import (
     RetryableError,
     call_with_retries,
@@ -117,7 +117,7 @@ def _open(request: urllib.request.Request, timeout: float) -> Any:
     """Like `urlopen`, but honors ALL_PROXY, skips SOCKS proxies, and trusts the same certificates as pip."""
     proxies = urllib.request.getproxies()
     # Prefer plain `urlopen` where it works: the application may have installed an opener, such as for authentication.
-    if "all" not in proxies and not any(address.lower().startswith("socks") for address in proxies.values()):
+    if "all" not in proxies and not any(map(is_socks, proxies.values())):
         try:
             return urllib.request.urlopen(request, timeout=timeout)
         except urllib.error.URLError as error:

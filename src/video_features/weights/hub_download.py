@@ -18,6 +18,7 @@ from pathlib import Path
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
+from ..storage.http.connection import HubProxyError, check_hub_proxies
 from ..storage.http.retries import (
     call_hub_with_retries,
     is_retryable_status,
@@ -49,6 +50,7 @@ def download_first_available(repository: str, filenames: Sequence[str], revision
 
     if constants.HF_HUB_OFFLINE:
         raise OSError("HF_HUB_OFFLINE is set")
+    check_hub_proxies()
     check_reachable(constants.ENDPOINT, with_socks=True)
     missing: Exception | None = None
     for filename in filenames:
@@ -129,6 +131,10 @@ def _download_unless_absent(
     if read_cache_entry(marker, key) is not None:
         return None
     failure = f"{repository}: {filename} could not be downloaded"
+    try:
+        check_hub_proxies()
+    except HubProxyError as error:
+        raise HubUnavailableError(f"{failure} ({error})") from error
     if not _is_hub_responding(repository, snapshot, is_optional):
         raise HubUnavailableError(f"{failure} (the Hugging Face Hub is unavailable, or HF_HUB_OFFLINE is set)")
     from huggingface_hub.errors import EntryNotFoundError, LocalEntryNotFoundError

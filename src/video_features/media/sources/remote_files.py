@@ -19,7 +19,7 @@ from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
 from ..._utils.logs import warn_if_slow
 from ...errors import MediaError, VideoFeaturesError, format_exception
 from ...storage.filesystems import READ_TIMEOUT_SECONDS, describe_url_error, open_filesystem
-from ...storage.http.connection import CERTIFICATE_ADVICE, get_proxy, is_certificate_error
+from ...storage.http.connection import CERTIFICATE_ADVICE, explain_skipped_proxy, get_proxy, is_certificate_error
 from ...storage.http.retries import (
     MAX_RETRY_WAIT_SECONDS,
     RetryableError,
@@ -272,9 +272,9 @@ def _classify_error(error: BaseException, url: str) -> tuple[bool, str]:
         return is_retryable_status(error.status), _describe_response_error(error, url)
     # Before Python 3.11, `asyncio.TimeoutError` is not the built-in TimeoutError.
     if isinstance(error, TimeoutError) or "Timeout" in type(error).__name__:
-        return True, f"no response from {route} within {READ_TIMEOUT_SECONDS:g} s"
+        return True, f"no response from {route} within {READ_TIMEOUT_SECONDS:g} s{explain_skipped_proxy(url)}"
     if isinstance(error, aiohttp.ClientConnectorError):
-        return is_temporary_dns_failure(error), _describe_connection_error(error, url)
+        return is_temporary_dns_failure(error), _describe_connection_error(error, url) + explain_skipped_proxy(url)
     if isinstance(error, (aiohttp.ClientConnectionError, aiohttp.ClientPayloadError, ConnectionError)):
         return True, f"the connection to {route} broke ({format_exception(error)})"
     return False, f"cannot be opened ({format_exception(error)})"

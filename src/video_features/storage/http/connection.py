@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import sys
 import urllib.parse
 from contextlib import suppress
@@ -25,6 +26,7 @@ LINUX_BUNDLES = (
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
     "/etc/ssl/ca-bundle.pem",
 )
+PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")  # in any letter case
 CERTIFICATE_ADVICE = "if your network has its own certificate authority, set SSL_CERT_FILE to its PEM file"
 
 
@@ -89,9 +91,52 @@ def get_proxies(*, with_socks: bool = False) -> dict[str, str]:
     from urllib.request import getproxies  # slow to import
 
     configured = getproxies()
-    addresses = {scheme: configured.get(scheme) or configured.get("all", "") for scheme in ("http", "https")}
+    usable = {key: address for key, address in configured.items() if with_socks or not is_socks(address)}
+    addresses = {scheme: usable.get(scheme) or usable.get("all", "") for scheme in ("http", "https")}
     return {
-        scheme: address if "://" in address else f"http://{address}"
-        for scheme, address in addresses.items()
-        if address and (with_socks or not address.lower().startswith("socks"))
+        scheme: address if "://" in address else f"http://{address}" for scheme, address in addresses.items() if address
     }
+
+
+def is_socks(address: str) -> bool:
+    """Return whether a proxy's URL has a SOCKS scheme. `socks.example.org:3128` is an HTTP proxy."""
+    return re.match(r"\s*socks\w*://", address, re.IGNORECASE) is not None
+
+
+def list_socks_variables() -> list[str]:
+    """Return the names of the proxy variables that hold a SOCKS proxy. Their values may hold passwords."""
+    return sorted(name for name, value in os.environ.items() if name.lower() in PROXY_VARIABLES and is_socks(value))
+
+
+def explain_skipped_proxy(url: str) -> str:
+    """Return a clause for a connection error if the URL's only proxy is a SOCKS proxy, and otherwise ""."""
+    with suppress(ValueError):  # an invalid address, which has its own error
+        if get_proxy(url) is None and get_proxy(url, with_socks=True) is not None:
+            origin = " and ".join(list_socks_variables()) or "the system settings"
+            variable = f"{urllib.parse.urlsplit(url).scheme}_proxy"
+            return f"; the SOCKS proxy in {origin} is not supported, so set {variable} to an HTTP proxy"
+    return ""
+
+
+class HubProxyError(OSError):
+    """`huggingface_hub` cannot send any request, because of a proxy variable."""
+
+
+def check_hub_proxies() -> None:
+    """Raise HubProxyError if the HTTP client of `huggingface_hub` refuses a SOCKS proxy in the environment.
+
+    The client checks all proxy variables, even those that it would not use. It belongs to the whole process, so it is
+    not reconfigured.
+    """
+    variables = " and ".join(list_socks_variables())
+    if not variables:
+        return
+    from huggingface_hub import get_session
+
+    try:
+        get_session()
+    except (ValueError, ImportError) as error:  # an unknown scheme, or no `socksio`
+        raise HubProxyError(
+            f"huggingface_hub cannot use the SOCKS proxy in {variables}; unset {variables} and, if you need a proxy, "
+            "set https_proxy to an HTTP proxy. SOCKS needs a socks5:// URL and the package socksio"
+        ) from error

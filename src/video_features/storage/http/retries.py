@@ -178,8 +178,9 @@ def with_pip_certificates(request: Callable[[], T]) -> T:
     """
     import huggingface_hub
 
-    from .connection import is_certificate_error, ssl_context
+    from .connection import check_hub_proxies, is_certificate_error, ssl_context
 
+    check_hub_proxies()
     try:
         return request()
     except Exception as error:
