@@ -322,7 +322,7 @@ def _read_rows(opened: Any, reader: _ListReader) -> Iterable[TableRow]:
     for signature, message in UNSUPPORTED_SIGNATURES.items():
         if first_bytes.startswith(signature):
             raise SettingsError(message)
-    return read_text_rows(open_as_text(opened), is_name, fields=fields, column_map=column_map)
+    return read_text_rows(open_as_text(opened, newline=""), is_name, fields=fields, column_map=column_map)
 
 
 class _ListReader:

@@ -25,18 +25,18 @@ UTF16_WITHOUT_BOM: dict[tuple[bool, ...], str] = {
 NOT_TEXT_MESSAGE = "not a text file in UTF-8; save it as UTF-8, or as UTF-16 with a byte order mark"
 
 
-def open_as_text(file: io.BufferedReader) -> TextIO:
+def open_as_text(file: io.BufferedReader, *, newline: str | None = None) -> TextIO:
     """Decode a file according to its byte order mark, or else as UTF-8 with surrogate escapes, like file names.
 
-    UTF-16 without a mark is detected if the first two characters are Latin.
+    UTF-16 without a mark is detected if the first two characters are Latin. `newline` is as for `open`.
     """
     start = file.peek(4)[:4]
     encoding = next((name for mark, name in BOM_ENCODINGS.items() if start.startswith(mark)), None)
     if encoding is None:
         encoding = UTF16_WITHOUT_BOM.get(tuple(map(bool, start)))
     if encoding is None:
-        return io.TextIOWrapper(file, "utf-8-sig", "surrogateescape")
-    return io.TextIOWrapper(file, encoding, "strict")
+        return io.TextIOWrapper(file, "utf-8-sig", "surrogateescape", newline)
+    return io.TextIOWrapper(file, encoding, "strict", newline)
 
 
 def read_text_file(file: str, where: str) -> str:

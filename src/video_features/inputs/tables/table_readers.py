@@ -23,7 +23,16 @@ from ...messages import Message
 from ...outputs.segments.csv import is_escaped
 from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
 from ...storage.text_files import read_text_file
-from .cells import NumberedLines, TableRow, TextCell, cell_text, has_media_suffix, looks_like_path, try_parse_time
+from .cells import (
+    NumberedLines,
+    TableRow,
+    TextCell,
+    cell_text,
+    has_media_suffix,
+    looks_like_path,
+    path_exists,
+    try_parse_time,
+)
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
 from .columns import PATH_ROLES, column_role, column_words, is_excluded, is_header, looks_like_data
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
@@ -498,12 +507,22 @@ def _read_csv_rows(
     for record in _iter_csv_records(texts, separator, first_number, strict=strict):
         if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
             continue
+        if record.last_line > record.first_line:
+            record = record._replace(cells=_normalize_line_breaks(record.cells, names))
         _check_record(record, names, separator, strict=strict)
         # Remove the escape character that keeps spreadsheets from interpreting a cell, unless the cell names an
         # existing file.
         values = (TextCell(cell[1:]) if is_escaped(cell) and not is_name(cell) else cell for cell in record.cells)
         padded = chain(values, repeat(""))
         yield TableRow(f"line {record.first_line}", dict(zip(names, padded, strict=False)), separator)
+
+
+def _normalize_line_breaks(cells: list[str], names: list[str]) -> list[str]:
+    """Replace CR LF and CR with LF, except in file names, where they are characters like any other."""
+    return [
+        cell if column_role(name) in PATH_ROLES else re.sub(r"\r\n?", "\n", cell)
+        for cell, name in zip(cells, chain(names, repeat("")), strict=False)
+    ]
 
 
 def _without_trailing_blanks(names: list[str]) -> list[str]:
@@ -583,8 +602,14 @@ def _is_comment(cells: list[str], is_first_column_text: bool) -> bool:
 def _check_record(record: _CsvRecord, names: list[str], separator: str, *, strict: bool) -> None:
     """Raise SettingsError if a CSV record has a stray quote, or more cells than there are columns."""
     cells, first_line, last_line = record
-    for cell in cells:
-        if "\n" in cell and cell.strip() and _contains_rows(cell, separator):
+    for cell, name in zip(cells, chain(names, repeat("")), strict=False):
+        has_line_break = "\n" in cell or "\r" in cell
+        if (
+            has_line_break
+            and cell.strip()
+            and _contains_rows(cell, separator)
+            and not _is_one_path(cell, name, names, separator)
+        ):
             problem = f"line {first_line}: a cell continues to line {last_line}; double any quotes inside cells"
             if strict:
                 raise SettingsError(problem)
@@ -605,9 +630,16 @@ def _number_repeated(names: list[str]) -> list[str]:
     return numbered
 
 
+def _is_one_path(cell: str, column: str, names: list[str], separator: str) -> bool:
+    """Return whether a cell with a line break is a file's name. Several rows of a table would include a separator."""
+    if column_role(column) not in PATH_ROLES:
+        return False
+    return (len(names) > 1 and separator not in cell) or path_exists(cell)
+
+
 def _contains_rows(cell: str, separator: str) -> bool:
     """Return whether a stray quote has made the following rows part of a cell."""
-    continued = cell.partition("\n")[2]
+    continued = re.sub(r"\r\n?", "\n", cell).partition("\n")[2]
     cells = re.split(f"[{separator}\n]", continued)
     return (separator == "\t" and separator in continued) or any(map(has_media_suffix, cells))
 

@@ -36,7 +36,7 @@ ACTIVE_FORMULA = re.compile(rf"\s*([=@].*|[+-]({CALL_OR_LINK}|{ARITHMETIC}))", r
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     """Write a segment table as CSV. Text that looks like a number is escaped, except in column names, paths and IDs."""
     text = io.TextIOWrapper(file, "utf-8", "surrogateescape", newline="")  # file names need not be UTF-8
-    writer = csv.writer(text, lineterminator="\n")
+    writer = csv.writer(_LineFeedWriter(text), lineterminator="\r\n")
     writer.writerow(_format_cell(name, is_name=True) for name in header.types)
     for row in rows:
         # The first three items are the path and the times.
@@ -49,6 +49,19 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
             line.append(spellings.get(name) or _format_cell(value, is_name=is_id))
         writer.writerow(line)
     text.detach()  # flush, and leave `file` open
+
+
+class _LineFeedWriter:
+    """Ends each CSV row with LF instead of CR LF.
+
+    Older Python versions quote a cell with a line break only if that character is in the writer's `lineterminator`.
+    """
+
+    def __init__(self, text: IO[str]) -> None:
+        self._text = text
+
+    def write(self, row: str) -> int:
+        return self._text.write(row.removesuffix("\r\n") + "\n")
 
 
 def is_escaped(cell: str) -> bool:

@@ -8,6 +8,7 @@ from typing import IO
 from ...errors import SettingsError
 from ...media.timeline.timecodes import Timecode
 from ._edits import DEFAULT_FPS, Edit, to_edits
+from ._lines import CONTROL_CHARACTERS, format_path_line
 from ._row import Header, SegmentRow
 
 MAX_EDL_EVENTS = 999  # the event number has three digits
@@ -68,9 +69,9 @@ def _iter_events(edits: Sequence[Edit]) -> Iterator[tuple[bool, str]]:
         lines = [
             # An auxiliary reel (AX), the video track (V), a cut (C), and four timecodes.
             f"AX       V     C        {' '.join(map(str, source_in_out + record_in_out))}",
-            f"* FROM CLIP NAME: {' '.join(edit.pure_path.name.split())}",
+            f"* FROM CLIP NAME: {' '.join(CONTROL_CHARACTERS.sub(' ', edit.pure_path.name).split())}",
             # These comments let `read_list` read the EDL back without opening the video or being given its rate.
-            f"* SOURCE FILE: {edit.path}",
+            f"* SOURCE FILE: {format_path_line(str(edit.path))}",
             f"* FRAME RATE: {fps}",
         ]
         if origin_frame:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import IO
 
+from ._lines import format_path_line
 from ._row import Header, SegmentRow
 
 
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
-    file.writelines(f"{row.path}\n".encode("utf-8", "surrogateescape") for row in rows)
+    file.writelines(f"{format_path_line(str(row.path))}\n".encode("utf-8", "surrogateescape") for row in rows)
