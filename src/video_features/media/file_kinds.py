@@ -10,7 +10,7 @@ from typing import IO, Literal
 
 from .._utils.logs import log_and_ignore
 from ..storage.paths.member_paths import FIRST_PART_END, find_archive_format, has_archive_suffix
-from .checks.frame_size import open_image_header
+from .checks.image_header import open_image_header
 from .checks.placeholders import describe_pointer
 
 log = logging.getLogger(__name__)

@@ -35,7 +35,7 @@ from ...errors import (
     strip_location,
 )
 from ...media import RGB, iter_samples, open_source
-from ...media.checks.frame_size import ImageTooLargeError, open_image_header
+from ...media.checks.image_header import ImageTooLargeError, open_image_header
 from ...media.formats.stills import render_image
 from ...media.rendering.renderer import ColorTags, Renderer
 from ...media.source import ReadOptions, SourceWarnings

@@ -74,7 +74,8 @@ def _is_plain_list(names: Collection[str]) -> bool:
 def _drop_absent_columns(column_map: ColumnMap, names: Collection[str], warn: Callable[[str], None]) -> ColumnMap:
     """Remove the entries for other tables. Times stay or go together, since half of a range would be a wrong range."""
     has_mapped_time = any(column in names for column in column_map.units)
-    kept, absent = [], []
+    kept: list[tuple[str, str]] = []
+    absent = []
     for key, column in column_map.items():
         if not column:
             if not _is_plain_list(names):

@@ -572,7 +572,7 @@ def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *
             num_characters += len(text)
             if num_characters > MAX_CELL_CHARACTERS:
                 raise SettingsError(
-                    f"line {number}: the row that starts here is too long: the limit is {MAX_CELL_CHARACTERS:,} characters",
+                    f"line {number}: this row is too long: the limit is {MAX_CELL_CHARACTERS:,} characters",
                     hints=["shorten it, or add its closing quote if that is missing"],
                 )
             yield text

@@ -20,10 +20,10 @@ from PIL import Image, ImageOps
 from ...errors import MediaError, NotApplicableError, missing_extra_message, one_line_message, pluralize
 from ...messages import Hint, Message, either
 from ..archives.packed_video import MemberFile
+from ..checks.image_header import ImageTooLargeError, open_image_header
 from ..checks.placeholders import describe_pointer_file
 from ..identification.identity import Identity
 from ..parsers.tiff_pages import is_multipage_tiff
-from ..checks.frame_size import ImageTooLargeError, open_image_header
 from ..rendering.renderer import ColorTags, Renderer
 from ..source import (
     DEFAULT_READ_OPTIONS,

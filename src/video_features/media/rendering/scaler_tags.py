@@ -38,6 +38,6 @@ class FrameTags(NamedTuple):
 
 
 def create_hiding_filter(*, hides_matrix: bool = False) -> tuple[str, str]:
-    """Return the (name, options) of a filter to put before the scaler. No conversion here depends on the hidden tags."""
+    """Return the (name, options) of a filter to put before the scaler. Our conversions do not use these tags."""
     options = "color_primaries=unknown:color_trc=unknown"
     return "setparams", f"{options}:colorspace=unknown" if hides_matrix else options

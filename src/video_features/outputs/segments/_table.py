@@ -16,9 +16,9 @@ from pathlib import Path, PurePath
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, overload
 
+from ..._utils.csv_parser import load_csv_parser
 from ..._utils.logs import log_and_ignore
 from ..._utils.text_tables import ELLIPSIS, format_full_table, format_html_table, shorten_rows
-from ..._utils.csv_parser import load_csv_parser
 from ...errors import SettingsError, missing_extra_message, pluralize
 from ...storage import Storage
 from ...storage.paths.locations import display_location, parse_location, split_location
@@ -192,8 +192,8 @@ def peek_table(storage: Storage, name: str) -> dict[str, Any]:
             return dict(json.load(file)[0])
         if name.endswith(".csv"):
             records = parser.reader(io.TextIOWrapper(file, "utf-8", "surrogateescape", newline=""))
-            names = next(records, [])
-            cells = next(filter(None, records), [])
+            names: list[str] = next(records, [])
+            cells: list[str] = next(filter(None, records), [])
             return dict(zip_longest(names, cells))
         import pyarrow.parquet as pq
 
