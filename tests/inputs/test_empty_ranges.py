@@ -84,3 +84,14 @@ def test_empty_edl_event_is_reported(caplog: pytest.LogCaptureFixture) -> None:
     Path("t.edl").write_text(event.format(1, 2) + event.format(2, 4))
     assert read_list("t.edl", source_fps=10) == [Video("a.mp4", 0.2, 0.4)]
     assert_warnings(get_warnings(caplog), "skipped 1 EDL event without a duration, such as line 1")
+
+
+def test_labels_skip_the_row() -> None:
+    check_line("extract colour a.mp4 -o out")
+    Path("t.csv").write_text("path,start,end,label\na.mp4,0,0.5,dark\na.mp4,0.2,0.2,point\na.mp4,0.5,1,bright\n")
+    write_video(Path("b.mp4"), gray_frames(10), fps=Fraction(10))
+    check_line("extract colour b.mp4 -o out")
+    with Path("t.csv").open("a") as file:
+        file.write("b.mp4,0,0.5,dark\nb.mp4,0.5,1,bright\n")
+    report = check_line("classify out --labels t.csv")
+    assert "dark" in report and "point" not in report

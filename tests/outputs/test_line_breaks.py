@@ -9,7 +9,7 @@ import pytest
 
 from support.media.media_files import gray_frames, write_video
 from support.platforms import IS_WINDOWS
-from video_features import SegmentRow, SegmentTable, open_video, read_list, read_segment_table
+from video_features import SegmentRow, SegmentTable, read_list, read_segment_table
 
 CHARACTERS = ["\n", "\r", "\r\n", "\v", "\f", "\x1b", "\x1c", "\x85", "\u2028", "\u2029"]
 
@@ -23,8 +23,7 @@ def test_file_name_is_read_back(character: str, tmp_path: Path) -> None:
     for suffix in ("edl", "txt", "csv"):
         rows.save(tmp_path / f"rows.{suffix}")
         (listed,) = read_list(tmp_path / f"rows.{suffix}")
-        with open_video(listed.path) as video:
-            assert len(video) == 5
+        assert listed.path == str(path)
 
     assert len((tmp_path / "rows.txt").read_text("utf-8").splitlines()) == 1
     lines = (tmp_path / "rows.edl").read_text("utf-8").splitlines()

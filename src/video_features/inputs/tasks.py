@@ -29,7 +29,7 @@ from ..media.identification.identity import get_stem
 from ..media.sources.image_folders import is_series_path
 from ..media.sources.source_paths import ArchiveMember
 from ..media.video_spec import Video, has_empty_range
-from ..messages import Hint, Message, either, to_message
+from ..messages import AnyHint, Hint, Message, either, to_message
 from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
 from ..outputs.formats import find_format
 from ..outputs.provenance import SourceMetadata
@@ -425,11 +425,13 @@ def _with_name_clash(task: Task, first: Video, clash: str) -> Task:
         return Task(task.video, task.index, "", error=error)
     note = " (the URLs differ in their query or credentials)" if first.location == task.location else ""
     if task.video.id is None:
-        hint = either(
-            "give each video an id (a CSV with the columns path and id)",
-            Hint("give their folder with {recursive}", recursive=True),
-        )
+        hints: list[AnyHint] = [
+            either(
+                "give each video an id (a CSV with the columns path and id)",
+                Hint("give their folder with {recursive}", recursive=True),
+            )
+        ]
     else:
-        hint = either("give each row its own id", NO_ID_HINT)
-    error = OutputError(f"{clash} of {first.location}, which comes first{note}", hints=[hint])
+        hints = ["give each row its own id", NO_ID_HINT]
+    error = OutputError(f"{clash} of {first.location}, which comes first{note}", hints=hints)
     return Task(task.video, task.index, "", error=error)

@@ -46,6 +46,7 @@ from ..storage.paths.locations import (
     is_remote,
     split_location,
 )
+from ..storage.paths.path_lines import parse_path_line
 from ..storage.text_files import open_as_text
 from .ignored_columns import IgnoredColumnCheck
 from .row_columns import hash_cells
@@ -624,7 +625,7 @@ class _ListReader:
         """Return the path of a row's video, with `video_root` applied. `columns` is {role: column}."""
         column = columns.get("path", "")
         # A table without a path column, such as talk.srt, describes a single video.
-        path = cell_text(cells.get(column)) if column else self._labeled_video
+        path = parse_path_line(cell_text(cells.get(column))) if column else self._labeled_video
         check_path_length(path)
         if self._root is not None and self._root.fields:  # a pattern, such as videos/{youtube_id}.mp4
             return self._root.fill(lambda field: _get_pattern_cell(field, cells, path))

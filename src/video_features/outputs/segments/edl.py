@@ -7,8 +7,8 @@ from typing import IO
 
 from ...errors import SettingsError
 from ...media.timeline.timecodes import Timecode
+from ...storage.paths.path_lines import CONTROL_CHARACTERS, format_path_line
 from ._edits import DEFAULT_FPS, Edit, to_edits
-from ._lines import CONTROL_CHARACTERS, format_path_line
 from ._row import Header, SegmentRow
 
 MAX_EDL_EVENTS = 999  # the event number has three digits

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import IO
 
-from ._lines import format_path_line
+from ...storage.paths.path_lines import format_path_line
 from ._row import Header, SegmentRow
 
 
