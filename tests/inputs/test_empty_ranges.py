@@ -72,6 +72,7 @@ def test_cut_and_table_keep_the_other_rows(kind: str) -> None:
     first, empty, _ = table("out", segments="t.csv")
     assert any(value is not None for value in first.columns.values())
     assert set(empty.columns.values()) == {None}
+    assert empty.path == first.path
 
 
 def test_precut_file_needs_no_range(caplog: pytest.LogCaptureFixture) -> None:

@@ -200,7 +200,10 @@ class TableBuilder:
         starts = np.array([row.start_seconds or 0 for row in rows], float)
         ends = np.array([min(row.end_seconds or last, last) for row in rows], float).clip(min=starts)
         for row, cells in zip(rows, self._compute_cells(video, TimeRanges(starts, ends)), strict=True):
-            yield replace(row, path=video.saved_video.path, columns={**row.columns, **cells})
+            if is_empty_range(row.start_seconds, row.end_seconds):  # covers no time step, so its added cells stay empty
+                yield replace(row, path=video.saved_video.path)
+            else:
+                yield replace(row, path=video.saved_video.path, columns={**row.columns, **cells})
 
     def _compute_cells(self, video: LoadedVideo, ranges: TimeRanges) -> Iterator[dict[str, Any]]:
         columns: dict[str, Sequence[Any]] = {}
@@ -235,8 +238,6 @@ def _assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVi
     matched: dict[SavedVideo, list[int]] = defaultdict(list)
     unmatched = []
     for number, row in enumerate(rows):
-        if is_empty_range(row.start_seconds, row.end_seconds):  # covers no time step, so its added cells stay empty
-            continue
         candidates = videos[row.path]  # several if time ranges of the video were extracted separately
         if candidates:
             best = max(candidates, key=lambda video: _get_overlap_seconds(video.segment, row))
