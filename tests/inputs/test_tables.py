@@ -142,6 +142,7 @@ REFUSED = {
     "path,start,end\na.mp4,0,1\na.mp4,5,4\n": r"line 3: a\.mp4: a segment must start at 0 s or later",
     "path,id\na.mp4,x/y\n": r"line 2: a\.mp4: the id is part of file names and cannot be 'x/y'",
     # Invalid text, CSV and JSON.
+    'path,label\n"a.mp4\nb.mp4",dog\n': r"line 2: a cell continues to line 3",
     "\0\0ftyp": r"not a text file; is it a video\?",
     'path,id\n"a.mp4,x\n': r"line 2: invalid CSV",
     'path\tnote\na.mp4\t"Hi\nb\tx\nc\tBye"\nd\ty\n': r"line 2: a cell continues to line 4; double any quotes",
@@ -189,6 +190,17 @@ def test_long_transcript_is_read_and_saved_twice(separator: str, tmp_path: Path)
     table.save(tmp_path / "saved.csv")
     assert read_segment_table(tmp_path / "saved.csv")[0].transcript == transcript
     assert csv.field_size_limit() == host_limit
+
+
+def test_line_breaks_in_text_become_line_feeds(tmp_path: Path) -> None:
+    (tmp_path / "list.csv").write_bytes(b'path,id,clip,note\r\na.mp4,"a\r\nb","a\r\nb","a\rb"\r\n')
+    (video,) = read_list(tmp_path / "list.csv")
+    assert (video.id, video.columns) == ("a\nb", {"id": "a\nb", "clip": "a\nb", "note": "a\nb"})
+
+
+def test_invalid_file_url_does_not_refuse_the_list(tmp_path: Path) -> None:
+    (tmp_path / "list.txt").write_text("file://[old]/a.mp4\nb.mp4\n")
+    assert read_list(tmp_path / "list.txt") == [Video("file://[old]/a.mp4"), Video("b.mp4")]
 
 
 def test_json_on_one_line_has_no_length_limit(tmp_path: Path) -> None:

@@ -520,9 +520,14 @@ def _read_csv_rows(
 def _normalize_line_breaks(cells: list[str], names: list[str]) -> list[str]:
     """Replace CR LF and CR with LF, except in file names, where they are characters like any other."""
     return [
-        cell if column_role(name) in PATH_ROLES else re.sub(r"\r\n?", "\n", cell)
+        cell if _names_file(cell, name) else re.sub(r"\r\n?", "\n", cell)
         for cell, name in zip(cells, chain(names, repeat("")), strict=False)
     ]
+
+
+def _names_file(cell: str, column: str) -> bool:
+    """Return whether a cell is a path. The column's name is not enough, because `id` or `clip` may hold any text."""
+    return column_role(column) in PATH_ROLES and (looks_like_path(cell) or path_exists(cell))
 
 
 def _without_trailing_blanks(names: list[str]) -> list[str]:
@@ -631,10 +636,12 @@ def _number_repeated(names: list[str]) -> list[str]:
 
 
 def _is_one_path(cell: str, column: str, names: list[str], separator: str) -> bool:
-    """Return whether a cell with a line break is a file's name. Several rows of a table would include a separator."""
+    """Return whether a cell with a line break is one file's name, as opposed to several names or rows."""
     if column_role(column) not in PATH_ROLES:
         return False
-    return (len(names) > 1 and separator not in cell) or path_exists(cell)
+    has_several_names = any(has_media_suffix(line.strip()) for line in cell.strip().splitlines()[:-1])
+    may_have_rows = len(names) == 1 or separator in cell
+    return not (has_several_names or may_have_rows) or path_exists(cell)
 
 
 def _contains_rows(cell: str, separator: str) -> bool:

@@ -24,5 +24,8 @@ def parse_path_line(text: str) -> str:
     """Return the local path that `format_path_line` has written as a URL. Any other text is returned unchanged."""
     if not text.startswith("file://"):
         return text
-    path = str(to_local_path(text))
+    try:
+        path = str(to_local_path(text))
+    except ValueError:  # an invalid URL, which fails when its row is opened
+        return text
     return path if CONTROL_CHARACTERS.search(path) else text
