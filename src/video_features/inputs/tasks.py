@@ -28,14 +28,15 @@ from ..media.identification.fingerprint import Fingerprint
 from ..media.identification.identity import get_stem
 from ..media.sources.image_folders import is_series_path
 from ..media.sources.source_paths import ArchiveMember
-from ..media.video_spec import Video
-from ..messages import Hint, Message, either, to_message
+from ..media.video_spec import Video, has_empty_range
+from ..messages import AnyHint, Hint, Message, either, to_message
 from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
 from ..outputs.formats import find_format
 from ..outputs.provenance import SourceMetadata
 from ..outputs.sink_factory import DEFAULT_FORMAT
 from ..results import Change, Outcome
 from ..settings import RunSettings
+from ..settings.column_map import NO_ID_HINT
 from ..storage.atomic_write import short_hash
 from ..storage.concurrency import map_concurrently
 from ..storage.file_versions import is_unchanged
@@ -352,6 +353,9 @@ def _create_task(
 
     `folders` are the run's input folders. Symlinks inside them are not resolved in the video's saved path.
     """
+    if has_empty_range(video):
+        cause = f"{video.shown}: the time range is empty, because its start equals its end"
+        return Task(video, index, "", error=MediaError(cause, hints=["correct or remove this row"]))
     try:
         identity = identify(video.source, array_name=video.id or "array", get_address=addresses.get)
         if folders and identity.is_stills and identity.modified_ns is not None:  # perhaps a folder of frames
@@ -420,13 +424,14 @@ def _with_name_clash(task: Task, first: Video, clash: str) -> Task:
         error = OutputError(f"{clash} of a previous video", hints=["pass a dictionary of unique names and videos"])
         return Task(task.video, task.index, "", error=error)
     note = " (the URLs differ in their query or credentials)" if first.location == task.location else ""
-    error = OutputError(
-        f"{clash} of {first.location}, which comes first{note}",
-        hints=[
+    if task.video.id is None:
+        hints: list[AnyHint] = [
             either(
                 "give each video an id (a CSV with the columns path and id)",
                 Hint("give their folder with {recursive}", recursive=True),
             )
-        ],
-    )
+        ]
+    else:
+        hints = ["give each row its own id", NO_ID_HINT]
+    error = OutputError(f"{clash} of {first.location}, which comes first{note}", hints=hints)
     return Task(task.video, task.index, "", error=error)

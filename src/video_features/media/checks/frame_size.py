@@ -8,6 +8,7 @@ from io import BytesIO
 from typing import TYPE_CHECKING
 
 from ...errors import MediaError
+from .image_header import MAX_MEGAPIXELS, ImageTooLargeError
 
 if TYPE_CHECKING:
     from ..containers.container import Container
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 MAX_ENLARGED_MEGAPIXELS = 150  # PIL needs about 1.5 GB for such a frame
-MAX_MEGAPIXELS = 264  # FFmpeg decodes up to 16,255 × 16,255 pixels
 IMAGE_HEADER_BYTES = 1 << 20  # a JPEG's size follows its metadata and thumbnails
 
 
@@ -48,6 +48,4 @@ def check_image_size(container: Container, location: str) -> None:
         log.debug("%s: the image's size is unknown: %s", location, error)
         return
     if is_too_large:
-        raise MediaError(
-            f"{location}: the image is too large: the limit is {MAX_MEGAPIXELS} megapixels", hints=["downscale it"]
-        )
+        raise MediaError(f"{location}: {ImageTooLargeError()}", hints=["downscale it"])
