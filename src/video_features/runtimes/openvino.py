@@ -307,6 +307,7 @@ class OpenVinoRuntime:
         if self._model is None:
             self._model = self._spec.build()
         from .openvino_export import export_to_openvino, prevent_unrolled_sampling, verify_export
+        from .openvino_linear import rewrite_linear_layers
         from .openvino_winograd import rewrite_convolutions
 
         model, pytorch_outputs = export_to_openvino(
@@ -316,6 +317,7 @@ class OpenVinoRuntime:
             prevent_unrolled_sampling(model)
             if self._precision == "fp32":
                 rewrite_convolutions(model)
+                rewrite_linear_layers(model)
         compiled = self._compile(model, "fp32")  # the export is always verified in fp32
         verify_export(model, compiled, leaves, pytorch_outputs)
         self._cache.save(shape, model)

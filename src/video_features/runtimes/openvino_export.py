@@ -13,9 +13,10 @@ from typing import Any
 import numpy as np
 import openvino.opset9 as opset
 import torch
-from openvino import Type
+from openvino import Model, Type
 from openvino.frontend import FrontEndManager
 from openvino.frontend.pytorch.fx_decoder import TorchFXPythonDecoder
+from openvino.op import Constant
 from openvino.passes import ConstantFolding, Manager
 from torch import Tensor, nn
 from torch.fx import config as fx_config
@@ -37,6 +38,7 @@ LOOSE_TOLERANCES = (1e-2, 1e-3)
 AMPLIFYING_OPERATIONS = ("GridSample", "Round")
 MASKED_LOGIT = -1e30  # a finite substitute for -inf in attention masks
 MAX_UNROLLED_BATCH = 64
+MIN_SLICED_VALUES = 100_000  # OpenVINO slices a smaller constant in milliseconds
 NOISY_LOGGERS = ("openvino", GuardOnDataDependentSymNode.__module__)  # their warnings do not help users
 
 
@@ -140,9 +142,8 @@ def export_to_openvino(
         frontend = FrontEndManager().load_by_framework("pytorch")
         converted = frontend.convert(frontend.load(decoder))
     # The exported graph slices and reshapes weights. Fold that now, or every compilation would repeat it.
-    passes = Manager()
-    passes.register_pass(ConstantFolding())
-    passes.run_passes(converted)
+    _fold_weight_slices(converted)
+    _fold_constants(converted)
     _rewrite_tanh_gelu(converted)
     _soften_attention_masks(converted)
     return converted, expected
@@ -178,6 +179,39 @@ def _without_decomposition_warnings() -> Iterator[None]:
     finally:
         root.removeHandler(placeholder)
         root.removeFilter(is_relevant)
+
+
+def _fold_constants(model: Any) -> None:
+    passes = Manager()
+    passes.register_pass(ConstantFolding())
+    passes.run_passes(model)
+
+
+def _fold_weight_slices(model: Any) -> None:
+    """Compute slices of weights, such as the query, key and value parts of one matrix, with NumPy.
+
+    OpenVINO's own folding copies them value by value, which takes over a second for CLIP.
+    """
+    for node in model.get_ordered_ops():
+        if node.get_type_name() != "Slice" or node.get_input_size() != 5:
+            continue
+        weights = node.input_value(0).get_node()
+        if weights.get_type_name() != "Constant" or weights.get_element_type() != Type.f32:
+            continue
+        if math.prod(weights.shape) < MIN_SLICED_VALUES:
+            continue
+        # The starts, stops, steps and axes are usually computed from the weights' shape.
+        arguments = Model(node.input_values()[1:], model.get_parameters())
+        _fold_constants(arguments)
+        sources = [result.input_value(0).get_node() for result in arguments.get_results()]
+        if any(source.get_type_name() != "Constant" for source in sources):
+            continue
+        index = [slice(None)] * len(weights.shape)
+        for start, stop, step, axis in zip(*(source.data.tolist() for source in sources), strict=True):
+            index[axis] = slice(start, stop, step)
+        part = weights.data[tuple(index)].copy()
+        if part.size:
+            node.output(0).replace(Constant(part, shared_memory=True).output(0))
 
 
 def _rewrite_tanh_gelu(model: Any) -> None:
