@@ -130,7 +130,7 @@ def build_run_extractors(
     is_dry_run: bool = False,
 ) -> list[Extractor]:
     """Build the extractors of a run, in its main process or in a worker. `device` defaults to its first device."""
-    return build_extractors(
+    extractors = build_extractors(
         features,
         predict=run.show_pred,
         source_fps=run.source_fps,
@@ -139,6 +139,18 @@ def build_run_extractors(
         device=device or run.device_names[0],
         is_dry_run=is_dry_run,
     )
+    # Batches would delay a live source or a few sampled frames. A run that embeds every frame has neither.
+    for extractor in extractors:
+        settings = extractor.settings
+        if getattr(settings, "vf_has_few_tokens", False) and _embeds_every_frame(settings):
+            for stream in extractor.streams:
+                stream.vf_model_slot.prefers_cpu_batches = True
+    return extractors
+
+
+def _embeds_every_frame(settings: FeatureSettings) -> bool:
+    names = list_settings(Group.RATE, Group.FRAMES, Group.SKIPPING, Group.STEPS, Group.SEGMENTS)
+    return not any(is_set(settings, name) for name in names)
 
 
 def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, is_dry_run: bool) -> Extractor:

@@ -124,7 +124,7 @@ class FeatureSettings:
     batch_size: int | None = setting(
         None,
         "Inputs per forward pass.  [default: on a GPU, up to 128 frames or 128 s of audio per batch, and less if "
-        "frames are large or memory runs out; on a CPU, 1 input, or up to 8 frames with bf16]",
+        "frames are large or memory runs out; on a CPU, usually 1 input, or up to 8 frames with bf16]",
         group=Group.SPEED,
         metavar="N",
         changes_values=False,

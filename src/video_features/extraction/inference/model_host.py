@@ -19,7 +19,7 @@ from ...media import Frame
 from ...media.timeline.windows import Window
 from ...outputs.provenance import IN_MEMORY_SOURCE
 from ...runtimes.base import ModelSpec, Placement, iter_leaves
-from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
+from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH, FEW_TOKENS_FRAMES_PER_BATCH
 from ...runtimes.fallbacks import suggest_plain_pytorch
 from ...runtimes.model_runner import ModelRunner
 from ...weights import LocalWeights, Weights
@@ -215,15 +215,22 @@ class ModelHost:
         """
         frames_per_item = max(1.0, self.audio_seconds)
         if self.runner.device.type == "cpu":
-            # On a CPU, only bf16 models are batched, and never optical flow, whose output is frame-sized.
-            is_batched = self.runner.precision == "bf16" and not stream.is_frame_sized
-            frames_per_batch = BF16_FRAMES_PER_BATCH if is_batched else 1
+            frames_per_batch = self._choose_cpu_frames_per_batch(stream)
         else:
             frames_per_batch = DEFAULT_FRAMES_PER_BATCH[self.runner.device.type]
             relative_frame_size = (self._item_values or 0) / USUAL_FRAME_VALUES
             frames_per_item = max(frames_per_item, relative_frame_size)
         size = max(1, int(frames_per_batch / (stream.window.size * frames_per_item)))
         return min(size, MAX_DEFAULT_FLOW_BATCH) if stream.is_frame_sized else size
+
+    def _choose_cpu_frames_per_batch(self, stream: Stream) -> int:
+        if self.runner.precision == "bf16" and not stream.is_frame_sized:  # optical flow is never batched
+            return BF16_FRAMES_PER_BATCH
+        is_openvino = self.runner.runtime.max_rows is not None
+        # A borrowed model is compiled for single frames, and a second batch size would double its memory.
+        if stream.vf_model_slot.prefers_cpu_batches and is_openvino and self._borrowed_placement is None:
+            return FEW_TOKENS_FRAMES_PER_BATCH
+        return 1
 
     def build_model(self) -> nn.Module:
         """Build the model in PyTorch, and load its weights."""

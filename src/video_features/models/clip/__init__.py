@@ -10,6 +10,7 @@ whose open_clip config asks for it.
 from __future__ import annotations
 
 import logging
+import re
 import sys
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, replace
@@ -38,10 +39,12 @@ from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import FrameModel
 from .open_clip_catalog import (
     OPENAI_ARCHITECTURES,
+    OPENAI_MODELS,
     ClipInfo,
     build_open_clip_transform,
     check_text_library,
     describe_clip,
+    describe_openai_model,
     find_tag_with_own_preprocessing,
     get_repository_license,
     get_weights_location,
@@ -148,6 +151,12 @@ class Settings(PatchSettings, LibrarySettings):
     def is_small(self) -> bool:
         return self.model_name.startswith("ViT-B") and not read_shared(self).model_kwargs
 
+    @property
+    def vf_has_few_tokens(self) -> bool:
+        """Whether the model is a ViT with patches of 32 pixels, at its own input size."""
+        has_own_size = not self.crop_size and not read_shared(self).model_kwargs
+        return has_own_size and re.search(r"ViT-[SMB][-/]32", self.model_name) is not None
+
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
 
@@ -175,6 +184,8 @@ class Clip(FrameModel):
         weights = self.select_checkpoint()
         if name == CUSTOM:  # the architecture is inferred from the tensor shapes
             self.info = _inspect_openai_checkpoint(resolve_weights(weights, model=name), settings.weights_key)
+        elif name in OPENAI_MODELS and not self.__kwargs:
+            self.info = describe_openai_model(name)
         else:
             self.info = _inspect_model(name, self.__kwargs, self.__config_sha256)
             check_text_library(self.model_name, self.info, predict=False)
@@ -284,9 +295,12 @@ class Clip(FrameModel):
 
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .._patches.modeling_patches import PatchEncoder
-        from .modeling_clip import build_image_encoder, read_clip_maps
+        from .modeling_clip import build_image_encoder, read_clip_maps, remove_text_encoder
 
         clip, _ = self._load_clip(checkpoint)
+        # `modules` may name any submodule, and a plug-in's subclass may use the text encoder.
+        if type(self) is Clip and not self.settings.selection.modules:
+            remove_text_encoder(clip)
         patches = None
         if self.settings.reads_patches:
             patches = PatchEncoder(clip.visual, read_clip_maps, self.settings.selection, self._patch_source)

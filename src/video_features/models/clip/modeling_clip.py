@@ -67,6 +67,7 @@ HEAD_WIDTH = 64  # per attention head, in all OpenAI models
 RESNET_STRIDE = 32  # input pixels per position of the last feature map
 OPENAI_COMMON_KEYS = ("visual.conv1.weight", "token_embedding.weight", "text_projection")  # in all architectures
 OPENAI_METADATA_KEYS = ("input_resolution", "context_length", "vocab_size")  # in OpenAI's checkpoints, but not weights
+TEXT_MODULES = ("token_embedding", "transformer", "text", "text_decoder")  # each model class has some of them
 # The arguments that `create_model_and_transforms` has in addition to those of `create_model`.
 PREPROCESSING_KWARGS = ("image_mean", "image_std", "image_interpolation", "image_resize_mode")
 
@@ -91,6 +92,13 @@ def build_image_encoder(clip: Any, *, predict: bool, patches: PatchEncoder | Non
     if patches is None:
         return WithHead(ImageEncoder(clip), nn.Identity() if predict else None)
     return TwoPassClassifier(patches, ImageEncoder(clip)) if predict else WithHead(patches, None)
+
+
+def remove_text_encoder(clip: Any) -> None:
+    """Free the text encoder's weights, which would otherwise be kept, exported, or moved to the GPU for nothing."""
+    for name in TEXT_MODULES:
+        if hasattr(clip, name):
+            delattr(clip, name)
 
 
 def read_clip_maps(

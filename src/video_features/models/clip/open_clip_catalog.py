@@ -6,7 +6,9 @@ import importlib.util
 import sys
 from fnmatch import fnmatchcase
 from functools import cache
-from typing import Any, TypedDict
+from typing import Any, NamedTuple, TypedDict
+
+import numpy as np
 
 from ...errors import SettingsError, missing_extra_message
 from ...messages import Message
@@ -16,18 +18,30 @@ from ...weights import disk_cached
 from .._library_folders import FOLDER_PREFIX, find_library_folder
 from .._library_transforms import describe_transform
 
-# OpenAI's model names → open_clip's architectures. open_clip tags the weights `openai`.
-OPENAI_ARCHITECTURES = {
-    "RN50": "RN50",
-    "RN101": "RN101",
-    "RN50x4": "RN50x4",
-    "RN50x16": "RN50x16",
-    "RN50x64": "RN50x64",
-    "ViT-B/32": "ViT-B-32",
-    "ViT-B/16": "ViT-B-16",
-    "ViT-L/14": "ViT-L-14",
-    "ViT-L/14@336px": "ViT-L-14-336",
+
+class OpenAiModel(NamedTuple):
+    architecture: str  # in open_clip, which tags the weights `openai`
+    embedding_size: int
+    image_size: int
+    repository: str
+
+
+# open_clip's catalog has the same facts. With them here, a first run downloads and verifies the weights while its
+# worker is still importing PyTorch.
+OPENAI_MODELS = {
+    "RN50": OpenAiModel("RN50", 1024, 224, "timm/resnet50_clip.openai"),
+    "RN101": OpenAiModel("RN101", 512, 224, "timm/resnet101_clip.openai"),
+    "RN50x4": OpenAiModel("RN50x4", 640, 288, "timm/resnet50x4_clip.openai"),
+    "RN50x16": OpenAiModel("RN50x16", 768, 384, "timm/resnet50x16_clip.openai"),
+    "RN50x64": OpenAiModel("RN50x64", 1024, 448, "timm/resnet50x64_clip.openai"),
+    "ViT-B/32": OpenAiModel("ViT-B-32", 512, 224, "timm/vit_base_patch32_clip_224.openai"),
+    "ViT-B/16": OpenAiModel("ViT-B-16", 512, 224, "timm/vit_base_patch16_clip_224.openai"),
+    "ViT-L/14": OpenAiModel("ViT-L-14", 768, 224, "timm/vit_large_patch14_clip_224.openai"),
+    "ViT-L/14@336px": OpenAiModel("ViT-L-14-336", 768, 336, "timm/vit_large_patch14_clip_336.openai"),
 }
+OPENAI_ARCHITECTURES = {name: model.architecture for name, model in OPENAI_MODELS.items()}
+OPENAI_MEAN = (0.48145466, 0.4578275, 0.40821073)
+OPENAI_STD = (0.26862954, 0.26130258, 0.27577711)
 
 # open_clip declares no licenses.
 # {Hub repository pattern: license}, from the repositories' model cards unless a comment names another source.
@@ -115,14 +129,20 @@ def list_alternative_models(name: str) -> dict[str, str]:
     return {f"{architecture}/{tag}": architecture for architecture, tag in tags.items()}
 
 
-# Skip the disk cache once open_clip is imported. The lookup is then instant, and listing all models would otherwise
-# write one cache file per model.
-@disk_cached("open_clip_torch", unless=lambda name: "open_clip" in sys.modules)
 def get_weights_location(name: str) -> dict[str, str]:
     """Return the URL and the Hub repositories of a model's weights, text encoder config and tokenizer.
 
     A location that the model does not have is "".
     """
+    if name in OPENAI_MODELS:
+        return {"url": "", "repository": f"{OPENAI_MODELS[name].repository}/", "text_model": "", "tokenizer": ""}
+    return _look_up_weights_location(name)
+
+
+# Skip the disk cache once open_clip is imported. The lookup is then instant, and listing all models would otherwise
+# write one cache file per model.
+@disk_cached("open_clip_torch", unless=lambda name: "open_clip" in sys.modules)
+def _look_up_weights_location(name: str) -> dict[str, str]:
     config = get_pretrained_config(name)
     text = get_text_config(split_model_name(name)[0])
     return {
@@ -154,6 +174,21 @@ def get_pretrained_config(name: str) -> dict[str, Any]:
             unknown_name_message(Message("clip {model_name}"), name, names, see="video-features models clip")
         )
     return open_clip.get_pretrained_cfg(*split_model_name(name))
+
+
+def describe_openai_model(name: str) -> ClipInfo:
+    """Describe one of `OPENAI_MODELS` without importing open_clip."""
+    model = OPENAI_MODELS[name]
+    size = (model.image_size, model.image_size)
+    mean, std = np.array([OPENAI_MEAN, OPENAI_STD], np.float32).tolist()  # rounded as in torchvision's `Normalize`
+    fields = {"resize": [model.image_size], "interpolation": "bicubic", "crop": size, "mean": mean, "std": std}
+    return ClipInfo(
+        embedding_size=model.embedding_size,
+        preprocessing={"size": size, "mean": OPENAI_MEAN, "std": OPENAI_STD},
+        transform=Conversion(fields=fields, error=None),
+        text_model=False,
+        text_tokenizer=False,
+    )
 
 
 @disk_cached("open_clip_torch", "torchvision")
