@@ -1,8 +1,10 @@
-"""Keeps Python's garbage collector from slowing down a process that imports large libraries."""
+"""Keeps Python's garbage collector from slowing down a process that imports large libraries, and frees its heap."""
 
 from __future__ import annotations
 
+import ctypes
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -26,3 +28,11 @@ def garbage_collection_paused() -> Iterator[None]:
         gc.freeze()
         gc.unfreeze()
         gc.enable()
+
+
+def release_free_memory() -> None:
+    """Return unused heap to the system on glibc."""
+    if sys.platform == "linux":
+        libc = ctypes.CDLL(None)
+        if hasattr(libc, "malloc_trim"):
+            libc.malloc_trim(0)

@@ -24,7 +24,7 @@ import openvino
 import openvino.opset8 as opset
 from openvino import properties
 
-from .._utils.garbage_collection import garbage_collection_paused
+from .._utils.garbage_collection import garbage_collection_paused, release_free_memory
 from ..errors import one_line_message
 from ..messages import Hint, to_message
 from ..storage.mounts import is_on_local_disk
@@ -318,6 +318,7 @@ class OpenVinoRuntime:
             if self._precision == "fp32":
                 rewrite_convolutions(model)
                 rewrite_linear_layers(model)
+        release_free_memory()  # compiling is a first run's peak, and cannot reuse what other threads have freed
         compiled = self._compile(model, "fp32")  # the export is always verified in fp32
         verify_export(model, compiled, leaves, pytorch_outputs)
         self._cache.save(shape, model)

@@ -7,9 +7,7 @@ The decoding thread waits for the models only when too much work is in flight.
 
 from __future__ import annotations
 
-import ctypes
 import math
-import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
@@ -20,6 +18,7 @@ from typing import Any
 
 import numpy as np
 
+from ..._utils.garbage_collection import release_free_memory
 from ...errors import MediaError, failure_reason
 from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
 from ...media.audio.shared_pass import SharedPasses
@@ -577,7 +576,7 @@ def iter_feeding(
                 on_progress(position)
                 last_report = now
             if now - last_release > RELEASE_EVERY_SECONDS:
-                _release_free_memory()
+                release_free_memory()  # decoding fragments the heap, which then grows over a long video
                 last_release = now
         add_timing("decoding", decoding_seconds + time.monotonic() - now)
         on_progress(position)
@@ -637,11 +636,3 @@ def _iter_segment_samplers(pipelines: Sequence[FeaturePipeline]) -> Iterator[Sam
             yield pipeline.sampler
         else:
             yield from map(segmentation.create_sampler, segmentation.segments)
-
-
-def _release_free_memory() -> None:
-    """Return unused heap to the system on glibc: decoding fragments the heap, which then grows over a long video."""
-    if sys.platform == "linux":
-        libc = ctypes.CDLL(None)
-        if hasattr(libc, "malloc_trim"):
-            libc.malloc_trim(0)
