@@ -33,7 +33,7 @@ class Choice:
 
     Attributes:
         name: A name in the model catalog.
-        cpu_time: The time per minute of video, from benchmarks/model_choices.py or docs/speed.md.
+        cpu_time: The time for 20 s of video, from benchmarks/model_choices.py.
     """
 
     task: str
@@ -43,15 +43,15 @@ class Choice:
 
 
 CHOICES = (
-    Choice("search by text: best hits", "siglip", "--fps 1", "35 s"),
-    Choice("search by text: faster", "clip", "--fps 1", "23 s"),
-    Choice("classify or match scenes and objects", "dinov2", "--fps 1", "43 s"),
-    Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "31 s"),
-    Choice("recognize actions", "s3d", cpu_time="33 s"),
-    Choice("classify audio", "vggish", cpu_time="2 s"),
-    Choice("[transcribe speech](../speech.md)", "speech", cpu_time="31 s"),
-    Choice("optical flow: more accurate", "raft", "--side-size 256", "about 20 min"),
-    Choice("optical flow: faster", "pwc", "--side-size 256", "about 8 min"),
+    Choice("search by text: best hits", "siglip", "--fps 1", "8 s"),
+    Choice("search by text: faster", "clip", "--fps 1", "6 s"),
+    Choice("classify or match scenes and objects", "dinov2", "--fps 1", "10 s"),
+    Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "4 s"),
+    Choice("recognize actions †", "s3d", cpu_time="10 s"),
+    Choice("classify audio †", "vggish", cpu_time="3 s"),
+    Choice("[transcribe speech](../speech.md)", "speech", cpu_time="11 s"),
+    Choice("optical flow: more accurate †", "raft", "--side-size 256", "about 5 min"),
+    Choice("optical flow: faster †", "pwc", "--side-size 256", "about 2.5 min"),
 )
 
 
@@ -63,7 +63,7 @@ def render_choices() -> str:
         entry = entries[choice.name]
         command = f"video-features extract {choice.name} videos/ {choice.options}".rstrip()
         rows.append([choice.task, f"`{command}`", choice.cpu_time, f"{entry.megabytes} MB", entry.license])
-    return format_table(["task", "command", "time per minute of video", "weights", "license"], rows)
+    return format_table(["task", "command", "time for 20 s of video", "weights", "license"], rows)
 
 
 def render_gated() -> str:
