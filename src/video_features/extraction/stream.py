@@ -101,7 +101,7 @@ class ModelSlot:
         signature: Identifies a user's model by its results in the probe. Set by `tie_to_results`.
         tunable_builder: The `build_model` of a built-in model that suits `CpuTunedModel`. A copy of the stream with
             another `build_model`, such as a user's or the one for `layers`, is not tuned.
-        prefers_cpu_batches: Whether OpenVINO gets batches in fp32 too. Set by `build_run_extractors`.
+        prefers_cpu_batches: Whether OpenVINO gets batches in fp32 too. Set by `enable_cpu_batches`.
     """
 
     host: object = None

@@ -130,7 +130,7 @@ def build_run_extractors(
     is_dry_run: bool = False,
 ) -> list[Extractor]:
     """Build the extractors of a run, in its main process or in a worker. `device` defaults to its first device."""
-    extractors = build_extractors(
+    return build_extractors(
         features,
         predict=run.show_pred,
         source_fps=run.source_fps,
@@ -139,13 +139,15 @@ def build_run_extractors(
         device=device or run.device_names[0],
         is_dry_run=is_dry_run,
     )
-    # Batches would delay a live source or a few sampled frames. A run that embeds every frame has neither.
+
+
+def enable_cpu_batches(extractors: Iterable[Extractor]) -> None:
+    """Batch the models with few tokens that embed every frame. Only for a run: batches would delay a live source."""
     for extractor in extractors:
         settings = extractor.settings
         if getattr(settings, "vf_has_few_tokens", False) and _embeds_every_frame(settings):
             for stream in extractor.streams:
                 stream.vf_model_slot.prefers_cpu_batches = True
-    return extractors
 
 
 def _embeds_every_frame(settings: FeatureSettings) -> bool:

@@ -28,7 +28,7 @@ from ..media.timeline.segments import Segment
 from ..messages import Message
 from ..models import registry
 from ..models.custom.base import CustomFeature, PackedSettings
-from ..models.loading import build_run_extractors, match_labels_by_stem, obtain_weights
+from ..models.loading import build_run_extractors, enable_cpu_batches, match_labels_by_stem, obtain_weights
 from ..outputs.buffers import Staging
 from ..outputs.provenance import TrackedModel
 from ..outputs.sink_factory import create_sink
@@ -156,6 +156,7 @@ class VideoProcessor:
         """
         if self._is_loaded:
             return
+        enable_cpu_batches(self.context.extractors)
         with timed("loading networks"):  # a key of the JSON output of --profile
             for extractor in self.context.extractors:
                 models = ", ".join(stream.model for stream in extractor.all_streams())
