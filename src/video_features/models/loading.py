@@ -141,6 +141,20 @@ def build_run_extractors(
     )
 
 
+def enable_cpu_batches(extractors: Iterable[Extractor]) -> None:
+    """Batch the models with few tokens that embed every frame. Only for a run: batches would delay a live source."""
+    for extractor in extractors:
+        settings = extractor.settings
+        if getattr(settings, "vf_has_few_tokens", False) and _embeds_every_frame(settings):
+            for stream in extractor.streams:
+                stream.vf_model_slot.prefers_cpu_batches = True
+
+
+def _embeds_every_frame(settings: FeatureSettings) -> bool:
+    names = list_settings(Group.RATE, Group.FRAMES, Group.SKIPPING, Group.STEPS, Group.SEGMENTS)
+    return not any(is_set(settings, name) for name in names)
+
+
 def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, is_dry_run: bool) -> Extractor:
     """Apply the settings that select layers, and find the output shapes that the family does not declare.
 
