@@ -1,4 +1,4 @@
-"""Formats tables as aligned text for terminals and as HTML for notebooks, and shortens long tables."""
+"""Formats tables as aligned text for terminals and as HTML for notebooks, and fits text to a terminal's width."""
 
 from __future__ import annotations
 
@@ -6,18 +6,33 @@ import html
 import os
 import shutil
 import sys
+import textwrap
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from itertools import zip_longest
+from typing import TextIO, TypeVar
 
 from ..errors import escape_unprintable
 
 COLUMN_GAP = "  "
 UNLIMITED_WIDTH = 1_000_000
 MIN_COLUMN_WIDTH = 8  # a column that would be truncated further is dropped
+MIN_WRAPPED_WIDTH = 14  # so that numbers and times are never shortened
+DEFAULT_COLUMNS = 80
+MAX_LABEL_CHARS = 20  # leaves room for a download's bar, sizes, times and speed in 80 columns
 MAX_ROWS, ROWS_AT_EACH_END = 60, 5  # as in pandas
 ELLIPSIS = "…"
 
 T = TypeVar("T")
+
+
+def get_terminal_columns(stream: TextIO | None) -> int | None:
+    """Return the width of the terminal that a stream writes to, or None for a file, a pipe or a width of 0."""
+    if stream is None or not stream.isatty():
+        return None
+    try:
+        return os.get_terminal_size(stream.fileno()).columns or None
+    except (OSError, ValueError):  # a console without a file descriptor, such as an IDE's
+        return DEFAULT_COLUMNS
 
 
 def format_table(headers: Sequence[str], rows: Sequence[Sequence[str]], columns: int | None = None) -> list[str]:
@@ -40,9 +55,65 @@ def format_table(headers: Sequence[str], rows: Sequence[Sequence[str]], columns:
 
 
 def format_full_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Return a table of any width, with unprintable characters escaped."""
-    escaped = [list(map(escape_unprintable, row)) for row in (headers, *rows)]
-    return "\n".join(format_table(escaped[0], escaped[1:], UNLIMITED_WIDTH))
+    """Return a table with all of its columns, and with unprintable characters escaped.
+
+    To fit a terminal, the widest columns are wrapped, and a word that is still too long, such as a path, loses its
+    middle. Columns that do not fit even then continue in another block. A file or a pipe gets every cell unchanged.
+    """
+    table = [list(map(escape_unprintable, row)) for row in (headers, *rows)]
+    available = get_terminal_columns(sys.stdout) or UNLIMITED_WIDTH
+    full_widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    blocks = []
+    for indices in _split_columns(full_widths, available):
+        widths = _shrink_widest([full_widths[index] for index in indices], available)
+        lines = [line for row in table for line in _wrap_row([row[index] for index in indices], widths)]
+        blocks.append("\n".join(lines))
+    return "\n\n".join(blocks)
+
+
+def _measure_row(widths: Sequence[int]) -> int:
+    return sum(widths) + len(COLUMN_GAP) * (len(widths) - 1)
+
+
+def _split_columns(widths: Sequence[int], available: int) -> list[list[int]]:
+    """Return the indices of the columns in each block. Every block starts with the first column."""
+    blocks = [[0]]
+    for index in range(1, len(widths)):
+        narrowest = [min(widths[other], MIN_WRAPPED_WIDTH) for other in (*blocks[-1], index)]
+        if _measure_row(narrowest) > available and len(blocks[-1]) > 1:
+            blocks.append([0])
+        blocks[-1].append(index)
+    return blocks
+
+
+def _shrink_widest(widths: list[int], available: int) -> list[int]:
+    while _measure_row(widths) > available and max(widths) > MIN_WRAPPED_WIDTH:
+        widths[widths.index(max(widths))] -= 1
+    return widths
+
+
+def _wrap_row(cells: Sequence[str], widths: Sequence[int]) -> list[str]:
+    lines = zip_longest(*map(_wrap_cell, cells, widths), fillvalue="")
+    return [COLUMN_GAP.join(map(str.ljust, line, widths)).rstrip() for line in lines]
+
+
+def _wrap_cell(text: str, width: int) -> list[str]:
+    if len(text) <= width:
+        return [text]
+    lines = textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False)
+    return [shorten_middle(line, width) for line in lines]
+
+
+def fit_paragraphs(text: str, *, hanging: int = 0, max_width: int = UNLIMITED_WIDTH) -> str:
+    """Wrap each line to the terminal's width, and indent its continuation by `hanging`. URLs and paths stay whole."""
+    width = min(get_terminal_columns(sys.stdout) or max_width, max_width)
+    wrapper = textwrap.TextWrapper(width, "", " " * hanging, break_long_words=False, break_on_hyphens=False)
+    return "\n".join(map(wrapper.fill, text.split("\n")))
+
+
+def shorten_middle(name: str, max_chars: int) -> str:
+    half = (max_chars - 1) // 2
+    return name if len(name) <= max_chars else f"{name[:half]}{ELLIPSIS}{name[-half:]}"
 
 
 def format_html_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> str:

@@ -12,6 +12,7 @@ import click
 
 from .. import __version__
 from .._utils.signals import exit_on_interrupt
+from .._utils.text_tables import format_full_table
 from ..errors import SettingsError
 from ..messages import Message, Setting
 from ..settings.parsing import check_not_empty
@@ -38,6 +39,14 @@ from .runs.option_groups import column_map_option
 from .runs.status import status
 
 PROGRAM = "video-features"
+# {heading in the help: its commands}
+COMMAND_GROUPS = {
+    "Extract features": ("extract", "status", "models", "recipes", "config"),
+    "Search and browse": ("search", "view", "embed-text"),
+    "Curate and evaluate": ("table", "duplicates", "classify", "compare"),
+    "Export": ("cut", "convert", "push"),
+    "Set up and check": ("demo", "doctor", "weights", "cache"),
+}
 
 
 class _Program(RootGroup):
@@ -47,6 +56,15 @@ class _Program(RootGroup):
             sys.exit(reference.main(args))
         return super().parse_args(ctx, args)
 
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands by task, and then the options."""
+        name_width = max(map(len, self.commands))  # aligns the descriptions of all groups
+        for heading, names in COMMAND_GROUPS.items():
+            rows = [(name.ljust(name_width), self.commands[name].get_short_help_str(formatter.width)) for name in names]
+            with formatter.section(heading):
+                formatter.write_dl(rows)
+        click.Command.format_options(self, ctx, formatter)
+
 
 @click.group(cls=_Program, context_settings=CONTEXT_SETTINGS)
 @click.version_option(__version__, prog_name=PROGRAM)
@@ -55,14 +73,11 @@ def cli() -> None:
 
     \b
     First steps:
-      video-features demo                                   try it on three sample videos
-      video-features extract resnet video.mp4               embed every frame, into ./output
-      video-features extract clip *.mp4 --fps 1             embed one frame per second
-      video-features status output                          show the progress of a run
-      video-features search output "a dog jumps"            find moments by text
-      video-features view output                            browse and search the results
-      video-features compare --help                         FVD, FAD and other metrics
-      video-features models                                 list the models by task
+      video-features demo                          try it on sample videos
+      video-features extract resnet video.mp4      embed every frame
+      video-features extract clip *.mp4 --fps 1    embed one frame per second
+      video-features search output "a dog jumps"   find moments by text
+      video-features view output                   browse the results
 
     Exit status: 0 for success, 1 if a video failed, 2 for a usage error, 130 if interrupted.
     """
@@ -171,11 +186,10 @@ def recipes(name: str | None) -> None:
     if name is not None:
         click.echo(describe_recipe(find_recipe(name)))
         return
-    names = list_recipes()
-    width = max(map(len, names)) + 2
-    for recipe in names:
-        click.echo(f"{recipe:{width}}{find_recipe(recipe).about}")
-    click.echo("\n`video-features recipes NAME` describes one, `video-features extract --recipe NAME PATH…` uses it")
+    first, *others = ([recipe, find_recipe(recipe).about] for recipe in list_recipes())
+    click.echo(format_full_table(first, others))
+    click.echo("\nDescribe one:  video-features recipes NAME")
+    click.echo("Use one:       video-features extract --recipe NAME PATH…")
 
 
 @cli.command(short_help="Find moments in three sample videos by their description.")

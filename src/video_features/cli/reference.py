@@ -20,6 +20,7 @@ import yaml
 from .._utils.hints import KeyValueArguments, running_command
 from .._utils.option_names import find_spellings
 from .._utils.signals import exit_on_interrupt
+from .._utils.text_tables import fit_paragraphs
 from ..errors import SettingsError
 from ..messages import shell_quote
 from ..models import registry
@@ -51,10 +52,11 @@ log = logging.getLogger(__name__)
 USAGE = """\
 python main.py feature_type=FEATURE video_paths=PATH [key=value …]
 
-  python main.py feature_type=resnet video_paths=a.mp4 on_extraction=save_numpy output_path=./output
-  python main.py feature_type=clip model_name=ViT-B/32 video_paths="[a.mp4, b.mp4]" extraction_fps=1
-  python main.py feature_type=timm model_name=resnet50.a1_in1k file_with_video_paths=list.txt device=cpu
-  python main.py config=resnet.yml video_paths=a.mp4
+  python main.py feature_type=resnet video_paths=a.mp4 on_extraction=save_numpy
+  python main.py feature_type=clip video_paths="[a.mp4, b.mp4]" extraction_fps=1
+  python main.py feature_type=timm model_name=resnet50.a1_in1k video_paths=a.mp4
+  python main.py feature_type=i3d file_with_video_paths=list.txt device=cpu
+  python main.py config=resnet.yml video_paths=a.mp4 output_path=./output
 
 config=FILE reads the same keys from a YAML file. Keys on the command line take precedence. --verbose adds tracebacks.
 `video-features feature_type=…` is equivalent, and works without a clone of the repository.
@@ -89,7 +91,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         exit_on_interrupt()
     words = sys.argv[1:] if arguments is None else list(arguments)
     if not words or any(word in HELP_FLAGS for word in words):
-        click.echo(USAGE + ", ".join(registry.names()))
+        click.echo(fit_paragraphs(USAGE + ", ".join(registry.names())))
         return EXIT_OK
     # Messages name each setting as the user spelled it.
     keys = KeyValueArguments(find_spellings(word.partition("=")[0] for word in words))

@@ -20,13 +20,17 @@ def format_clips(clips: Sequence[Clip]) -> str:
 def describe_clip(clip: Clip) -> str:
     if clip.file is None:
         return f"{clip.status}: {render(clip.reason)}"
+    return f"{clip.status}: {describe_clip_file(clip)}"
+
+
+def describe_clip_file(clip: Clip) -> str:
     details = [format_duration(clip.seconds)]
     if clip.frames is not None:
         details.append(pluralize(clip.frames, "frame"))
     if any(clip.widened_seconds):
         before, after = clip.widened_seconds
         details.append(f"widened by {before:.2f} s before and {after:.2f} s after")
-    return f"{clip.status}: {escape_unprintable(str(clip.file))} ({', '.join(details)})"
+    return f"{escape_unprintable(str(clip.file))} ({', '.join(details)})"
 
 
 def count_statuses(clips: Sequence[Clip]) -> Counter[str]:

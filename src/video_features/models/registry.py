@@ -10,6 +10,7 @@ from __future__ import annotations
 import ast
 import importlib
 import importlib.util
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from pathlib import Path
@@ -20,7 +21,7 @@ from .. import models
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from .._utils.printable import PrintableDict
 from .._utils.signals import signals_blocked
-from .._utils.text_tables import UNLIMITED_WIDTH, format_table
+from .._utils.text_tables import UNLIMITED_WIDTH, fit_paragraphs, format_table, get_terminal_columns
 from ..errors import SettingsError, missing_dependency_error, short_repr
 from ..model_info.model_catalog import ENTRIES, TASKS, Entry
 from ..settings import unknown_name_message
@@ -155,7 +156,12 @@ def list_models(feature: str | None = None) -> list[str] | dict[str, list[str]]:
 
 def format_overview(style_heading: Callable[[str], str] = str) -> str:
     """Return the table of the well-known models by task, followed by the features of plug-ins."""
-    header, *rows = format_table(OVERVIEW_HEADERS, list(map(_format_entry, ENTRIES)), UNLIMITED_WIDTH)
+    available = (get_terminal_columns(sys.stdout) or UNLIMITED_WIDTH) - len("  ")
+    cells = list(map(_format_entry, ENTRIES))
+    header, *rows = format_table(OVERVIEW_HEADERS, cells, UNLIMITED_WIDTH)
+    needed = max(map(len, rows))
+    if needed > available:  # a truncated model name would be of no use
+        header, *rows = format_table(OVERVIEW_HEADERS[:-1], [row[:-1] for row in cells], available)
     row_by_entry = dict(zip(ENTRIES, rows, strict=True))
     lines = [f"  {header}"]
     for task, entries in TASKS.items():
@@ -165,7 +171,10 @@ def format_overview(style_heading: Callable[[str], str] = str) -> str:
     if others:
         name_width = header.index(OVERVIEW_HEADERS[1]) - 1
         lines.append(style_heading("Other features"))
-        lines += [f"  {name:{name_width}} {summary(name)}" for name in others]
+        for name in others:
+            lines.append(fit_paragraphs(f"  {name:{name_width}} {summary(name)}", hanging=name_width + 3))
+    if needed > available:
+        lines.append(f"A terminal of {needed + len('  ')} columns, or a pipe, also shows each feature and model.")
     return "\n".join(lines)
 
 

@@ -8,10 +8,12 @@ from contextlib import ExitStack, contextmanager
 from itertools import product
 
 from .._utils.hints import can_follow
+from .._utils.logs import log_and_ignore
 from ..errors import OutputError
 from ..messages import Hint, Message
 from ..models.custom.base import CustomFeature
 from ..models.custom.object_digest import ignoring_changes
+from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import create_background_packer
 from ..outputs.readers.caching.catalog import open_catalog
 from ..results import Features, Outcome
@@ -24,6 +26,7 @@ from .finishing import count_missing_videos, prune_outputs, remove_outdated_outp
 from .notices import RunNotices
 from .preparing.prepared_run import PreparedRun, prepare_run
 from .request import Request
+from .resume.update_decision import NO_EXTRAS
 from .run_registration import register_run, save_settings
 from .scheduler import Scheduler
 
@@ -73,6 +76,16 @@ class Job:
                 self.prepared.run_log.unregister_run()
                 self.prepared.new_folders.remove_if_empty()
             raise
+
+    def locate_files(self, outcome: Outcome) -> tuple[Location, ...]:
+        """Return an outcome's files as they are after the run. A dataset format has packed them into a shard by then."""
+        context = self.prepared.context
+        if isinstance(context.sink, DatasetSink) and outcome.features is not None:
+            with log_and_ignore(OutputError, log, "Cannot find the shard of %s", outcome.location):
+                stored = context.sink.find(outcome.features.name, context.provenance[outcome.extractor_name], NO_EXTRAS)
+                if stored is not None:
+                    return (stored.location,)
+        return outcome.files
 
     def suggest_tensor_cores(self) -> None:
         """Log a hint if `fast` would use tensor cores that this run leaves idle."""
@@ -192,11 +205,14 @@ def _ignoring_model_state(request: Request) -> Iterator[None]:
 
 def _print_features(features: Features) -> None:
     """Print each array with its key, maximum, mean and minimum, in the reference tool's format."""
-    for key, array in features.arrays().items():
-        print(key)
-        if array.dtype.kind == "U":
-            print(array.tolist())  # NumPy would abbreviate a transcript
-        else:
-            print(array)
-            print(f"max: {array.max():.8f}; mean: {array.mean():.8f}; min: {array.min():.8f}")
-        print()
+    from .progress import progress_bar_hidden  # imports tqdm
+
+    with progress_bar_hidden():
+        for key, array in features.arrays().items():
+            print(key)
+            if array.dtype.kind == "U":
+                print(array.tolist())  # NumPy would abbreviate a transcript
+            else:
+                print(array)
+                print(f"max: {array.max():.8f}; mean: {array.mean():.8f}; min: {array.min():.8f}")
+            print()

@@ -18,7 +18,7 @@ from .run_counter import RunCounter
 
 @dataclass(frozen=True)
 class RunSummary:
-    """The result of `Run.run`. Printing it shows the same summary as the command line does.
+    """The result of `Run.run`. Printing it shows the counts, and each cause of failure with its remedy.
 
     Attributes:
         done: The number of outputs that were computed. Each feature of each video counts as one.
@@ -161,7 +161,7 @@ class Run(Generator[Outcome, None, None]):
         return RunCounter(None, self._num_features, time.monotonic(), self._root)
 
     def _summarize(self, unsaved: list[Features]) -> RunSummary:
-        lines = list(self._counter.lines())
+        lines = list(self._counter.lines(with_hints=True))
         if unsaved:
             lines.append("Nothing is saved without output=…; the results are in .features")
         counts = self._counter.statuses

@@ -7,17 +7,18 @@ Terminals and notebooks get a tqdm bar that is redrawn in place. Pipes and files
 
 from __future__ import annotations
 
-import os
 import sys
 import time
 import warnings
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import PurePath
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from tqdm import TqdmWarning, tqdm
 
+from .._utils.text_tables import DEFAULT_COLUMNS, get_terminal_columns, shorten_middle
 from ..errors import escape_unprintable
 from ..inputs.tasks import Task
 from ..results import Outcome, format_realtime_factor
@@ -59,6 +60,7 @@ class ProgressObserver(Observer):
         self._started_at = time.monotonic() if started_at is None else started_at
         self._decoding_since: float | None = None
         self._step = "Starting"  # displayed until a worker is ready
+        self._step_message = ""  # displayed in place of the bar, until the run advances
         self._devices: dict[str, str] = {}  # by worker
         self._videos: dict[str, _VideoProgress] = {}  # by worker, most recently updated last
         self._num_ended = self._num_skipped = 0
@@ -72,11 +74,22 @@ class ProgressObserver(Observer):
         delay = BAR_DELAY_SECONDS if self._bar_class else LINE_DELAY_SECONDS
         self._next_update = self._started_at + delay
 
+    def start(self, total: int | None, on_long_run: Callable[[], None]) -> None:
+        """Complete an observer that was created before the run had listed its videos."""
+        self._total = total
+        self._on_long_run = on_long_run
+
+    def show_step(self, message: str) -> None:
+        """In a terminal, display a message in place of the bar until the run advances. Any thread may call this."""
+        self._step_message = message
+        self._draw_step(message)
+
     def logged(self, message: str) -> None:
         self._step = message.partition(" ")[0]  # "Loading", "Converting"; the full message is logged elsewhere
 
     def ready(self, worker: str, device: str) -> None:
         self._devices[worker] = device
+        self._step_message = ""
 
     def waiting(self) -> None:
         self._update()
@@ -97,6 +110,7 @@ class ProgressObserver(Observer):
 
     def ended(self, outcomes: Sequence[Outcome]) -> None:
         self._num_ended += 1
+        self._step_message = ""
         locations = {outcome.location for outcome in outcomes}
         self._videos = {worker: video for worker, video in self._videos.items() if video.location not in locations}
         if all(outcome.status == "skipped" for outcome in outcomes):
@@ -113,6 +127,7 @@ class ProgressObserver(Observer):
     def close(self) -> None:
         if self._bar is not None:
             self._bar.close()
+            self._bar = None
 
     def _update(self) -> None:
         """Recompute the progress in videos and seconds. Once per update interval, redraw the bar or print a line."""
@@ -120,7 +135,10 @@ class ProgressObserver(Observer):
         partial_videos = sum(min(video.seconds / video.duration, 1.0) for video in videos if video.duration)
         # A worker reports only one of its videos at a time; `max` keeps the bar from moving backward.
         self._position = max(self._position, self._num_ended + partial_videos)
-        self._video_seconds = max(self._video_seconds, self._ended_seconds + sum(video.seconds for video in videos))
+        video_seconds = self._ended_seconds + sum(video.seconds for video in videos)
+        if video_seconds > self._video_seconds:
+            self._video_seconds = video_seconds
+            self._step_message = ""
         now = time.monotonic()
         if now < self._next_update:
             return
@@ -130,17 +148,30 @@ class ProgressObserver(Observer):
         fraction = None
         if self._total:  # stay at 99% until the last video's outputs are written
             fraction = 1.0 if self._num_ended >= self._total else min(0.99, self._position / self._total)
-        if self._bar_class:  # a terminal or a notebook
+        if self._step_message:
+            self._draw_step(self._step_message, f" [{tqdm.format_interval(now - self._started_at)}]")
+        elif self._bar_class:  # a terminal or a notebook
             self._draw_bar(self._bar_class, label, fraction, now)
         else:
             percentage = "" if fraction is None else f"{fraction:.0%}, "
             print(f"{label}: {percentage}{self._format_text(now)}", file=sys.stderr, flush=True)
 
+    def _open_bar(self, bar_class: type[Any], total: float | None) -> None:
+        """Create the tqdm bar, unless it exists."""
+        with bar_class.get_lock():
+            if self._bar is None:
+                self._bar = bar_class(total=total, leave=False, dynamic_ncols=True, bar_format="{desc}")
+
+    def _draw_step(self, message: str, clock: str = "") -> None:
+        columns = get_terminal_columns(sys.stderr) or DEFAULT_COLUMNS
+        max_chars = max(columns - 1 - len(clock), MIN_NAME_CHARS)  # tqdm leaves the last column free
+        self._open_bar(tqdm, 1.0)
+        self._bar.bar_format = _escape_braces(shorten_middle(message, max_chars)) + clock
+        self._bar.refresh()
+
     def _draw_bar(self, bar_class: type[Any], label: str, fraction: float | None, now: float) -> None:
-        """Draw the progress bar, creating it on first use. `fraction` is None if the number of videos is unknown."""
-        if self._bar is None:
-            total = None if fraction is None else 1.0
-            self._bar = bar_class(total=total, leave=False, dynamic_ncols=True, bar_format="{desc}")
+        """Draw the progress bar. `fraction` is None if the number of videos is unknown."""
+        self._open_bar(bar_class, None if fraction is None else 1.0)
         max_columns = None
         # In a notebook, `ncols` is not an integer.
         if isinstance(self._bar.ncols, int) and self._bar.ncols < FULL_TEXT_COLUMNS:
@@ -201,12 +232,15 @@ def _choose_bar_class() -> type[Any] | None:
             warnings.simplefilter("ignore", TqdmWarning)  # without ipywidgets, it falls back to a text bar
             from tqdm.auto import tqdm as notebook_tqdm
         return notebook_tqdm
-    if not sys.stderr.isatty():
-        return None
-    try:
-        return tqdm if os.get_terminal_size(sys.stderr.fileno()).columns > 0 else None
-    except (OSError, ValueError):  # a console without a file descriptor, such as an IDE's
-        return tqdm
+    return None if get_terminal_columns(sys.stderr) is None else tqdm
+
+
+@contextmanager
+def progress_bar_hidden() -> Iterator[None]:
+    """Clear the progress bar while the block prints to standard error or standard output."""
+    # Acquire tqdm's lock here. If Ctrl-C arrives while tqdm acquires the lock itself, tqdm raises an unrelated error.
+    with cast(Any, tqdm).get_lock(), tqdm.external_write_mode(file=sys.stderr, nolock=True):
+        yield
 
 
 def _escape_braces(text: str) -> str:
@@ -219,8 +253,3 @@ def describe_worker_devices(devices: Collection[str]) -> str:
         return next(iter(devices))
     counts = Counter(device.partition(" (")[0] for device in devices)
     return " + ".join(f"{count} × {name}" if count > 1 else name for name, count in counts.items())
-
-
-def shorten_middle(name: str, max_chars: int) -> str:
-    half = (max_chars - 1) // 2
-    return name if len(name) <= max_chars else f"{name[:half]}…{name[-half:]}"

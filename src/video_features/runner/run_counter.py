@@ -9,7 +9,7 @@ from typing import Any
 
 from .._utils.hints import render
 from ..errors import escape_unprintable, failure_category, pluralize
-from ..messages import to_message
+from ..messages import Message, to_message
 from ..results import NOT_APPLICABLE, Outcome, format_realtime_factor
 from ..storage.paths.locations import Location, display_location
 
@@ -44,7 +44,7 @@ class RunCounter:
         self._root = root
         self.statuses: Counter[str] = Counter()
         self._failures: Counter[str] = Counter()  # by cause
-        self._examples: dict[str, str] = {}  # one failed video for each cause
+        self._examples: dict[str, tuple[str, str]] = {}  # for each cause, the location and reason of one failed video
         self._changes: Counter[str] = Counter()  # the number of videos that are new, moved, changed and so on
         self._latest_change = ""  # the change already counted for the current video
         self._num_steps = 0
@@ -73,7 +73,7 @@ class RunCounter:
         if outcome.status == "failed":
             category = failure_category(outcome.reason, outcome.location)
             self._failures[category] += 1
-            self._examples.setdefault(category, outcome.location)
+            self._examples.setdefault(category, (outcome.location, outcome.reason))
 
     def finish(self, missing: int | None = None, pruned: int = 0) -> None:
         """Mark the run as complete, and correct the total, which may have included duplicate inputs."""
@@ -130,30 +130,45 @@ class RunCounter:
             return "an unknown number left"
         return f"{self.as_json()['left']} of {self._total} left"
 
-    def lines(self) -> Iterator[str]:
-        """Yield the final summary: a line with the counts, speed and output folder, then the failures by cause."""
-        counts = self.counts()
-        if self._num_features > 1:
-            counts += f" ({self._num_features} features of each video)"
+    def lines(self, *, with_hints: bool = False) -> Iterator[str]:
+        """Yield the final summary: a line with the counts, speed and output folder, then the `details`."""
+        counts = self.describe_counts()
         where = f", in {escape_unprintable(display_location(self._root))}" if self._root is not None else ""
         if self.statuses["done"]:
-            elapsed = max(time.monotonic() - self._began, 1e-3)  # Windows' clock is coarse
-            steps = pluralize(self._num_steps, "time step")
-            video = f" from {format_duration(self._video_seconds)} of video" if self._video_seconds else ""
-            speed = f" ({format_realtime_factor(self._video_seconds, elapsed)})" if self._video_seconds else ""
-            yield f"{counts}: {steps}{video} in {format_duration(elapsed)}{speed}{where}"
+            yield f"{counts}: {self.describe_work()}{where}"
         elif self.statuses["skipped"]:
             yield f"{counts}: nothing new{where}"
         else:
             yield counts
+        yield from self.details(with_hints=with_hints)
+
+    def describe_counts(self) -> str:
+        if self._num_features > 1:
+            return f"{self.counts()} ({self._num_features} features of each video)"
+        return self.counts()
+
+    def describe_work(self) -> str:
+        """Return `15 time steps from 15.3 s of video in 4.0 s (×3.8 real time)`."""
+        elapsed = max(time.monotonic() - self._began, 1e-3)  # Windows' clock is coarse
+        steps = pluralize(self._num_steps, "time step")
+        video = f" from {format_duration(self._video_seconds)} of video" if self._video_seconds else ""
+        speed = f" ({format_realtime_factor(self._video_seconds, elapsed)})" if self._video_seconds else ""
+        return f"{steps}{video} in {format_duration(elapsed)}{speed}"
+
+    def details(self, *, with_hints: bool = False) -> Iterator[str]:
+        """Yield the changes of the videos, and the failures by cause.
+
+        Use `with_hints` if the user has not seen each failed video's own message, which has the hints.
+        """
         # List how many videos are new, moved or changed, except in a first run, where all are new.
         is_first_run = self._changes.total() == self._changes["new"] and not self.statuses["skipped"]
         if self._root is not None and self._changes.total() and not is_first_run:
             yield describe_changes(self._changes)
         for category, count in self._failures.most_common():
-            # Omit the hints, which each failed video's own message already shows.
-            cause = render(to_message(category).cause)
-            yield escape_unprintable(f"{count:8} failed: {cause} (e.g. {self._examples[category]})")
+            location, reason = self._examples[category]
+            hints = to_message(reason).hints if with_hints else ()
+            line = Message("{:8} failed: {} (e.g. {})", count, to_message(category).cause, location, hints=hints)
+            yield escape_unprintable(render(line))
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:

@@ -15,6 +15,7 @@ from typing import Any
 
 from tqdm import tqdm
 
+from .._utils.text_tables import MAX_LABEL_CHARS, shorten_middle
 from ..errors import WeightsError
 from ..storage.atomic_write import atomic_replace, remove_file
 from ..storage.http.connection import get_proxies, is_certificate_error, ssl_context
@@ -158,7 +159,16 @@ def _write_response(response: Any, part: Path, offset: int, total: int | None) -
     """Write a response to `part` from `offset` on. Show a progress bar or, without a terminal, log the progress."""
     with (
         part.open("ab" if offset else "wb") as file,
-        tqdm(total=total, initial=offset, unit="B", unit_scale=True, desc=part.stem, disable=None) as bar,
+        tqdm(
+            total=total,
+            initial=offset,
+            unit="B",
+            unit_scale=True,
+            desc=shorten_middle(part.stem, MAX_LABEL_CHARS),
+            leave=False,
+            dynamic_ncols=True,
+            disable=None,
+        ) as bar,
     ):
         logged_at = time.monotonic()
         while block := response.read1(BLOCK_BYTES):  # `read` would lose a partial block on a reset

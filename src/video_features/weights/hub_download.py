@@ -7,14 +7,18 @@ download is preceded by a metadata request, which fails fast.
 from __future__ import annotations
 
 import errno
+import inspect
 import logging
 import os
+import re
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
+from typing import Any
 
+from .._utils.text_tables import MAX_LABEL_CHARS, shorten_middle
 from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
@@ -187,8 +191,23 @@ def download_hub_file(repository: str, filename: str, revision: str | None = Non
 
     log.debug("Requesting %s of %s at %s from the Hub", filename, repository, revision or "main")
     download = partial(hf_hub_download, repository, filename, revision=revision)
+    if "tqdm_class" in inspect.signature(hf_hub_download).parameters:  # older versions lack it
+        download = partial(download, tqdm_class=_create_bar_class())
     with _explaining_gate(repository), _locking_download(repository, filename):
         return Path(call_hub_with_retries(download, is_download=True))
+
+
+def _create_bar_class() -> type[Any]:
+    """Return the library's progress bar with a short label. Its own label, the end of a URL, displaces the bar."""
+    from huggingface_hub.utils.tqdm import tqdm
+
+    class DownloadBar(tqdm):
+        def __init__(self, *arguments: Any, desc: str = "", **options: Any) -> None:
+            label = re.split("/|: ", desc)[-1]  # the file name, or a phase such as "downloading bytes"
+            options |= {"leave": False, "dynamic_ncols": True, "position": None}  # below a run's progress line
+            super().__init__(*arguments, desc=shorten_middle(label, MAX_LABEL_CHARS), **options)  # type: ignore[no-untyped-call]
+
+    return DownloadBar
 
 
 @contextmanager

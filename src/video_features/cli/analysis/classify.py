@@ -117,14 +117,15 @@ def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
     """Train a classifier on the features in FOLDER, cross-validate it, and predict labels for unlabeled videos.
 
     \b
-    Evaluate every feature in the folder, and predict with the most accurate feature:
-      video-features classify features/ --labels labels.csv -o predicted.csv
-    Detect events, with unlabeled time as the background class, then apply the classifier to new videos:
-      video-features classify features/ --labels events.csv --background none --save-classifier events.safetensors
-      video-features classify new/ --classifier events.safetensors -o predicted.csv
-    Train on data/train/CLASS/ and evaluate on data/test/CLASS/, or evaluate a saved classifier:
-      video-features classify features/ --labels data/
-      video-features classify new/ --classifier events.safetensors --labels held_out.csv
+    Evaluate every feature in the folder, and predict with the most accurate:
+      video-features classify run/ --labels labels.csv -o predicted.csv
+    Detect events, with unlabeled time as the background class:
+      video-features classify run/ --labels events.csv --background none
+    Train on data/train/CLASS/, evaluate on data/test/CLASS/, and save:
+      video-features classify run --labels data --save-classifier c.safetensors
+    Apply a saved classifier to new videos, or evaluate it:
+      video-features classify new/ --classifier c.safetensors -o predicted.csv
+      video-features classify new/ --classifier c.safetensors --labels test.csv
 
     This command requires the classify extra. Without it, the command prints how to install it.
     """

@@ -62,7 +62,7 @@ def compare(as_json: bool, **options: Any) -> None:
     save a summary, or to compute metrics that need no reference.
 
     \b
-    Compute FVD between two folders of videos (for audio, use the recipe fad-vggish):
+    Compute FVD between two folders of videos (for audio, use fad-vggish):
       video-features extract --recipe fvd real/ -o features/real
       video-features extract --recipe fvd generated/ -o features/generated
       video-features compare features/real features/generated
@@ -75,7 +75,8 @@ def compare(as_json: bool, **options: Any) -> None:
       per_video        fd of each video, to find outliers
     Other metrics (higher is better; only prdc needs a reference):
       prdc             precision, recall, density and coverage
-      clip_score       similarity of frames to the prompts in --texts; for audio, clap_score
+      clip_score       similarity of frames to the prompts in --texts
+      clap_score       the same for audio
       consistency      temporal consistency within each video
       inception_score  confidence and diversity of the predicted classes
     """

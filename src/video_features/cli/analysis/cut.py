@@ -18,7 +18,7 @@ from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, handle_errors
 from ..hidden_aliases import AliasedOption
 from ..runs.option_groups import PRECUT_HELP, column_map_option
-from ..runs.run_job import progress_bar_hidden
+from ..runs.terminal_display import is_brief
 
 if TYPE_CHECKING:
     from ...cutting.clip import Clip
@@ -142,7 +142,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
 
     from ...cutting.report import format_counts
     from ...runner.engines.base import Observer
-    from ...runner.progress import ProgressObserver
+    from ...runner.progress import ProgressObserver, progress_bar_hidden
 
     began = time.monotonic()
     observer = Observer() if as_json or quiet else ProgressObserver(job.num_sources, began)
@@ -152,7 +152,7 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
             for _, clip in outcomes:
                 clips.append(clip)
                 with progress_bar_hidden():
-                    _print_clip(clip, as_json=as_json, quiet=quiet)
+                    _print_clip(clip, as_json=as_json, quiet=quiet or (is_brief() and clip.file is not None))
     except KeyboardInterrupt:
         left = f"{len(job.rows) - len(clips)} of {len(job.rows)} left"
         text = f"interrupted: {format_counts(clips)}, {left}; no file is half-written. Rerun the command to continue"
@@ -162,6 +162,8 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
         click.echo(_to_json("summary", job, clips), err=True)
     elif not quiet:
         click.echo(_summarize(job, clips, time.monotonic() - began), err=True)
+        if is_brief():
+            _print_example(clips)
     return EXIT_FAILED if any(clip.status == "failed" for clip in clips) else EXIT_OK
 
 
@@ -174,6 +176,18 @@ def _print_clip(clip: Clip, *, as_json: bool, quiet: bool) -> None:
         click.secho(describe_clip(clip), fg="red", err=True)
     elif not quiet:
         click.secho(describe_clip(clip), err=True)
+
+
+def _print_example(clips: Sequence[Clip]) -> None:
+    """Print the first new clip, or else the first that already existed."""
+    from ...cutting.report import describe_clip_file
+
+    saved = [clip for clip in clips if clip.file is not None]
+    new = [clip for clip in saved if clip.status == "done"]
+    if saved:
+        title = "Saved" if new else "Already saved"
+        click.echo(f"{title}:" if len(saved) == 1 else f"{title}, for example:", err=True)
+        click.echo(f"  {describe_clip_file((new or saved)[0])}", err=True)
 
 
 def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:

@@ -49,7 +49,7 @@ def embed_text(
     """Embed TEXTS with the text encoder of FEATURE, and save them as a .npy file with one row per text.
 
     \b
-    The model must embed text in the same space as video or audio, as CLIP and CLAP do:
+    The model needs a text encoder, as CLIP and CLAP have:
       video-features embed-text clip "a dog jumps over a fence" --normalize
       video-features embed-text clap "rain" "applause" -o sounds.npy
     """

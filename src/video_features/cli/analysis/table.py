@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..._utils.strict_json import dump_json
-from ..._utils.text_tables import UNLIMITED_WIDTH, format_table
+from ..._utils.text_tables import format_full_table
 from ...errors import escape_unprintable, pluralize
 from ...storage.paths.locations import display_location
 from .. import completion
@@ -71,16 +71,18 @@ def table(as_json: bool, **options: Any) -> None:
     """Build a table from the features in FOLDER, with one row per video, shot, segment or time step.
 
     \b
-    Run without -o to see each column's percentiles, then choose thresholds and save the matching rows:
+    See each column's percentiles, then save the rows within your thresholds:
       video-features extract shots,quality footage/ -o run
       video-features table run --per shot
-      video-features table run --per shot --where "seconds > 2 and object_motion > 0.01" -o keep.csv
+      video-features table run --per shot --where "seconds > 2" -o keep.csv
       video-features cut keep.csv -o clips/
 
     \b
-    Besides path, start_seconds and end_seconds, the columns depend on the features and options used:
-      always          seconds, width, height, fps, source_seconds
-      quality         camera_motion, object_motion, sharpness, brightness, contrast, borders, frozen, loudness
+    The columns depend on the features and options used:
+      always          path, start_seconds, end_seconds, seconds,
+                      width, height, fps, source_seconds
+      quality         camera_motion, object_motion, sharpness, brightness,
+                      contrast, borders, frozen, loudness
       --show-pred     prediction, probability
       speech          transcript
       your model      one column for each output that is a scalar per time step
@@ -133,7 +135,7 @@ def _describe_columns(columns: dict[str, dict[str, Any]]) -> Iterator[str]:
     numeric = {name: values for name, values in columns.items() if "count" in values}
     lines = [[escape_unprintable(name), *map(_format_number, values.values())] for name, values in numeric.items()]
     statistics = next(iter(numeric.values()), ())  # count, min, p5 and so on: the same keys for every column
-    yield from format_table(["column", *statistics], lines, UNLIMITED_WIDTH)
+    yield format_full_table(["column", *statistics], lines)
     for name, values in columns.items():
         if name not in numeric:
             common = ", ".join(f"{_shorten(text)!r} ({count})" for text, count in values["most_common"].items())

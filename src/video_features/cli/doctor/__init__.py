@@ -10,6 +10,7 @@ import click
 from ..._utils.hints import render
 from ..._utils.logs import log_traceback
 from ..._utils.signals import raise_on_interrupt
+from ..._utils.text_tables import fit_paragraphs
 from ...errors import SettingsError, error_message
 from ...models import lookup, registry
 from ...models.custom.arguments import open_features
@@ -85,7 +86,11 @@ def _report_environment() -> None:
     from .environment import describe_environment
 
     for topic, description in describe_environment():
-        click.echo(f"{topic:14}{description}")
+        _print_row(topic, description)
+
+
+def _print_row(topic: str, description: str) -> None:
+    click.echo(fit_paragraphs(f"{topic:13} {description}", hanging=14))
 
 
 def _report_model(name: str, selection: lookup.Selection, settings: dict[str, str]) -> bool:
@@ -103,9 +108,9 @@ def _report_model(name: str, selection: lookup.Selection, settings: dict[str, st
         return False
     if report.failures:
         click.secho(sanitize_message(f"{name:13} FAILED: {'. '.join(report.failures)}"), fg="red")
-        click.echo(f"{'':14}{report.summary}")
+        _print_row("", report.summary)
     else:
-        click.echo(f"{name:13} ok: {report.summary}")
+        _print_row(name, f"ok: {report.summary}")
     for line in report.details:
-        click.echo(f"{'':14}{line}")
+        _print_row("", line)
     return not report.failures

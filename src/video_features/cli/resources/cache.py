@@ -41,7 +41,7 @@ def cache(context: click.Context) -> None:
     if rows:
         click.echo("\n".join(format_table(["FOLDER", "SIZE", "CONTENTS"], rows)))
     limit = format_gigabytes(get_cache_limit())
-    click.echo(f"Limit for converted models and text embeddings: {limit} ({CACHE_LIMIT_VARIABLE})")
+    click.echo(f"Limit for converted models and texts: {limit} ({CACHE_LIMIT_VARIABLE})")
 
 
 @cache.command()

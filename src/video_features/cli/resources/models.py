@@ -6,6 +6,7 @@ from functools import partial
 
 import click
 
+from ..._utils.text_tables import fit_paragraphs
 from ...errors import SettingsError
 from ...model_info.model_catalog import WELL_KNOWN
 from ...models import lookup, registry
@@ -14,9 +15,10 @@ from ..completion import complete_feature
 FOOTER = """
 Run one:          video-features extract NAME PATH…
 More models:      video-features models FEATURE
+
 NAME can also be any of those models, a Hugging Face repository (facebook/dinov2-small) or a checkpoint folder.
-For a gated model, accept its license at https://huggingface.co/MODEL, then run: hf auth login
-Sizes are approximate. hf_*, embeddinggemma and pe_av need the extra [transformers].\
+For a gated model, accept its license at https://huggingface.co/MODEL, then run `hf auth login`.
+Sizes are approximate. Hugging Face models, such as siglip and dinov2, need the extra [transformers].\
 """
 
 
@@ -30,7 +32,7 @@ def models(feature: str | None, containing: str) -> None:
     """
     if feature is None:
         click.echo(registry.format_overview(style_heading=partial(click.style, bold=True)))
-        click.echo(FOOTER)
+        click.echo(fit_paragraphs(FOOTER))
         return
     # The argument is a model's short name, so use it to filter the models of its feature.
     if feature in WELL_KNOWN and feature not in registry.names():

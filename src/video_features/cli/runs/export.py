@@ -31,15 +31,23 @@ class _FormatChoice(click.Choice):  # type: ignore[type-arg]  # generic only sin
         return list_convert_formats()
 
 
+class _FormatOption(AliasedOption):
+    """Lists the formats in the option's description, which is wrapped, unlike a list of choices."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        self.help = f"The target format: {', '.join(list_convert_formats())}."
+        return super().get_help_record(ctx)
+
+
 @click.command(short_help="Convert extracted features to another format.")
 @folder_argument
 @click.option(
     "--format",
-    cls=AliasedOption,
+    cls=_FormatOption,
     aliases=("--to",),
     required=True,
     type=_FormatChoice(),
-    help="The target format.",
+    metavar="FORMAT",
 )
 @click.option(
     "-o",
@@ -68,9 +76,10 @@ def convert(folder: str, format: str, output: str | None, per: Per | None, overw
     \b
     Dataset formats, such as parquet, store many videos per file:
       video-features convert output --format parquet
-    srt and vtt are subtitles from the outputs of `extract speech`, named after each video:
+    srt and vtt are subtitles from `extract speech`, named after each video:
       video-features convert output --format srt -o videos
-    csv and json are tables of shots, sentences and words, which `extract --from-list` and `cut` can read.
+    csv and json are tables of shots, sentences and words, which
+    `extract --from-list` and `cut` can read.
     edl and otio are shot lists for video editors.
 
     Conversions are resumable. Outputs of v-iashin/video_features can be converted too.

@@ -116,7 +116,7 @@ def extract() -> None:
       video-features extract siglip,vggish videos/ -r --format parquet
       video-features extract siglip,dinov2 videos/ --siglip.fps 1 --dinov2.fps 2
       video-features extract facebook/dinov2-small frames/ --source-fps 25
-      video-features extract clip,resnet *.mp4 --clip.model RN50 --resnet.batch-size 32
+      video-features extract clip,resnet *.mp4 --clip.model RN50
       video-features extract --recipe thumos14-i3d *.mp4
 
     FEATURE is one of the features below, or a model: a name from `video-features models`, a timm model, a Hugging

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, nullcontext
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING
 
 import click
 
@@ -18,16 +17,20 @@ from ..._utils.signals import EXIT_INTERRUPTED
 from ..._utils.strict_json import dump_json
 from ...errors import VideoFeaturesError, escape_unprintable, failure_category
 from ...inputs.similar_files import FileSuggester
-from ...messages import to_message
+from ...messages import Message, to_message
 from ...results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
 from ...results.selectors import format_output_title
 from ...runner.request import Request
 from ...runner.run_counter import RunCounter, describe_changes, format_duration
 from ...storage.paths.locations import display_location
 from ..error_handling import EXIT_FAILED, EXIT_OK, TRACEBACK_HINT
+from .setting_advice import SettingAdvice
+from .terminal_display import is_brief, showing_steps
 
 if TYPE_CHECKING:
     from ...runner.dry_run import Plan
+    from ...runner.job import Job
+    from ...runner.progress import ProgressObserver
 
 # {key in the JSON output of --profile: name in its text output}
 ACTIVITY_NAMES = {"network": "model inference", "loading networks": "loading models"}
@@ -36,31 +39,56 @@ ACTIVITY_NAMES = {"network": "model inference", "loading networks": "loading mod
 def run_and_report(
     request: Request, *, as_json: bool = False, profile: bool = False, quiet: bool = False, with_logits: bool = False
 ) -> int:
-    """Run a request, printing each outcome and a summary, and return the exit status.
+    """Run a request, printing its outcomes and a summary, and return the exit status.
 
-    Predictions go to standard output, and status lines to standard error. `with_logits` prints predictions in the
-    reference tool's format: one table per time step.
+    Predictions go to standard output, and status lines to standard error. In a terminal, only failed videos get a line.
+    `with_logits` prints predictions in the reference tool's format: one table per time step.
     """
     from ...runner.job import Job
 
     began = time.monotonic()
-    # Creating the job prints the first line of output. Do it before the slow imports, so that the line appears quickly.
-    job = Job(request, checks_paths=True)
-    job.suggest_tensor_cores()
-    from tqdm import tqdm
+    has_progress_line = is_brief() and not as_json and not quiet
+    with SettingAdvice(request) as advice, showing_steps(began) if has_progress_line else nullcontext() as progress:
+        job = Job(request, checks_paths=True)
+        job.suggest_tensor_cores()
+        return _run_job(
+            job, began, progress, advice, as_json=as_json, profile=profile, quiet=quiet, with_logits=with_logits
+        )
+
+
+def _run_job(
+    job: Job,
+    began: float,
+    progress: ProgressObserver | None,
+    advice: SettingAdvice,
+    *,
+    as_json: bool,
+    profile: bool,
+    quiet: bool,
+    with_logits: bool,
+) -> int:
+    """Run a prepared job. `progress` is given if it replaces the lines per video."""
+    # These slow imports follow the creation of the job, which prints the first line of output.
     from tqdm.contrib.logging import logging_redirect_tqdm
 
     from ...runner.engines.base import Observer
     from ...runner.progress import ProgressObserver
 
     summary = RunCounter(job.total, len(job.names), began, job.root)
-    observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
-    printer = OutcomePrinter(quiet=quiet, with_speed=summary.is_single, with_logits=with_logits)
+    examples = OutcomeExamples()
+    if progress is not None:
+        progress.start(job.total, job.suggest_fast)
+        observer: Observer = progress
+    else:
+        observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
+    printer = OutcomePrinter(quiet=quiet or progress is not None, with_speed=summary.is_single, with_logits=with_logits)
     try:
-        with logging_redirect_tqdm(tqdm_class=tqdm):
+        with logging_redirect_tqdm(), closing(observer):
             pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
             for outcome in job.outcomes(observer):
                 summary.add(outcome)
+                if progress is not None:
+                    examples.add(outcome)
                 pending.append(outcome)
                 if len(pending) == len(job.names):
                     _report_video(pending, printer, as_json=as_json)
@@ -77,14 +105,63 @@ def run_and_report(
         raise
     printer.flush()
     summary.finish(job.num_missing, job.num_pruned)
-    if as_json or (summary.has_news and not quiet):
+    if progress is not None and (summary.has_news or not summary.has_failures):
+        click.echo("\n".join(_iter_brief_summary(job, summary, examples)), err=True)
+    elif as_json or (summary.has_news and not quiet):
         _print_summary("\n".join(summary.lines()), summary, as_json, "summary")
+    if summary.statuses["done"] and not as_json and not quiet:
+        advice.print_cost()
     if profile:
         _print_profile(observer.seconds, as_json)
     return EXIT_FAILED if summary.has_failures else EXIT_OK
 
 
+class OutcomeExamples:
+    """Collects what a summary must show if the videos have no lines of their own.
+
+    Attributes:
+        saved: For each extractor, its first new output, or else its first skipped one.
+    """
+
+    def __init__(self) -> None:
+        self.saved: dict[str, Outcome] = {}
+        self._remarks: Counter[tuple[str, str]] = Counter()  # by status and reason
+        self._locations: dict[tuple[str, str], str] = {}  # one video for each remark
+
+    def add(self, outcome: Outcome) -> None:
+        if outcome.files and outcome.status in ("done", "skipped"):
+            example = self.saved.setdefault(outcome.extractor_name, outcome)
+            if example.status == "skipped" and outcome.status == "done":
+                self.saved[outcome.extractor_name] = outcome
+        has_advice = outcome.status == "skipped" and isinstance(outcome.reason, Message) and bool(outcome.reason.hints)
+        if has_advice or outcome.status == NOT_APPLICABLE:
+            remark = outcome.status, failure_category(outcome.reason, outcome.location)
+            self._remarks[remark] += 1
+            self._locations.setdefault(remark, outcome.location)
+
+    def iter_remarks(self) -> Iterator[str]:
+        for (status, reason), count in self._remarks.most_common():
+            line = Message("{:8} {}: {} (e.g. {})", count, status, reason, self._locations[status, reason])
+            yield escape_unprintable(render(line))
+
+
+def _iter_brief_summary(job: Job, summary: RunCounter, examples: OutcomeExamples) -> Iterator[str]:
+    """Yield the summary for a terminal: short lines, with an example of each extractor's saved files."""
+    yield summary.describe_counts()
+    yield from examples.iter_remarks()
+    yield from summary.details()
+    if summary.statuses["done"]:
+        yield summary.describe_work()
+    if examples.saved:
+        title = "Saved" if summary.statuses["done"] else "Already saved"
+        yield f"{title}:" if job.total == 1 else f"{title}, for example:"
+    for outcome in examples.saved.values():
+        yield f"  {_describe_outputs(replace(outcome, files=job.locate_files(outcome)))}"
+
+
 def _report_video(outcomes: Sequence[Outcome], printer: OutcomePrinter, *, as_json: bool) -> None:
+    from ...runner.progress import progress_bar_hidden  # keeps --help fast
+
     if as_json:
         for outcome in outcomes:
             click.echo(dump_json({"event": "outcome", **outcome.as_json()}), err=True)
@@ -188,16 +265,6 @@ def print_outcome(outcome: Outcome, *, quiet: bool = False, with_speed: bool = T
             click.echo("\n  ".join([title, *format_predictions(steps)]))
 
 
-@contextmanager
-def progress_bar_hidden() -> Iterator[None]:
-    """Clear the progress bar while the block prints to standard error."""
-    from tqdm import tqdm
-
-    # Acquire tqdm's lock here. If Ctrl-C arrives while tqdm acquires the lock itself, tqdm raises an unrelated error.
-    with cast(Any, tqdm).get_lock(), tqdm.external_write_mode(file=sys.stderr, nolock=True):
-        yield
-
-
 def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
     """Merge a video's outcomes that failed, or were not applicable, for the same reason."""
     merged: dict[tuple[str, ...], Outcome] = {}
@@ -229,7 +296,15 @@ def _print_profile(seconds: Mapping[str, float], as_json: bool) -> None:
 
 
 def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
-    """Return a line such as `done: a.mp4: clip (10, 512) → output/clip/a_clip.npy (1.2 s)`."""
+    """Return a line such as `done: a.mp4: clip (10, 512) → output/clip/a_clip.npy (10.0 s of video)`."""
+    remark = render(outcome.reason)
+    if outcome.status == "done" and not outcome.reason:
+        remark = _format_speed(outcome) if with_speed else f"{format_duration(outcome.video_seconds)} of video"
+    return f"{outcome.status}: {escape_unprintable(outcome.location)}: {_describe_outputs(outcome)} ({remark})"
+
+
+def _describe_outputs(outcome: Outcome) -> str:
+    """Return `clip (10, 512) → output/clip/a_clip.npy`."""
     assert outcome.features is not None
     name, feature = outcome.extractor_name, outcome.feature
     outputs = []
@@ -240,17 +315,15 @@ def _format_outcome(outcome: Outcome, *, with_speed: bool) -> str:
     previews = (path for path in outcome.files if str(path).endswith(".mp4"))
     files = [*outcome.files[:1], *previews]  # show only the first output file, and any preview videos
     where = f" → {' and '.join(map(display_location, files))}" if files else ""
-    remark = render(outcome.reason)
-    if outcome.status == "done" and not outcome.reason:
-        remark = _format_speed(outcome) if with_speed else f"{format_duration(outcome.video_seconds)} of video"
-    return f"{outcome.status}: {escape_unprintable(outcome.location)}: {shapes}{escape_unprintable(where)} ({remark})"
+    return shapes + escape_unprintable(where)
 
 
 def _format_speed(outcome: Outcome) -> str:
-    elapsed = f"{outcome.elapsed_seconds:.1f} s"
+    elapsed = f"in {format_duration(outcome.elapsed_seconds)}"
     if not outcome.video_seconds or not outcome.elapsed_seconds:
         return elapsed
-    return f"{elapsed}, {format_realtime_factor(outcome.video_seconds, outcome.elapsed_seconds)}"
+    speed = format_realtime_factor(outcome.video_seconds, outcome.elapsed_seconds)
+    return f"{format_duration(outcome.video_seconds)} of video {elapsed}, {speed}"
 
 
 def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from ..._utils.plugins import warn_shadowed_builtin
+from ..._utils.text_tables import fit_paragraphs
 from ...errors import SettingsError, one_line_message, short_repr
 from ...messages import Hint, Message
 from ...storage.paths.locations import absolute_path
@@ -149,8 +150,8 @@ def describe_recipe(recipe: Recipe) -> str:
         f"Files, in OUTPUT/{recipe.name}/": files,
         **{name.capitalize(): getattr(recipe, name) for name in PROSE_KEYS if name != "about"},
     }
-    texts = [f"{title}:\n{textwrap.indent(_wrap(text), '  ')}" for title, text in sections.items() if text]
-    return "\n\n".join([f"{recipe.name}: {recipe.about}".removesuffix(": "), *texts])
+    texts = [f"{title}:\n{_wrap(text)}" for title, text in sections.items() if text]
+    return "\n\n".join([fit_paragraphs(f"{recipe.name}: {recipe.about}".removesuffix(": ")), *texts])
 
 
 def _format_value(value: Any) -> str:
@@ -170,9 +171,7 @@ def _describe_arrays(file: BenchmarkFile) -> str:
 
 
 def _wrap(text: str) -> str:
-    return "\n".join(
-        textwrap.fill(line, 110, break_long_words=False, break_on_hyphens=False) for line in text.split("\n")
-    )
+    return fit_paragraphs(textwrap.indent(text, "  "), hanging=2, max_width=112)
 
 
 def _read_recipe(path: Path) -> Recipe:
