@@ -118,7 +118,8 @@ def test_one_video_needs_no_summary(video: Path, tmp_path: Path) -> None:
     ).stderr.splitlines()
     file = tmp_path / "out" / "colour" / "a_colour.npy"
     assert re.fullmatch(
-        re.escape(f"done: {video}: colour (5, 5) → {file}") + r" \(\d+\.\d s, ×[\d.]+ real time\)", line
+        re.escape(f"done: {video}: colour (5, 5) → {file}") + r" \(0.2 s of video in \d+\.\d s, ×[\d.]+ real time\)",
+        line,
     ), line
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from support.mocks.terminal import Terminal
 from video_features import Video
+from video_features._utils.text_tables import shorten_middle
 from video_features.inputs.tasks import Task
 from video_features.results import Outcome
 from video_features.runner import progress
@@ -159,6 +160,19 @@ def test_a_terminal_shows_one_bar_that_fits(
     assert file.getvalue().split("\r")[-2].strip() == "", "the bar is removed at the end"
 
 
+def test_a_step_replaces_the_bar_until_the_run_advances(clock: Clock, terminal: Callable[[int], Terminal]) -> None:
+    file = terminal(40)
+    observer = ProgressObserver(2)
+    observer.show_step("Converting {a model} with a long name (first run only)")
+    clock.now += 5.0
+    observer.progress("cpu", A, 0.0, 10.0)
+    assert file.getvalue().split("\r")[-1].rstrip() == "Converting {a m…first run only) [00:05]"
+    clock.now += 5.0
+    observer.progress("cpu", A, 1.0, 10.0)
+    assert "5%|" in file.getvalue().split("\r")[-1] and "\n" not in file.getvalue()
+    observer.close()
+
+
 def test_a_terminal_of_unknown_size_gets_lines(clock: Clock, terminal: Callable[[int], Terminal]) -> None:
     file = terminal(0)  # as in `script` or a container without a window
     ProgressObserver(1).waiting()
@@ -188,8 +202,8 @@ def test_notebook_without_ipywidgets_gets_a_text_bar(
 
 
 def test_a_long_name_is_shortened_in_the_middle() -> None:
-    assert progress.shorten_middle("short.mp4", 9) == "short.mp4"
-    assert progress.shorten_middle("holiday_0001.mp4", 11) == "holid…1.mp4"
+    assert shorten_middle("short.mp4", 9) == "short.mp4"
+    assert shorten_middle("holiday_0001.mp4", 11) == "holid…1.mp4"
 
 
 def test_percentage_is_100_only_at_the_end(clock: Clock, capsys: pytest.CaptureFixture[str]) -> None:

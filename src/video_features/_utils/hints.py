@@ -146,6 +146,11 @@ def _to_plain(value: Any, spellings: Mapping[str, str]) -> Any:
     return str(value) if isinstance(value, str) else value
 
 
+def is_command_running() -> bool:
+    """Return whether messages are for the command line, where a Python function is no remedy."""
+    return _running is not None
+
+
 def can_follow(hint: Hint) -> bool:
     """Return whether the running command has the options that a hint suggests. Always True in the Python API."""
     return _running is None or hint.can_follow(_running.spell)

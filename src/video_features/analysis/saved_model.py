@@ -9,6 +9,7 @@ from ..errors import SettingsError
 from ..models._library_folders import CONFIG_FILES, find_library_folder
 from ..models.registry import family, names
 from ..outputs.provenance import Provenance
+from ..results.selectors import name_model
 from ..results.vectors import SHOTS, SPEECH
 from ..settings.shared import Group, is_shared, list_settings
 from ..weights import Weights
@@ -37,7 +38,8 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
         folder = find_library_folder(provenance.feature, settings.get("model_name", ""))
         if folder is not None and folder.hash_config() != provenance.settings["configuration"]:
             raise SettingsError(
-                f"{folder.config_path} has changed since the {provenance.model_label} features were extracted"
+                f"{folder.config_path} has changed since the {name_model(provenance.model_label)} features "
+                "were extracted"
             )
     return settings
 
@@ -52,7 +54,9 @@ def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:
         if is_local_file:
             path = Path(weights.file)
             if verify_weights(path, Weights(path=path)) != weights.sha256:
-                raise SettingsError(f"{path} has changed since the {provenance.model_label} features were extracted")
+                raise SettingsError(
+                    f"{path} has changed since the {name_model(provenance.model_label)} features were extracted"
+                )
             # A checkpoint may also lie in a plain folder that is named after its architecture.
             if path.parent.resolve().name == provenance.model_name and _has_model_folder(provenance):
                 settings["model_name"] = str(path.parent)

@@ -207,7 +207,7 @@ def _check_names(name: str, selection: Selection, settings: Mapping[str, Any]) -
         if key.removeprefix(f"{name}.") not in names:
             keys = names | IGNORED_KEYS | {CONFIG_KEY, FEATURE_TYPE_KEY, VIDEO_LIST_KEY, *PATH_KEYS}
             see = format_config_command({name: selection})
-            raise SettingsError(unknown_name_message(f"key for feature_type={feature}", key, sorted(keys), see=see))
+            raise SettingsError(unknown_name_message(f"key for feature_type={name}", key, sorted(keys), see=see))
 
 
 def _split_pair(word: str) -> tuple[str, str]:

@@ -9,7 +9,7 @@ from itertools import islice
 from pathlib import PurePath
 from typing import Any, Literal, TypeGuard
 
-from .._utils.hints import names_keywords_as_written
+from .._utils.hints import is_command_running, names_keywords_as_written
 from ..errors import MediaError, SettingsError
 from ..media import MediaSource, ReadOptions, Source, open_source
 from ..media.file_kinds import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
@@ -136,7 +136,11 @@ def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
             suffixes = {PurePath(entry.name).suffix.lower() for entry in entries}
     except (OSError, ValueError):  # not a folder
         return
-    if suffixes.isdisjoint((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES)):
-        raise MediaError(f"{os.fspath(source)}: a folder with no images in it: {hint}")
-    if not has_fps and not suffixes.isdisjoint(VIDEO_SUFFIXES):
-        raise MediaError(f"{os.fspath(source)}: a folder with videos: {hint}, or pass source_fps to read its images")
+    has_images = not suffixes.isdisjoint((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES))
+    if has_images and (has_fps or suffixes.isdisjoint(VIDEO_SUFFIXES)):
+        return
+    if is_command_running():
+        raise MediaError(f"{os.fspath(source)}: expected one video, found a folder", hints=["give a video's path"])
+    if not has_images:
+        raise MediaError(f"{os.fspath(source)}: expected one video, found a folder: {hint}")
+    raise MediaError(f"{os.fspath(source)}: a folder with videos: {hint}, or pass source_fps to read its images")

@@ -86,3 +86,8 @@ TASKS = {
 }
 ENTRIES = [entry for entries in TASKS.values() for entry in entries]
 WELL_KNOWN = {entry.name: entry for entry in ENTRIES if entry.name not in (entry.feature, entry.model)}
+
+
+def find_short_name(feature: str, model: str | None) -> str | None:
+    """Return the name that selects exactly this model, such as `siglip`, if it has one."""
+    return next((name for name, entry in WELL_KNOWN.items() if (entry.feature, entry.model) == (feature, model)), None)

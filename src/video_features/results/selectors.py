@@ -9,9 +9,10 @@ dinov2                          a well-known name: any model of its feature that
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from ..errors import escape_unprintable
-from ..model_info.model_catalog import WELL_KNOWN
+from ..model_info.model_catalog import WELL_KNOWN, find_short_name
 
 MULTI_ARCHITECTURE_FEATURES = {entry.feature for entry in WELL_KNOWN.values()}
 
@@ -36,6 +37,27 @@ def matches_selector(selector: str | None, feature: str, model: str) -> bool:
 def suggest_selector(feature: str, model: str) -> str:
     """Return the name to suggest in a hint: the feature, or the model for generic features such as hf_image."""
     return model if model and feature in MULTI_ARCHITECTURE_FEATURES else feature
+
+
+def name_model(label: str) -> str:
+    """Return what users call the model with this label: `siglip` for `hf_image google/siglip-base-patch16-224`."""
+    return name_models([label])[0]
+
+
+def name_models(labels: Iterable[str]) -> list[str]:
+    """Like `name_model` for each label, with names that select only their own model among these."""
+    models = [label.partition(" ")[::2] for label in labels]
+    names = []
+    for feature, model in models:
+        name = f"{feature} {model}".rstrip()
+        if model and feature in MULTI_ARCHITECTURE_FEATURES:
+            others = [other for other in models if other != (feature, model)]
+            for candidate in (find_short_name(feature, model) or model, model):
+                if not any(matches_selector(candidate, *other) for other in others):
+                    name = candidate
+                    break
+        names.append(name)
+    return names
 
 
 def format_model_title(name: str, model: str) -> str:

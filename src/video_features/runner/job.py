@@ -78,7 +78,7 @@ class Job:
             raise
 
     def locate_files(self, outcome: Outcome) -> tuple[Location, ...]:
-        """Return an outcome's files as they are after the run. A dataset format has packed them into a shard by then."""
+        """Return an outcome's files after the run, when a dataset format has packed them into a shard."""
         context = self.prepared.context
         if isinstance(context.sink, DatasetSink) and outcome.features is not None:
             with log_and_ignore(OutputError, log, "Cannot find the shard of %s", outcome.location):

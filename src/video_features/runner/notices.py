@@ -23,6 +23,7 @@ from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
 from .resume.mixed_settings import MixedSettingsNotice
+from .resume.reencoded_outputs import ReencodedOutputsNotice
 from .resume.update_decision import Decision, Verb
 from .run_context import RunContext
 
@@ -45,6 +46,7 @@ class RunNotices:
         self._colors = ColorNotice()
         self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
         self._mixed_settings = MixedSettingsNotice(context)
+        self._reencoded = ReencodedOutputsNotice(context)
         self._without_checkpoint = {
             name
             for name, one in context.provenance.items()
@@ -55,6 +57,7 @@ class RunNotices:
 
     def add_decision(self, decision: Decision) -> None:
         self._mixed_settings.add(decision)
+        self._reencoded.add(decision)
         for action in decision.actions.values():
             had_outputs = action.match is not None or action.damage is not None
             if had_outputs and action.verb in (Verb.EXTRACT, Verb.COPY):
@@ -63,7 +66,7 @@ class RunNotices:
     def add_outcome(self, outcome: Outcome) -> None:
         self._tails.add(outcome)
         if outcome.extractor_name in self._with_default_colors:
-            self._colors.add(outcome.location, outcome.ignored_color_matrix)
+            self._colors.add(outcome.location, outcome.ignored_color_matrix, is_saved=bool(outcome.files))
         if outcome.status == "skipped":
             self._num_kept += 1
             if outcome.extractor_name in self._without_checkpoint:
@@ -76,6 +79,7 @@ class RunNotices:
             self._tails.warn()
         if is_alone:
             self._mixed_settings.finish()
+            self._reencoded.finish()
         if self._run.overwrite and self._num_kept and not self._has_replaced and (is_alone or self._run.shard):
             self._warn_about_kept_outputs()
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any
 
-from .._utils.hints import ConfigKeys, render
+from .._utils.hints import ConfigKeys, is_command_running, render
 from .._utils.option_names import find_spellings
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting, either
@@ -158,10 +158,9 @@ class Request:
 
         tables = list_segment_tables(self.features.values())
         if not tables and not num_lists:
-            raise SettingsError(
-                Message("{column_map} needs a table"),
-                hints=[Hint("give it with {segments}, `extract --from-list` or `read_list`")],
-            )
+            video_list = Setting("file_with_video_paths") if is_command_running() else "`read_list`"
+            hint = Hint("give it with {segments} or {}", video_list)
+            raise SettingsError(Message("{column_map} needs a table"), hints=[hint])
         column_map = self.run.column_map.for_tables(len(tables) + num_lists)
         return replace(self, run=replace(self.run, column_map=column_map if tables else None)), column_map
 

@@ -166,9 +166,10 @@ class RunCounter:
             yield describe_changes(self._changes)
         for category, count in self._failures.most_common():
             location, reason = self._examples[category]
-            hints = to_message(reason).hints if with_hints else ()
-            line = Message("{:8} failed: {} (e.g. {})", count, to_message(category).cause, location, hints=hints)
-            yield escape_unprintable(render(line))
+            yield escape_unprintable(f"{count:8} failed: {render(to_message(category).cause)} (e.g. {location})")
+            if with_hints:
+                for hint in to_message(reason).hints:
+                    yield escape_unprintable(f"{'':9}{render(Message('', hints=[hint]))}")
 
 
 def describe_changes(counts: Mapping[str, int]) -> str:

@@ -13,6 +13,7 @@ from pathlib import Path
 from .._utils.legacy_names import legacy_fields
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting, either, shell_quote
+from ..model_info.model_catalog import find_short_name
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import torch_hub_folder
 from ..storage.paths.locations import NOT_UTF8, display_location, why_not_a_file
@@ -129,6 +130,9 @@ class LocalWeights:
 
 def fetch_command(feature: str, model_name: str | None) -> str:
     """Return the shell command that downloads a feature's weights."""
+    short_name = find_short_name(feature, model_name)
+    if short_name is not None:
+        return f"{FETCH_COMMAND} {short_name}"
     option = "" if model_name is None else f" --model {shell_quote(model_name)}"
     return f"{FETCH_COMMAND} {feature}{option}"
 

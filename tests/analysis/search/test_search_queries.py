@@ -270,7 +270,7 @@ def test_the_feature_that_fits_the_query_is_chosen(model: tuple[Path, Any]) -> N
     write_features(out, video, "vggish", np.eye(4), sample_rate=16_000)
     write_features(out, video, "s3d", np.eye(8), settings={"stack_size": 64})
     assert search(out, "rain") and places(search(out, image="cyan.png", top=1)) == [("b", 1.5)]
-    with pytest.raises(SettingsError, match=r'feature="hf_image tiny" or feature="s3d" or feature="vggish"$'):
+    with pytest.raises(SettingsError, match=r'feature="tiny" or feature="s3d" or feature="vggish"$'):
         search(out, like="a@1")
     assert places(search(out, like="a@1", feature="s3d", top=1)) == [("a", 1.25)]
     with pytest.raises(SettingsError, match=r"no embeddings of 'speech'"):

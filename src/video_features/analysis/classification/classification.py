@@ -20,6 +20,7 @@ from ..._utils.hints import make_plain, render
 from ..._utils.text_tables import format_full_table, shorten_rows
 from ...errors import SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...outputs.segments import SegmentTable, protect_inputs
+from ...results.selectors import name_model, name_models
 from ...storage.paths.locations import display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
@@ -248,7 +249,7 @@ def _iter_paragraphs(result: Classification, where_all: str, shortens: bool) -> 
     if result.num_predicted:
         ranges = pluralize(len(result.predictions), "time range")
         videos = pluralize(result.num_predicted, "video")
-        yield f"Predicted {ranges} in {videos} with {result.feature}{':' if result.predictions else '.'}"
+        yield f"Predicted {ranges} in {videos} with {name_model(result.feature)}{':' if result.predictions else '.'}"
     if result.predictions:
         yield _format_predictions(result, where_all)
 
@@ -265,9 +266,9 @@ def _describe_evaluation(result: Classification, group: str | None) -> str:
 
 def _format_ranking(evaluations: Sequence[Evaluation]) -> str:
     rows = []
-    for evaluation in evaluations:
+    for name, evaluation in zip(name_models(one.feature for one in evaluations), evaluations, strict=True):
         metrics = evaluation.accuracy, evaluation.balanced_accuracy, evaluation.majority_baseline
-        rows.append([evaluation.feature, *(f"{value:.1%}" for value in metrics)])
+        rows.append([name, *(f"{value:.1%}" for value in metrics)])
     return format_full_table(["feature", "accuracy", "balanced accuracy", "majority baseline"], rows)
 
 
@@ -334,7 +335,7 @@ def _draw_confusion_matrix(axes: Axes, evaluation: Evaluation) -> None:
             axes.text(column, row, f"{count:,}", ha="center", va="center", color=color, fontsize=9)
     axes.set(xlabel="predicted", ylabel="true")
     scores = f"accuracy {evaluation.accuracy:.1%}, majority baseline {evaluation.majority_baseline:.1%}"
-    axes.set_title(f"{evaluation.feature}\n{scores}", fontsize=10, parse_math=False)
+    axes.set_title(f"{name_model(evaluation.feature)}\n{scores}", fontsize=10, parse_math=False)
 
 
 def _draw_ranking(axes: Axes, evaluations: Sequence[Evaluation]) -> None:

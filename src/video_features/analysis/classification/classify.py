@@ -20,6 +20,7 @@ from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
 from ...outputs.segments import check_segment_path
+from ...results.selectors import name_model, name_models
 from ...settings import unknown_name_message
 from ...settings.validation import check_number
 from ...storage.paths.locations import display_location
@@ -363,8 +364,9 @@ def _evaluate_saved(
     name = classifier.provenance.model_label
     if name not in feature_sets:
         root = display_location(next(iter(feature_sets.values())).root)
+        trained_on, *saved = name_models([name, *feature_sets])
         raise OutputError(
-            f"{root}: has {' and '.join(feature_sets)}, but the classifier was trained on {name}; "
+            f"{root}: has {' and '.join(saved)}, but the classifier was trained on {trained_on}; "
             "extract the videos with the same command as the training videos"
         )
     classifier.check_features(feature_sets[name])
@@ -386,7 +388,7 @@ def _evaluate_saved(
     )
     if len(samples.labels) == 0:
         hints = samples.warnings or ["extract the labeled videos with the same command as the training videos"]
-        raise SettingsError(f"no time step of {name} has a label", hints=hints)
+        raise SettingsError(f"no time step of {name_model(name)} has a label", hints=hints)
     evaluation = evaluate_held_out(samples, classifier.method, classifier.parameters, classifier.classes)
     warnings = list(_iter_held_out_caveats(classifier, samples))
     return _EvaluatedClassifier(
@@ -445,10 +447,11 @@ def _get_only_feature(candidates: Sequence[Samples]) -> Samples:
     """Return the feature to train on when none could be evaluated. Raises SettingsError if there is more than one."""
     if len(candidates) > 1:
         label = candidates[0].feature_set.provenance.model_label
+        names = name_models(candidate.feature_set.provenance.model_label for candidate in candidates)
         key = Message(" with {key}", key=candidates[0].key) if label != candidates[0].name else ""
         raise SettingsError(
             "ranking features needs each class in two videos or groups",
-            hints=[Hint("choose one, such as {feature}{}", key, feature=label)],
+            hints=[Hint("choose one, such as {feature}{}", key, feature=names[0])],
         )
     return candidates[0]
 
@@ -503,7 +506,8 @@ def _iter_coverage_caveats(best: Samples, ranked: Collection[Samples]) -> Iterat
     for samples in ranked:
         if samples.videos != best.videos:
             counts = f"{len(samples.videos)} and {len(best.videos)}"
-            yield f"{samples.name} and {best.name} cover different labeled videos ({counts}), so the ranking is unfair"
+            names = " and ".join(name_models([samples.name, best.name]))
+            yield f"{names} cover different labeled videos ({counts}), so the ranking is unfair"
 
 
 def _choose_smoothing(labels: Labels) -> float:

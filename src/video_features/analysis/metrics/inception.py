@@ -13,6 +13,7 @@ import numpy as np
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError
 from ...models.loading import build_extractor
+from ...results.selectors import name_model
 from ..saved_model import restore_model_settings
 from .base import Metric, MetricContext, MetricValues
 from .moments import Matrix, require_samples
@@ -64,7 +65,7 @@ def _load_classifier_head(context: MetricContext) -> Callable[[Matrix], Matrix]:
         return lambda logits: logits
     unsupported = SettingsError(
         "inception_score needs the input of a classifier head, which resnet, timm, r21d, s3d and i3d save by "
-        f"default; these features are from {provenance.model_label}"
+        f"default; these features are from {name_model(provenance.model_label)}"
     )
     if provenance.settings.get("normalize"):  # the head needs unnormalized embeddings
         raise unsupported

@@ -20,7 +20,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo, drop_copies
 from ...results import Features
 from ...results.lanes import LaneBuilder
-from ...results.selectors import format_model_title
+from ...results.selectors import format_model_title, name_model
 from ...results.time_ranges import starts_with_frame
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
 from ...settings.shared import Group, list_settings
@@ -94,6 +94,11 @@ class FeatureItem:
     def model(self) -> str:
         """The feature and its model: `clip ViT-B/32`."""
         return self.metadata.provenance.model_label if self.metadata else self.output.feature
+
+    @property
+    def model_in_messages(self) -> str:
+        """Like `model`, but `siglip` for a model that users know by such a name."""
+        return name_model(self.model)
 
     @property
     def model_title(self) -> str:

@@ -45,6 +45,7 @@ from ...models.registry import family, names
 from ...outputs.readers.feature_set import VARYING_SHAPES_HINT, describe_default_key, report_averaged_layers
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
+from ...results.selectors import name_models
 from ...results.time_ranges import TimeRanges, find_steps
 from ...results.vectors import SPEECH, Vectors, l2_normalize, to_vectors
 from ...settings import RunSettings, unknown_name_message
@@ -184,15 +185,17 @@ def _report_searched_array(saved: FeatureItem, *, is_default: bool) -> None:
     report_averaged_layers(saved.output)
     if is_default:
         for message in describe_default_key(saved.output, key):
-            log.warning(Message("{}: {}", saved.model, message))
+            log.warning(Message("{}: {}", saved.model_in_messages, message))
     if saved.dim == 1:
-        log.warning("%s: %s has one number per time step, so scores compare only its sign", saved.model, key)
+        log.warning(
+            "%s: %s has one number per time step, so scores compare only its sign", saved.model_in_messages, key
+        )
     if metadata.is_from_video_model and len(metadata.shapes[key]) > 2:
-        log.info("%s: %s is averaged over all axes but the last", saved.model, key)
+        log.info("%s: %s is averaged over all axes but the last", saved.model_in_messages, key)
 
 
 def _list_models(spaces: Sequence[SpaceItems]) -> list[str]:
-    return list(dict.fromkeys(space.first.model for space in spaces))
+    return name_models(dict.fromkeys(space.first.model for space in spaces))
 
 
 def _explain_unsupported_queries(root: Location, spaces: Sequence[SpaceItems], queries: Sequence[Query]) -> str:
@@ -314,7 +317,7 @@ def embed_text_queries(saved: FeatureItem, texts: Sequence[str], model: QueryMod
     if saved.array_key and not encode.is_own:
         first_key = next(iter(saved.output.metadata.shapes))
         raise SettingsError(
-            f"{saved.model} embeds texts only for {first_key}", hints=[Hint("use {key}", key=first_key)]
+            f"{saved.model_in_messages} embeds texts only for {first_key}", hints=[Hint("use {key}", key=first_key)]
         )
     _warn_if_model_changed(saved, model)
     starts = range(0, len(texts), TEXT_BATCH_SIZE)
@@ -334,7 +337,7 @@ def embed_image_query(
     This fails for models that need a clip of several frames.
     """
     if not saved.is_visual:
-        raise SettingsError(f"{saved.model} is an audio model: choose a visual feature to search by image")
+        raise SettingsError(f"{saved.model_in_messages} is an audio model: choose a visual feature to search by image")
     # Embed the image as a one-frame video, with the settings of `saved` except for those that need a real video.
     settings = {name: value for name, value in _model_settings(saved, model).items() if name not in VIDEO_SETTINGS}
     feature = _get_feature(saved, model)
@@ -348,22 +351,28 @@ def embed_image_query(
     except MediaError as error:
         if saved.is_frame_wise:
             raise
-        raise SettingsError(f"{saved.model} embeds clips, not images: search with a moment of a video") from error
+        raise SettingsError(
+            f"{saved.model_in_messages} embeds clips, not images: search with a moment of a video"
+        ) from error
     features = _select_query_array(saved, features)
     if not saved.output.metadata.is_from_video_model:
         return to_vectors(features, next(iter(features.values)))[0], warnings
     if len(features) > 1:
-        warnings.append(f"{saved.model} returns {len(features)} embeddings for the image, so their mean is searched")
+        warnings.append(
+            f"{saved.model_in_messages} returns {len(features)} embeddings for the image, so their mean is searched"
+        )
     return embed_span_query([features], 0, math.inf), warnings
 
 
 def _select_query_array(saved: FeatureItem, features: Features) -> Features:
     """Return the searched array of the features that a model has just computed for a query."""
     if not len(features):
-        raise SettingsError(f"{saved.model} finds nothing to embed in it", hints=["choose another example"])
+        raise SettingsError(f"{saved.model_in_messages} finds nothing to embed in it", hints=["choose another example"])
     key = get_array_key(saved.output, saved.searched_key)
     if key not in features.values:
-        raise SettingsError(f"{saved.model} no longer returns {key}", hints=["pass the model that saved the features"])
+        raise SettingsError(
+            f"{saved.model_in_messages} no longer returns {key}", hints=["pass the model that saved the features"]
+        )
     return select_array(saved.output, features, saved.searched_key)
 
 
@@ -448,7 +457,7 @@ def _warn_if_model_changed(saved: FeatureItem, model: QueryModel | None) -> None
     current = extractor.describe_weights()
     if any(recorded[key].sha256 != current[key].sha256 for key in recorded.keys() & current.keys()):
         message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
-        log.warning(message, saved.model)
+        log.warning(message, saved.model_in_messages)
 
 
 def _build_extractor(feature: str, settings: dict[str, Any]) -> Extractor:

@@ -8,6 +8,7 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from ..._utils.hints import is_command_running
 from ...errors import SettingsError, WeightsError
 from ...messages import to_message
 from ...models.custom.arguments import open_models
@@ -37,7 +38,11 @@ log = logging.getLogger(__name__)
 
 # Embeddings remain comparable if these settings differ.
 SAME_SPACE_GROUPS = (Group.RATE, Group.FRAMES, Group.SKIPPING, Group.STEPS, Group.SEGMENTS, Group.REGION, Group.STORAGE)
-SETTINGS_HINT = "make the saved values the defaults in the model's file, or in Python pass an extractor from `load`"
+
+
+def _suggest_saved_settings() -> str:
+    hint = "make the saved values the defaults in the model's file"
+    return hint if is_command_running() else f"{hint}, or pass an extractor from `load`"
 
 
 @dataclass(frozen=True)
@@ -70,7 +75,7 @@ class QueryModel:
                 values["model_name"] = saved.model_name
                 if self._may_hold_code(saved.model_name):
                     cause = f"the saved model {saved.model_name!r} may hold code, which an output folder cannot choose"
-                    raise SettingsError(cause, hints=[f"if you trust it, {SETTINGS_HINT}"])
+                    raise SettingsError(cause, hints=[f"if you trust it, {_suggest_saved_settings()}"])
         known = get_setting_names(cls)
         settings = {}
         for name, value in self._drop_groups(values, Group.SEGMENTS).items():
@@ -109,7 +114,7 @@ class QueryModel:
             names.append("results on test inputs")
         if not names:
             return
-        hint = f"extract again, or {SETTINGS_HINT}"
+        hint = f"extract again, or {_suggest_saved_settings()}"
         if names == ["code"]:
             hint = "if the edit keeps the features, as adding embed_texts does, rerun `extract --assume-unchanged`"
         model = extractor.vf_model_file or extractor.name

@@ -231,10 +231,7 @@ def _load_text_encoder(extractor: Extractor, device: str | None) -> Any:
             raise SettingsError(f"{extractor.name} has no text encoder", hints=[EMBED_TEXTS_HINTS])
         raise SettingsError(
             Message("{} has no text encoder, or none for this {pool}", stream.model),
-            hints=[
-                "use clip, embeddinggemma, pe_av, hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video "
-                "with X-CLIP or VideoPrism LVT"
-            ],
+            hints=["use clip, siglip, xclip, clap, embeddinggemma or pe_av"],
         )
     host = extractor.vf_get_host(stream)
     with host.load_options.apply() if uses_embed_texts(extractor) else nullcontext():

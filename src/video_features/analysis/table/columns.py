@@ -119,7 +119,7 @@ class NumberColumns:
         is_rounded = numbers.dtype.kind != "f" and np.abs(numbers.astype(float)).max() > MAX_EXACT_INTEGER
         if is_rounded and key not in self._rounded_keys:
             self._rounded_keys.add(key)
-            log.warning("the table rounds the large integers of %s; `load_features` returns them exactly", key)
+            log.warning("the table rounds the large integers of %s; the saved features have the exact values", key)
         return numbers.reshape(-1)
 
 

@@ -13,6 +13,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...results import Features
 from ...results.quality_measures import QUALITY
+from ...results.selectors import name_model, name_models
 from ...results.vectors import SHOTS
 from ...storage.paths.locations import display_location
 
@@ -91,7 +92,7 @@ class SavedRun:
         """Return the only label. Raises SettingsError if there are several."""
         label, *others = labels
         if others:
-            choices = name_choices("feature", (label, *others))
+            choices = name_choices("feature", name_models([label, *others]))
             raise SettingsError(
                 f"{self.name} has several features for {purpose}", hints=[Hint("choose one with {}", choices)]
             )
@@ -103,9 +104,8 @@ class SavedRun:
     def warn_if_incomplete(self, label: str, consequence: str) -> None:
         missing = len(self.index.videos) - len(self.by_label[label])
         if missing:
-            log.warning(
-                "no %s for %d of %s: %s", label, missing, pluralize(len(self.index.videos), "video"), consequence
-            )
+            videos = pluralize(len(self.index.videos), "video")
+            log.warning("no %s for %d of %s: %s", name_model(label), missing, videos, consequence)
 
     def warn_about_unfinished(self) -> None:
         """Warn about videos that have no rows because their extraction failed or has not finished."""

@@ -18,6 +18,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
+from ...results.selectors import name_models
 from ...results.time_ranges import TimeRanges
 from ...results.vectors import SHOTS, SPEECH
 from ...storage.paths.locations import display_location
@@ -62,7 +63,7 @@ class TableBuilder:
     ) -> None:
         """Decide the table's rows and columns. The columns of the user's `segments` table come first."""
         if not run.find_labels(feature):
-            choices = name_choices("feature", run.by_label)
+            choices = name_choices("feature", name_models(run.by_label))
             raise SettingsError(f"{run.name} has no feature {feature!r}", hints=[Hint("use {}", choices)])
         self._run = run
         self._segments = segments

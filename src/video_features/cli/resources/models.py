@@ -37,8 +37,7 @@ def models(feature: str | None, containing: str) -> None:
     # The argument is a model's short name, so use it to filter the models of its feature.
     if feature in WELL_KNOWN and feature not in registry.names():
         containing = containing or feature
-    feature = lookup.select(feature).feature
-    names = registry.family(feature).list_models()
+    names = registry.family(lookup.select(feature).feature).list_models()
     if not names:
         click.echo(f"{feature} has no models and needs no weights", err=True)
         return

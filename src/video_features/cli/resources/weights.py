@@ -19,6 +19,7 @@ from ..._utils.text_tables import format_table
 from ...errors import VideoFeaturesError
 from ...models import lookup, registry
 from ...models.custom.arguments import open_feature
+from ...results.selectors import name_model
 from ...settings.parsing import get_model_name, get_model_setting
 from ...weights import Weights
 from ...weights.resolve import fetch_command, fetch_weights, find_local_weights, is_digest_published, verify_weights
@@ -90,7 +91,9 @@ def weights_fetch(feature: str, model_name: str | None) -> None:
     for name in names:
         command = _fetch_command(feature, name)
         with lookup.suggesting_feature(feature, model_name, "weights fetch"):
-            fetched = fetch_weights(family.published_weights(name), model=f"{feature} {name}", command=command)
+            fetched = fetch_weights(
+                family.published_weights(name), model=name_model(f"{feature} {name}"), command=command
+            )
         click.echo(f"{name}  {fetched.path}  sha256 {fetched.sha256}")
 
 
@@ -121,19 +124,20 @@ def weights_verify(feature: str | None, model_name: str | None) -> None:
 
 def _verify_and_report(feature: str, model: str, spec: Weights, path: Path) -> bool:
     """Verify one checkpoint, print the result, and return whether the checkpoint passed."""
+    title = name_model(f"{feature} {model}")
     try:
         digest = verify_weights(path, spec, reread=True, command=_fetch_command(feature, model))
         result = "as published" if is_digest_published(path, spec) else "no published digest to compare with"
     except VideoFeaturesError as error:
-        click.secho(f"{feature} {model}  {render(error)}", fg="red", err=True)
+        click.secho(f"{title}  {render(error)}", fg="red", err=True)
         return False
-    click.echo(f"{feature} {model}  {path}  sha256 {digest}  {result}")
+    click.echo(f"{title}  {path}  sha256 {digest}  {result}")
     return True
 
 
 def _explain_no_local_weights(feature: str | None, model_name: str | None) -> str:
     if model_name:
-        subject = f"{feature} {model_name}"
+        subject = name_model(f"{feature} {model_name}")
         hint = ""
     else:
         subject = f"the listed models of {feature or 'any feature'}"

@@ -14,6 +14,7 @@ from itertools import islice
 
 from ...errors import OutputError, SettingsError
 from ...messages import Hint, Message
+from ...model_info.model_catalog import find_short_name
 from ...results import Features, LazyArrays, LazyFeatures
 from ...results.predictions import dump_predictions
 from ...storage import open_storage
@@ -73,10 +74,11 @@ class DatasetSink:
         It is empty if the outputs are not known in advance.
         `has_texts` is whether the time steps come with texts, or None if that is unknown.
         """
+        model = find_short_name(provenance.feature, provenance.model_name) or provenance.feature
         try:
             self.format.check(shapes)
         except ValueError as error:
-            raise SettingsError(f"{self.format.name} cannot hold {provenance.feature}: {error}") from error
+            raise SettingsError(f"{self.format.name} cannot hold {model}: {error}") from error
         if extras.preview:
             raise SettingsError(
                 Message("{preview} needs a format with files per video"),
@@ -109,7 +111,7 @@ class DatasetSink:
         sequence_shapes = [_flatten_grid(shape, provenance) for shape in shapes if shape is not None]
         if shapes and saved_shapes not in (list(shapes), sequence_shapes):
             raise SettingsError(
-                f"the embeddings of {provenance.feature} would have the shapes {list(shapes)}, but {folder} has "
+                f"the embeddings of {model} would have the shapes {list(shapes)}, but {folder} has "
                 f"{saved_shapes}, and {self.format.name} needs one shape; choose another output folder"
             )
         if has_texts not in (None, saved_video.entry.has_texts):

@@ -10,6 +10,7 @@ from functools import cached_property
 
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize
 from ...messages import Hint, Message, either
+from ...results.selectors import name_model, name_models
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
 from ...storage.paths.locations import Location, display_location
@@ -87,7 +88,8 @@ def report_averaged_layers(output: SavedOutput) -> None:
     provenance = output.metadata.provenance
     layers = provenance.settings.get("layers")
     if layers == "all" or (isinstance(layers, list) and len(layers) > 1):
-        log.info("%s: using the mean of its layers; `extract --layer` saves a single layer", provenance.model_label)
+        name = name_model(provenance.model_label)
+        log.info("%s: using the mean of its layers; `extract --layer` saves a single layer", name)
 
 
 def describe_default_key(output: SavedOutput, key: str) -> list[str]:
@@ -105,10 +107,10 @@ def get_single_feature_set(feature_sets: dict[str, FeatureSet], among: Collectio
     """
     preferred = {label: feature_set for label, feature_set in feature_sets.items() if label in among}
     feature_sets = preferred or feature_sets
-    (label, feature_set), *others = feature_sets.items()
+    feature_set, *others = feature_sets.values()
     if others:
         root = display_location(feature_set.root)
-        raise SettingsError(
-            f"{root} has {' and '.join(feature_sets)}", hints=[Hint("choose one, such as {feature}", feature=label)]
-        )
+        names = name_models(feature_sets)
+        hint = Hint("choose one, such as {feature}", feature=names[0])
+        raise SettingsError(f"{root} has {' and '.join(names)}", hints=[hint])
     return feature_set

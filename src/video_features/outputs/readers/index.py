@@ -17,7 +17,7 @@ from ...errors import OutputError, SettingsError, escape_unprintable, pluralize,
 from ...media.timeline.segments import Segment
 from ...messages import Setting, to_message
 from ...results import Features
-from ...results.selectors import suggest_selector
+from ...results.selectors import name_model, name_models, suggest_selector
 from ...settings.parsing import check_not_empty
 from ...storage.paths.locations import Location, display_location, parse_location, split_location
 from ..provenance import segment_as_json
@@ -251,7 +251,7 @@ class OutputIndex:
             available = ", ".join(selectors)
             raise OutputError(f"{self.name}: no outputs of {short_repr(feature)} for {video.name}, only of {available}")
         if len(outputs) > 1:
-            choices = " or ".join(f"feature={output.model_label!r}" for output in outputs)
+            choices = " or ".join(f"feature={name!r}" for name in name_models(one.model_label for one in outputs))
             raise SettingsError(f"{self.name} has several features of {video.name}; choose one with {choices}")
         self.warn_about_other_settings([outputs[0].model_label])
         warn_if_changed(outputs[0])
@@ -277,7 +277,7 @@ class OutputIndex:
         if embeddings := _keep_embeddings(selected):
             return embeddings
         # The rest only chooses the most helpful error message.
-        usable_models = list(_keep_embeddings(self._feature_sets))
+        usable_models = name_models(_keep_embeddings(self._feature_sets))
         unusable = " and ".join(dict.fromkeys(feature_set.videos[0].feature for feature_set in selected.values()))
         if unusable and usable_models:
             raise OutputError(
@@ -377,7 +377,7 @@ class OutputIndex:
             outputs = examples[label]
             chosen, other = (display_location(split_location(output.files[0])[0]) for output in outputs)
             message = "%s has %s of the same videos with different settings: using the outputs in %s, not in %s"
-            log.warning(message, self.name, label, chosen, other)
+            log.warning(message, self.name, name_model(label), chosen, other)
 
     @cached_property
     def _feature_sets(self) -> dict[str, FeatureSet]:

@@ -22,6 +22,7 @@ from ...storage.paths.spellings import StoredSpellings, fold_name
 from ..legacy import align_legacy_settings
 
 MAX_NAMED_SETTINGS = 3
+OTHER_WEIGHTS = "other weights"
 OVERWRITE_HINT = Hint("set {overwrite} to replace the outputs", overwrite=True)
 ASSUME_UNCHANGED_HINT = Hint(
     "set {assume_unchanged} if the change does not affect the saved features", assume_unchanged=True
@@ -148,7 +149,10 @@ def describe_settings_conflict(
     hints: list[AnyHint] = [CONFLICT_HINTS]
     if _has_other_tensors(stored.provenance, provenance):  # these may differ again at every start of the script
         remedy = "compute them in load_model" if stored.is_from_video_model else "load them from a file"
-        hints = [SEED_HINT, f"if the script computes tensors, such as prompt embeddings, {remedy}", RECOMPUTE_HINT]
+        hints.append(
+            "if you did not change the weights, first call torch.manual_seed before building the model, and if the "
+            f"script computes tensors, such as prompt embeddings, {remedy}"
+        )
     if _are_same_except_for_code(old, new, provenance):
         subject = Message(
             "was extracted with other code or attributes ({})", changed_model_parts or _describe_code(provenance)
@@ -157,7 +161,11 @@ def describe_settings_conflict(
         if evidence_of_change:
             return Message("{}, and {}", subject, evidence_of_change, hints=hints)
         return Message("{}", subject, hints=[either(ASSUME_UNCHANGED_HINT, *CONFLICT_HINTS)])
+    if changed_model_parts:  # the digest in `configuration` differs because of these parts, even if they are tensors
+        old, new = old | {"configuration": None}, new | {"configuration": None}
     changes = _describe_changed_settings(old, new)
+    if changes == [OTHER_WEIGHTS] and changed_model_parts:
+        return Message("was extracted with {} ({})", OTHER_WEIGHTS, changed_model_parts, hints=hints)
     if changed_model_parts:
         changes.append(changed_model_parts)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
@@ -294,7 +302,7 @@ def _describe_change(key: str, old: Any, new: Any) -> str:
     """Describe a changed setting. Values that are saved as digests are left out."""
     setting = key.rpartition(".")[2]
     if setting == "weights" or "weights of " in key:
-        return "other weights"
+        return OTHER_WEIGHTS
     if setting == "configuration":
         return "another configuration of the model, or other code"
     if re.fullmatch("file [0-9a-f]{16}", str(old)):  # see `TrackedModel.file_settings`

@@ -1,0 +1,104 @@
+"""Advice works if it is followed, and uses the names that the user knows."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+
+from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
+from support.media.media_files import gray_frames, write_video
+from support.running import check_line
+from support.warning_lists import assert_warnings, get_warnings
+from video_features import extract
+from video_features.results.selectors import matches_selector, name_models
+
+pytestmark = pytest.mark.usefixtures("installed_families")
+SIGLIP = "hf_image google/siglip-base-patch16-224"
+
+
+@pytest.fixture(autouse=True)
+def videos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("v").mkdir()
+    write_video(Path("v/a.mp4"), gray_frames(25))
+    write_video(Path("v/b.mp4"), gray_frames(30))
+
+
+@needs_ffmpeg
+def test_both_choices_of_colors_can_be_followed(caplog: pytest.LogCaptureFixture) -> None:
+    ffmpeg("-i", "v/a.mp4", "-colorspace", "bt709", "v/hd.mp4")
+    assert "To change" not in check_line("extract colour v"), "the warning already says what to pass"
+    assert_warnings(get_warnings(caplog), 'colors="tagged" with overwrite=True')
+    assert "0 done, 3 skipped" in check_line("extract colour v --colors bt601")
+    assert "3 done" in check_line("extract colour v --colors tagged --overwrite")
+
+
+@needs_ffmpeg
+def test_run_says_how_to_change_a_setting_that_a_warning_suggests() -> None:
+    ffmpeg("-f", "lavfi", "-i", "color=red@0.5:s=64x48:d=0.2,format=rgba", "-c:v", "png", "alpha.mov")
+    assert "To change --background now, add --overwrite" in check_line("extract colour alpha.mov")
+    assert "To change" not in check_line("extract colour alpha.mov --format print")
+    assert "done: " in check_line("extract colour alpha.mov --background white --overwrite")
+
+
+def test_summary_of_a_retrained_module_names_the_weights_and_the_remedy() -> None:
+    module = torch.nn.Sequential(torch.nn.Conv2d(3, 4, 3), torch.nn.AdaptiveAvgPool2d(1), torch.nn.Flatten())
+    extract("v/a.mp4", module, fps=1, output="out").run()
+    torch.nn.init.ones_(module.get_parameter("0.weight"))
+    _, cause, remedy, *_ = repr(extract("v/a.mp4", module, fps=1, output="out").run()).splitlines()
+    assert "was extracted with other weights (changed: 0.weight)" in cause
+    assert remedy.strip() == "choose another output folder, or set overwrite=True to replace the outputs"
+    assert extract("v/a.mp4", module, fps=1, output="out", overwrite=True).run().done == 1
+
+
+def test_command_suggests_no_python_function() -> None:
+    check_line("extract colour v")
+    assert (
+        check_line("search output --like v", 1) == "Error: v: expected one video, found a folder; give a video's path\n"
+    )
+    assert check_line("extract colour v --column-map path=file", 2).endswith("with --segments or --from-list\n")
+
+
+@pytest.mark.parametrize(
+    ("runs", "num_steps", "warns"),
+    [
+        (["v --fps 5"], 5, True),
+        (["v/b.mp4 --fps 5"], 5, True),
+        (["v/a.mp4 --fps 5", "v/b.mp4 --fps 5"], 5, True),
+        (["v/b.mp4 --fps 5 --overwrite"], 5, True),
+        (["v/a.mp4 --fps 5"], 5, False),  # nothing is added
+        (["v --fps 5 --overwrite"], 5, False),  # all are replaced
+        (["v"], 25, False),  # nothing was re-encoded
+    ],
+)
+def test_adding_to_reencoded_outputs_warns(
+    runs: list[str], num_steps: int, warns: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    Path("output/colour").mkdir(parents=True)
+    np.save("output/colour/a_colour.npy", np.ones((num_steps, 5)))
+    for arguments in runs:
+        check_line(f"extract colour {arguments}")
+    assert_warnings(get_warnings(caplog), *["re-encodes videos for fps"] * warns)
+
+
+@pytest.mark.parametrize(
+    ("labels", "names"),
+    [
+        ([SIGLIP, "clip ViT-B/32", "vggish"], ["siglip", "clip ViT-B/32", "vggish"]),
+        ([SIGLIP, "hf_image google/siglip-large"], ["google/siglip-base-patch16-224", "google/siglip-large"]),
+        (["hf_audio org/asr", "speech org/asr"], ["hf_audio org/asr", "speech org/asr"]),
+    ],
+)
+def test_suggested_name_selects_one_model(labels: list[str], names: list[str]) -> None:
+    assert name_models(labels) == names
+    for name, label in zip(names, labels, strict=True):
+        assert [other for other in labels if matches_selector(name, *other.partition(" ")[::2])] == [label]
+
+
+@pytest.mark.parametrize("line", ["models siglip zzz", "feature_type=siglip video_paths=v size=1"])
+def test_error_names_the_model_as_typed(line: str) -> None:
+    error = check_line(line, 2)
+    assert "siglip" in error and "hf_image" not in error
