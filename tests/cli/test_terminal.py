@@ -134,7 +134,8 @@ def test_table_is_fitted_only_to_a_terminal(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(sys, "stdout", Terminal())
     fitted = format_full_table(*table)
     assert max(map(len, fitted.splitlines())) <= 80
-    assert re.search(r"videos/x+…x+/a.mp4 +0.313", fitted) and fitted.count("word") == 20
+    assert "  0.313  " in fitted and fitted.count("word") == 20
+    assert "".join(line.partition(" ")[0] for line in fitted.splitlines()[1:]) == path
 
 
 def test_columns_that_do_not_fit_continue_below(monkeypatch: pytest.MonkeyPatch) -> None:

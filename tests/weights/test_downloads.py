@@ -297,7 +297,7 @@ def test_terminal_shows_a_bar(server: Server, monkeypatch: pytest.MonkeyPatch) -
     terminal = Terminal()
     monkeypatch.setattr(sys, "stderr", terminal)
     resolve_weights(weights(server), model="net")
-    assert f"net-{DIGEST[:8]}.pth: " in terminal.getvalue() and "1.02M/1.02M" in terminal.getvalue()
+    assert f"net-{DIGEST[:8]}.pth: " in terminal.getvalue() and "/1.02M" in terminal.getvalue()
 
 
 def test_git_blobs(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import logging
 import os
@@ -11,6 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import huggingface_hub
 import numpy as np
 import pytest
 from click.testing import CliRunner
@@ -18,6 +20,7 @@ from click.testing import CliRunner
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from support.mocks.model_hub import ANONYMOUS_WARNING, RESET_SECONDS, SIGNATURE, Hub, files_in, serving_hub
 from support.mocks.servers import Clock
+from support.mocks.terminal import Terminal
 from support.models.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2, small_wavlm
 from video_features import WeightsError, embed_text, extract, load
 from video_features.cli.main import cli
@@ -202,6 +205,16 @@ def test_open_clip_model_with_files_in_another_repository(first: str, open_clip_
     actual = embed_text("clip", ["a dog jumps"], model="Tiny/tag")
     np.testing.assert_allclose(actual, open_clip_model, atol=1e-5)
     assert hub.asked() == []
+
+
+def test_bar_of_a_download_is_labeled_with_the_file_name(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
+    if "tqdm_class" not in inspect.signature(huggingface_hub.hf_hub_download).parameters:
+        pytest.skip("this version of huggingface_hub draws its own bar")
+    hub.commits["1" * 40] = {"model.safetensors": b"weights"}
+    terminal = Terminal()
+    monkeypatch.setattr(sys, "stderr", terminal)
+    hub_download.download_hub_file(hub.repository, "model.safetensors")
+    assert "\rmodel.safetensors: " in terminal.getvalue()
 
 
 def test_files_are_verified_by_the_digest_of_the_redirect(hub: Hub) -> None:

@@ -16,7 +16,7 @@ from ..errors import escape_unprintable
 COLUMN_GAP = "  "
 UNLIMITED_WIDTH = 1_000_000
 MIN_COLUMN_WIDTH = 8  # a column that would be truncated further is dropped
-MIN_WRAPPED_WIDTH = 14  # so that numbers and times are never shortened
+MIN_WRAPPED_WIDTH = 14  # so that numbers and times stay on one line
 DEFAULT_COLUMNS = 80
 MAX_LABEL_CHARS = 20  # leaves room for a download's bar, sizes, times and speed in 80 columns
 MAX_ROWS, ROWS_AT_EACH_END = 60, 5  # as in pandas
@@ -57,8 +57,8 @@ def format_table(headers: Sequence[str], rows: Sequence[Sequence[str]], columns:
 def format_full_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Return a table with all of its columns, and with unprintable characters escaped.
 
-    To fit a terminal, the widest columns are wrapped, and a word that is still too long, such as a path, loses its
-    middle. Columns that do not fit even then continue in another block. A file or a pipe gets every cell unchanged.
+    To fit a terminal, the widest columns are wrapped, and columns that do not fit even then continue in another block.
+    No text is dropped, because two paths may differ anywhere. A file or a pipe gets one line per row.
     """
     table = [list(map(escape_unprintable, row)) for row in (headers, *rows)]
     available = get_terminal_columns(sys.stdout) or UNLIMITED_WIDTH
@@ -98,17 +98,19 @@ def _wrap_row(cells: Sequence[str], widths: Sequence[int]) -> list[str]:
 
 
 def _wrap_cell(text: str, width: int) -> list[str]:
-    if len(text) <= width:
-        return [text]
-    lines = textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False)
-    return [shorten_middle(line, width) for line in lines]
+    return [text] if len(text) <= width else textwrap.wrap(text, width, break_on_hyphens=False)
 
 
 def fit_paragraphs(text: str, *, hanging: int = 0, max_width: int = UNLIMITED_WIDTH) -> str:
     """Wrap each line to the terminal's width, and indent its continuation by `hanging`. URLs and paths stay whole."""
     width = min(get_terminal_columns(sys.stdout) or max_width, max_width)
     wrapper = textwrap.TextWrapper(width, "", " " * hanging, break_long_words=False, break_on_hyphens=False)
-    return "\n".join(map(wrapper.fill, text.split("\n")))
+    paragraphs = []
+    for line in text.split("\n"):
+        words = line.lstrip(" ")
+        wrapper.initial_indent = line.removesuffix(words)
+        paragraphs.append(wrapper.fill(words))
+    return "\n".join(paragraphs)
 
 
 def shorten_middle(name: str, max_chars: int) -> str:
