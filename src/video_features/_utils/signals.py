@@ -44,6 +44,8 @@ def _handle_signals(handler: Callable[..., object]) -> None:
 
 def _exit(*_: object) -> None:
     line = '{"event": "interrupted"}\n' if "--log-json" in sys.argv else "interrupted\n"
+    if os.isatty(2):  # end the progress line, after which the terminal has echoed ^C
+        line = f"\n{line}"
     os.write(2, line.encode())  # `print` is not reentrant
     os._exit(EXIT_INTERRUPTED)
 

@@ -139,10 +139,12 @@ class Job:
             write_error,
             on_decision=notices.add_decision,
         )
-        yield from self._process_videos(scheduler, notices, is_writable=is_writable)
+        yield from self._process_videos(scheduler, notices, observer, is_writable=is_writable)
         self._finish(scheduler, notices, is_writable=is_writable)
 
-    def _process_videos(self, scheduler: Scheduler, notices: RunNotices, *, is_writable: bool) -> Iterator[Outcome]:
+    def _process_videos(
+        self, scheduler: Scheduler, notices: RunNotices, observer: Observer, *, is_writable: bool
+    ) -> Iterator[Outcome]:
         """Yield the scheduler's outcomes. For a dataset format, finished videos are packed into shards meanwhile."""
         context, run = self.prepared.context, self.prepared.run
         packer = create_background_packer(context.sink, context.provenance.values(), run.claim_seconds)
@@ -160,7 +162,8 @@ class Job:
                     must_save_settings = False
                     save_settings(self.prepared)
                 if run.on_extraction == "print" and outcome.features:
-                    _print_features(outcome.features)
+                    with observer.hidden():
+                        _print_features(outcome.features)
                 if packer is not None:
                     packer.add(outcome)
                 notices.add_outcome(outcome)
@@ -205,14 +208,11 @@ def _ignoring_model_state(request: Request) -> Iterator[None]:
 
 def _print_features(features: Features) -> None:
     """Print each array with its key, maximum, mean and minimum, in the reference tool's format."""
-    from .progress import progress_bar_hidden  # imports tqdm
-
-    with progress_bar_hidden():
-        for key, array in features.arrays().items():
-            print(key)
-            if array.dtype.kind == "U":
-                print(array.tolist())  # NumPy would abbreviate a transcript
-            else:
-                print(array)
-                print(f"max: {array.max():.8f}; mean: {array.mean():.8f}; min: {array.min():.8f}")
-            print()
+    for key, array in features.arrays().items():
+        print(key)
+        if array.dtype.kind == "U":
+            print(array.tolist())  # NumPy would abbreviate a transcript
+        else:
+            print(array)
+            print(f"max: {array.max():.8f}; mean: {array.mean():.8f}; min: {array.min():.8f}")
+        print()

@@ -12,7 +12,7 @@ import time
 import warnings
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import PurePath
 from typing import Any, NamedTuple, cast
 
@@ -123,6 +123,9 @@ class ProgressObserver(Observer):
     def done_elsewhere(self) -> None:
         # Another job has just extracted the video. Count it as extracted when estimating the remaining time.
         self._num_skipped -= 1
+
+    def hidden(self) -> AbstractContextManager[None]:
+        return super().hidden() if self._bar is None else progress_bar_hidden()
 
     def close(self) -> None:
         if self._bar is not None:

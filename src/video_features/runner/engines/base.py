@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -53,6 +54,10 @@ class Observer:
 
     def done_elsewhere(self) -> None:
         """Called just before `ended` for a video that another process has extracted during this run."""
+
+    def hidden(self) -> AbstractContextManager[None]:
+        """Return a context in which the run may print, because the observer has cleared its display."""
+        return nullcontext()
 
     def close(self) -> None:
         """The run is over; no events follow."""
