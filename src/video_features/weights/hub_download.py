@@ -10,7 +10,6 @@ import errno
 import inspect
 import logging
 import os
-import re
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
@@ -192,18 +191,18 @@ def download_hub_file(repository: str, filename: str, revision: str | None = Non
     log.debug("Requesting %s of %s at %s from the Hub", filename, repository, revision or "main")
     download = partial(hf_hub_download, repository, filename, revision=revision)
     if "tqdm_class" in inspect.signature(hf_hub_download).parameters:  # older versions lack it
-        download = partial(download, tqdm_class=_create_bar_class())
+        download = partial(download, tqdm_class=_create_bar_class(filename))
     with _explaining_gate(repository), _locking_download(repository, filename):
         return Path(call_hub_with_retries(download, is_download=True))
 
 
-def _create_bar_class() -> type[Any]:
+def _create_bar_class(filename: str) -> type[Any]:
     """Return the library's progress bar with a short label. Its own label, the end of a URL, displaces the bar."""
     from huggingface_hub.utils.tqdm import tqdm
 
     class DownloadBar(tqdm):
         def __init__(self, *arguments: Any, desc: str = "", **options: Any) -> None:
-            label = re.split("/|: ", desc)[-1]  # the file name, or a phase such as "downloading bytes"
+            label = desc.partition(": ")[2] or filename  # Xet has a bar for each phase, such as "downloading bytes"
             options |= {"leave": False, "dynamic_ncols": True, "position": None}  # below a run's progress line
             super().__init__(*arguments, desc=shorten_middle(label, MAX_LABEL_CHARS), **options)  # type: ignore[no-untyped-call]
 
