@@ -252,7 +252,7 @@ def test_cut_reports_a_failure_without_the_options_of_extract(tmp_path: Path, op
     (tmp_path / "empty").mkdir()
     (tmp_path / "parts.csv").write_text(f"path,start_seconds,end_seconds\n{tmp_path / 'empty'},0,1\n")
     done = CliRunner().invoke(cli, ["cut", str(tmp_path / "parts.csv"), "--into", str(tmp_path / "clips"), *options])
-    assert "no images" in done.output and not OPTION.findall(done.output)
+    assert "no videos or frames" in done.output and not OPTION.findall(done.output)
 
 
 def test_convert_reports_a_conflict_without_the_options_of_extract(tmp_path: Path) -> None:

@@ -243,7 +243,7 @@ def test_a_folder_of_images_in_natural_order(tmp_path: Path) -> None:
 
 
 def test_folder_without_images_suggests_a_recursive_run(tmp_path: Path) -> None:
-    with pytest.raises(MediaError, match=r"no images in it; for the videos or audio files in it, pass recursive=True"):
+    with pytest.raises(MediaError, match=r"its top level; for the videos or audio files in it, pass recursive=True"):
         read(tmp_path, fps=25)
 
 

@@ -108,8 +108,8 @@ def places(folder: Path) -> Items:
     forbidden.chmod(0)
     is_root = os.access(forbidden, os.R_OK)  # root may read every file
     return {
-        folder / "empty folder": unreadable("a folder with no images in it"),
-        folder / "folder": unreadable("a folder with no images in it"),
+        folder / "empty folder": unreadable("has no videos or frames at its top level"),
+        folder / "folder": unreadable("has no videos or frames at its top level"),
         folder / "nowhere.mp4": unreadable("no such file"),
         inside / "below.mp4": unreadable("Not a directory"),
         folder / "dangling.mp4": unreadable("no such file|a broken symlink"),

@@ -17,6 +17,7 @@ from typing import IO, Any, Protocol, TypedDict
 import numpy as np
 import numpy.typing as npt
 
+from ..._utils.hints import is_command_running
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...storage.base import SMALL_BUFFER_BYTES
@@ -202,7 +203,8 @@ def _identify_local(location: str, get_address: Callable[[str], str]) -> Identit
     if not stat.S_ISREG(status.st_mode):
         kind = describe_special_file(status.st_mode)
         if kind:
-            hints = [NAMED_PIPE_HINT] if stat.S_ISFIFO(status.st_mode) else []
+            pipe_hint = "save its data to a file first" if is_command_running() else NAMED_PIPE_HINT
+            hints = [pipe_hint] if stat.S_ISFIFO(status.st_mode) else []
             raise MediaError(f"{location}: expected a file, found {kind}", hints=hints)
     if status.st_size == 0:
         raise MediaError(f"{location}: an empty file")

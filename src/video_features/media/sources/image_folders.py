@@ -117,7 +117,10 @@ def _no_images_error(folder: Path, files: FilesBySuffix, location: str, *, is_se
     if archives:
         cause = f"{location}: has archives in an unsupported format, such as {archives[0].name}"
         return MediaError(cause, hints=[suggest_unpacking(str(archives[0]))])
-    return MediaError(f"{location}: a folder with no images in it", hints=[_suggest_inputs(folder)])
+    cause = "has no videos or frames at its top level"
+    if _select(files, (*VIDEO_SUFFIXES, *AUDIO_SUFFIXES)):
+        cause = "expected one video, found a folder"
+    return MediaError(f"{location}: {cause}", hints=[_suggest_inputs(folder)])
 
 
 def _count_frames(images: list[Path], members: Mapping[Path, int] | None) -> int:
