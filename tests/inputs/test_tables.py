@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import datetime
 import io
 import unicodedata
@@ -14,7 +15,7 @@ from click.testing import CliRunner
 
 from support.platforms import is_allowed_name
 from support.table_forms import FORMS, Form, workbook
-from video_features import SettingsError, Video, read_list
+from video_features import SettingsError, Video, read_list, read_segment_table
 from video_features.cli import reference
 from video_features.cli.main import cli
 from video_features.inputs.video_lists import iter_list
@@ -138,9 +139,10 @@ REFUSED = {
     '{"path": "a.mp4", "frames": [30, 90]}': r"item 1: a\.mp4: frames=30: this counts frames",
     "path,end\na.mp4,inf\n": r"line 2: a\.mp4: ",
     "path,start\na.mp4,-1\n": r"line 2: a\.mp4: a segment must start at 0 s or later and end after that",
-    "path,start,end\na.mp4,0,1\na.mp4,5,5\n": r"line 3: a\.mp4: a segment must start at 0 s or later",
+    "path,start,end\na.mp4,0,1\na.mp4,5,4\n": r"line 3: a\.mp4: a segment must start at 0 s or later",
     "path,id\na.mp4,x/y\n": r"line 2: a\.mp4: the id is part of file names and cannot be 'x/y'",
     # Invalid text, CSV and JSON.
+    'path,label\n"a.mp4\nb.mp4",dog\n': r"line 2: a cell continues to line 3",
     "\0\0ftyp": r"not a text file; is it a video\?",
     'path,id\n"a.mp4,x\n': r"line 2: invalid CSV",
     'path\tnote\na.mp4\t"Hi\nb\tx\nc\tBye"\nd\ty\n': r"line 2: a cell continues to line 4; double any quotes",
@@ -164,8 +166,9 @@ def test_invalid_table_is_rejected_with_its_line(text: str, tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("head", "repeated", "count", "limit"),
     [
-        ("", "a", 1_000_001, "1,000,000"),
-        ("path,label\n", "a", 1_000_001, "1,000,000"),
+        ("", "a", 50_000_001, "50,000,000"),
+        ("path,label\n", "a", 50_000_001, "50,000,000"),
+        pytest.param('path,label\na.mp4,"', "a" * 9_999 + "\n", 5001, "50,000,000", id="multi-line cell"),
         ("", "a.mp4 ", 3000, "16,384"),
         ("path", ",x", 20_000, "16,384"),
     ],
@@ -177,8 +180,31 @@ def test_oversized_list_is_refused_briefly(head: str, repeated: str, count: int,
     assert len(str(error.value)) < 500
 
 
+@pytest.mark.parametrize("separator", [" ", "\n"])
+def test_long_transcript_is_read_and_saved_twice(separator: str, tmp_path: Path) -> None:
+    transcript = separator.join(["one, two three four five six seven"] * 50_000)
+    (tmp_path / "list.csv").write_text(f'path,transcript\na.mp4,"{transcript}"\n')
+    host_limit = csv.field_size_limit()
+    table = read_segment_table(tmp_path / "list.csv")
+    table.save(tmp_path / "saved.csv")
+    table.save(tmp_path / "saved.csv")
+    assert read_segment_table(tmp_path / "saved.csv")[0].transcript == transcript
+    assert csv.field_size_limit() == host_limit
+
+
+def test_line_breaks_in_text_become_line_feeds(tmp_path: Path) -> None:
+    (tmp_path / "list.csv").write_bytes(b'path,id,clip,note\r\na.mp4,"a\r\nb","a\r\nb","a\rb"\r\n')
+    (video,) = read_list(tmp_path / "list.csv")
+    assert (video.id, video.columns) == ("a\nb", {"id": "a\nb", "clip": "a\nb", "note": "a\nb"})
+
+
+def test_invalid_file_url_does_not_refuse_the_list(tmp_path: Path) -> None:
+    (tmp_path / "list.txt").write_text("file://[old]/a.mp4\nb.mp4\n")
+    assert read_list(tmp_path / "list.txt") == [Video("file://[old]/a.mp4"), Video("b.mp4")]
+
+
 def test_json_on_one_line_has_no_length_limit(tmp_path: Path) -> None:
-    (tmp_path / "list").write_text('["a.mp4",' + " " * 1_000_000 + '"b.mp4"]')
+    (tmp_path / "list").write_text('["a.mp4",' + " " * 50_000_000 + '"b.mp4"]')
     assert read_list(tmp_path / "list") == [Video("a.mp4"), Video("b.mp4")]
 
 

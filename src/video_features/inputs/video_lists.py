@@ -32,10 +32,10 @@ from ..errors import (
 )
 from ..media.containers.start_timecode import MediaRange, probe_range
 from ..media.timeline.timecodes import Timecode
-from ..media.video_spec import Video
+from ..media.video_spec import Video, create_listed_video, has_empty_range, is_file_name
 from ..messages import Hint, Message
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
-from ..settings.column_map import ColumnMap, parse_column_map
+from ..settings.column_map import NO_ID_HINT, ColumnMap, parse_column_map
 from ..storage import open_storage
 from ..storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
@@ -46,6 +46,7 @@ from ..storage.paths.locations import (
     is_remote,
     split_location,
 )
+from ..storage.paths.path_lines import parse_path_line
 from ..storage.text_files import open_as_text
 from .ignored_columns import IgnoredColumnCheck
 from .row_columns import hash_cells
@@ -146,7 +147,8 @@ def read_list(
 ) -> list[Video]:
     """Read videos from a list of paths or a table: CSV with any common delimiter, JSON (Lines), Parquet, .xlsx or EDL.
 
-    A label file (SRT, WebVTT, Audacity, PySceneDetect) provides the segments of the video with the same stem.
+    A label file (SRT, WebVTT, Audacity, PySceneDetect) provides the segments of the video with the same stem. A row
+    whose start equals its end causes a warning, and `extract` fails only that row.
 
     Args:
         file: The path or URL of the list, or `-` for standard input.
@@ -157,7 +159,8 @@ def read_list(
             this is detected from the files' durations.
         column_map: The table's columns, if they cannot be guessed: `{"path": "video-name", "start_seconds": "t-init"}`,
             or text as for `--column-map`. The keys are `path`, `id`, `label`, `fps`, and times with their unit, such as
-            `end_seconds`, `duration_ms` or `start_frame`. Once a time is mapped, no other time is guessed.
+            `end_seconds`, `duration_ms` or `start_frame`. Once a time is mapped, no other time is guessed. An empty
+            entry, such as `id=` or `{"id": ""}`, says that no column has this meaning.
 
     Raises:
         SettingsError: The list cannot be read or is ambiguous. The message names the line.
@@ -320,7 +323,7 @@ def _read_rows(opened: Any, reader: _ListReader) -> Iterable[TableRow]:
     for signature, message in UNSUPPORTED_SIGNATURES.items():
         if first_bytes.startswith(signature):
             raise SettingsError(message)
-    return read_text_rows(open_as_text(opened), is_name, fields=fields, column_map=column_map)
+    return read_text_rows(open_as_text(opened, newline=""), is_name, fields=fields, column_map=column_map)
 
 
 class _ListReader:
@@ -384,9 +387,21 @@ class _ListReader:
     def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         """Yield each row with its video."""
         entries = self._follow_moves(self._parse_rows(rows))
-        if self._precut is None:
-            return self._detect_clips(entries)
-        return map(_drop_range, entries) if self._precut else entries
+        if self._precut:
+            return map(_drop_range, entries)
+        entries = self._report_empty_ranges(entries)
+        return self._detect_clips(entries) if self._precut is None else entries
+
+    def _report_empty_ranges(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
+        """Yield the entries unchanged, and then warn about those whose start equals their end."""
+        count, first_place = 0, ""
+        for entry in entries:
+            if has_empty_range(entry.video):
+                count += 1
+                first_place = first_place or entry.row.place
+            yield entry
+        if count:
+            self._warn(f"cannot use {pluralize(count, 'row')} whose start equals the end, such as {first_place}")
 
     def _detect_clips(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
         """Drop the time range of each entry whose file is already cut to that range.
@@ -397,14 +412,20 @@ class _ListReader:
         detector = self._detector
         buffered: list[_Entry] = []
         for entry in entries:
-            path, segment = entry.video.path, entry.video.segment
-            detector.add_row(path, segment)
-            if buffered or may_be_precut(segment, detector.measure_row(path, segment)):
+            may_be_cut = False
+            if not has_empty_range(entry.video):
+                path, segment = entry.video.path, entry.video.segment
+                detector.add_row(path, segment)
+                may_be_cut = not buffered and may_be_precut(segment, detector.measure_row(path, segment))
+            if buffered or may_be_cut:
                 buffered.append(entry)
             else:
                 yield entry
         unclear_paths = []
         for entry in buffered:
+            if has_empty_range(entry.video):
+                yield entry
+                continue
             path, segment = entry.video.path, entry.video.segment
             verdict = detector.judge(path, segment, detector.measure_row(path, segment))
             if verdict is Verdict.CUT:
@@ -449,7 +470,7 @@ class _ListReader:
         rows = boris.convert(self._skip_repeated_headers(rows))
         if self.column_map:
             self.column_map, rows = fit_column_map(self.column_map, rows, self._warn)
-        if not self.column_map.has_times:
+        if not self.column_map.decides_times:
             rows = unpack_ranges(rows, self._warn)
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
@@ -461,7 +482,7 @@ class _ListReader:
         columns = None  # {role: column name}, such as {"start": "onset"}
         for row in chain(sample, rows):
             try:
-                nested_column = None if self.column_map.has_times else find_nested_column(row.cells)
+                nested_column = None if self.column_map.decides_times else find_nested_column(row.cells)
                 if nested_column and self._needs_times:
                     raise ColumnError(f"time ranges nested in {nested_column!r} are not supported; {CONVERT_HINT}")
                 if columns is None:
@@ -484,8 +505,8 @@ class _ListReader:
                 yield row
 
     def _is_label_table(self, names: Collection[str]) -> bool:
-        unmapped = [name for name in names if name not in self.column_map.values()]
-        return is_label_table([*self.column_map, *unmapped])
+        unmapped = [name for name in names if name not in self.column_map.names]
+        return self.column_map.excludes("path") or is_label_table([*self.column_map.mapped_keys, *unmapped])
 
     def _find_labeled_video(self, names: Collection[str]) -> str:
         """For a table without a path column, return the video that is named like the table: talk.mp4 for talk.csv.
@@ -540,13 +561,19 @@ class _ListReader:
         """If {role: column} lacks a start or an end, look for a column that holds both times, or else warn."""
         if "start" in columns and ("end" in columns or "length" in columns):
             return columns
+        is_start_settled = "start" in columns or self.column_map.excludes("start")
+        is_end_settled = "end" in columns or "length" in columns or self.column_map.excludes("end")
+        if is_start_settled and is_end_settled:
+            return columns
         if self.column_map.has_times:
-            if "start" not in columns and not self._precut:
+            if not is_start_settled and not self._precut:
                 self._warn(Message("{column_map} names no start, so each segment starts at 0 s"))
             elif not self._precut:
                 self._warn(Message("{column_map} names no end, so each segment extends to the end of its video"))
             return columns
         range_column, unknown_columns = inspect_other_columns(rows, columns)
+        if range_column and (self.column_map.excludes("start") or self.column_map.excludes("end")):
+            raise ColumnError(f"{range_column!r} holds both a start and an end")
         if "start" in columns and not self._precut:  # files that are already cut need no end
             hints = [PRECUT_HINT] if self._precut is None else []
             self._warn(
@@ -572,6 +599,10 @@ class _ListReader:
             name = decode_cp1252(name)
             if NOT_UTF8.search(original) and original != path + name:
                 self._warn("not UTF-8, read as Windows-1252")
+        if name and not is_file_name(name):
+            raise SettingsError(
+                f"{display_location(path)}: the id is part of file names and cannot be {name!r}", hints=[NO_ID_HINT]
+            )
         try:
             start, end = self._parse_times(columns, row, path)
         except ColumnError as error:
@@ -584,7 +615,7 @@ class _ListReader:
             if self._precut is None:  # the user has not said whether the files are cut
                 self._warn("files that are named after their time ranges are already cut, so each is read whole")
             start = end = None
-        return Video(precut_file or path, start, end, name or None)
+        return create_listed_video(precut_file or path, start, end, name or None)
 
     def _find_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
         path = self._resolve_path(columns, cells)
@@ -594,7 +625,7 @@ class _ListReader:
         """Return the path of a row's video, with `video_root` applied. `columns` is {role: column}."""
         column = columns.get("path", "")
         # A table without a path column, such as talk.srt, describes a single video.
-        path = cell_text(cells.get(column)) if column else self._labeled_video
+        path = parse_path_line(cell_text(cells.get(column))) if column else self._labeled_video
         check_path_length(path)
         if self._root is not None and self._root.fields:  # a pattern, such as videos/{youtube_id}.mp4
             return self._root.fill(lambda field: _get_pattern_cell(field, cells, path))
@@ -745,7 +776,7 @@ def _to_float(seconds: Decimal | None) -> float | None:
 
 
 def _drop_range(entry: _Entry) -> _Entry:
-    return entry._replace(video=replace(entry.video, start_seconds=None, end_seconds=None))
+    return entry._replace(video=Video(entry.video.source, id=entry.video.id))
 
 
 def _read_id(row: TableRow, column: str, path: str) -> str:

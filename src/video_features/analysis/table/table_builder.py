@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from ...errors import SettingsError, escape_unprintable, pluralize
-from ...media.timeline.segments import Segment
+from ...media.timeline.segments import Segment, is_empty_range
 from ...messages import Hint, Message, name_choices, shell_quote
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
@@ -201,7 +201,10 @@ class TableBuilder:
         starts = np.array([row.start_seconds or 0 for row in rows], float)
         ends = np.array([min(row.end_seconds or last, last) for row in rows], float).clip(min=starts)
         for row, cells in zip(rows, self._compute_cells(video, TimeRanges(starts, ends)), strict=True):
-            yield replace(row, path=video.saved_video.path, columns={**row.columns, **cells})
+            if is_empty_range(row.start_seconds, row.end_seconds):  # covers no time step, so its added cells stay empty
+                yield replace(row, path=video.saved_video.path)
+            else:
+                yield replace(row, path=video.saved_video.path, columns={**row.columns, **cells})
 
     def _compute_cells(self, video: LoadedVideo, ranges: TimeRanges) -> Iterator[dict[str, Any]]:
         columns: dict[str, Sequence[Any]] = {}

@@ -16,15 +16,25 @@ from itertools import chain, dropwhile, islice, repeat
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
+from ..._utils.csv_parser import MAX_CELL_CHARACTERS, load_csv_parser
 from ..._utils.logs import log_and_ignore
 from ...errors import MAX_REPR_CHARACTERS, SettingsError, missing_extra_message, one_line_message, short_repr, shorten
 from ...messages import Message
 from ...outputs.segments.csv import is_escaped
 from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
 from ...storage.text_files import read_text_file
-from .cells import NumberedLines, TableRow, TextCell, cell_text, has_media_suffix, looks_like_path, try_parse_time
+from .cells import (
+    NumberedLines,
+    TableRow,
+    TextCell,
+    cell_text,
+    has_media_suffix,
+    looks_like_path,
+    path_exists,
+    try_parse_time,
+)
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
-from .columns import PATH_ROLES, column_role, column_words, is_header, looks_like_data
+from .columns import PATH_ROLES, column_role, column_words, is_excluded, is_header, looks_like_data
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
 from .limits import check_column_count, check_line_length, limit_line_length
 
@@ -205,7 +215,7 @@ class _TextFormatDetector:
                 continue
             _check_is_text(text)
             if JSON_START.match(text) and not has_media_suffix(text) and not self._is_name(text):
-                return _read_json_rows(chain([(number, line)], lines), self._column_map.get("path"))
+                return _read_json_rows(chain([(number, line)], lines), self._column_map.columns.get("path"))
             check_line_length(number, line)
             rows = self._try_known_formats(number, line, following)
             if rows is None:
@@ -251,7 +261,7 @@ class _TextFormatDetector:
         if header is None:
             return self._try_first_row(number, line, following)
         is_lone_path_column = len(header.names) == 1 and column_role(header.names[0]) in PATH_ROLES
-        if is_lone_path_column and header.names[0] not in self._column_map.values():
+        if is_lone_path_column and header.names[0] not in self._column_map.names:
             # A lone path column does not prove that the file is a table, so let the next line decide.
             self._tentative_header = header
             self._preamble = []
@@ -292,7 +302,7 @@ class _TextFormatDetector:
             if any("frame" in column_words(name) for name in names):
                 hints = [f"if it has one row per frame, {CONVERT_HINT}"]
             cause = Message("no column is recognized", hints=hints)
-            error = ColumnError(cause, list(self._column_map) or [*PATH_KEYS, *TIME_KEYS])
+            error = ColumnError(cause, self._column_map.mapped_keys or [*PATH_KEYS, *TIME_KEYS])
             raise SettingsError(error.explain(names, self._column_map)) from None
 
     def _remember_comment(self, number: int, line: str) -> None:
@@ -303,7 +313,7 @@ class _TextFormatDetector:
             self._tentative_header = header
 
     def _find_header(self, text: str) -> _Header | None:
-        mapped_header = _parse_mapped_header(text, self._separators, set(self._column_map.values()))
+        mapped_header = _parse_mapped_header(text, self._separators, set(self._column_map.names))
         if mapped_header is not None:
             return mapped_header
         follows_only_comments = all(line.lstrip().startswith("#") for _, line in self._preamble)
@@ -351,9 +361,10 @@ def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name:
 
 
 def _split_cells(line: str, separator: str) -> list[str]:
+    parser = load_csv_parser()
     try:
-        return [cell.strip() for cell in next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])]
-    except csv.Error:  # a cell of more than 128 KiB
+        return [cell.strip() for cell in next(parser.reader([line], delimiter=separator, skipinitialspace=True), [])]
+    except parser.Error:  # such as a line break in an unquoted cell
         return [line]
 
 
@@ -496,12 +507,27 @@ def _read_csv_rows(
     for record in _iter_csv_records(texts, separator, first_number, strict=strict):
         if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
             continue
+        if record.last_line > record.first_line:
+            record = record._replace(cells=_normalize_line_breaks(record.cells, names))
         _check_record(record, names, separator, strict=strict)
         # Remove the escape character that keeps spreadsheets from interpreting a cell, unless the cell names an
         # existing file.
         values = (TextCell(cell[1:]) if is_escaped(cell) and not is_name(cell) else cell for cell in record.cells)
         padded = chain(values, repeat(""))
         yield TableRow(f"line {record.first_line}", dict(zip(names, padded, strict=False)), separator)
+
+
+def _normalize_line_breaks(cells: list[str], names: list[str]) -> list[str]:
+    """Replace CR LF and CR with LF, except in file names, where they are characters like any other."""
+    return [
+        cell if _names_file(cell, name) else re.sub(r"\r\n?", "\n", cell)
+        for cell, name in zip(cells, chain(names, repeat("")), strict=False)
+    ]
+
+
+def _names_file(cell: str, column: str) -> bool:
+    """Return whether a cell is a path. The column's name is not enough, because `id` or `clip` may hold any text."""
+    return column_role(column) in PATH_ROLES and (looks_like_path(cell) or path_exists(cell))
 
 
 def _without_trailing_blanks(names: list[str]) -> list[str]:
@@ -514,15 +540,17 @@ def _without_trailing_blanks(names: list[str]) -> list[str]:
 
 def _check_unique_names(names: list[str], column_map: ColumnMap) -> None:
     """Raise SettingsError if a column that would be used, such as `start`, occurs twice."""
-    mapped = set(column_map.values())
+    mapped = set(column_map.names)
     for name, count in Counter(names).items():
         if count == 1 or f"{name}_2" in mapped:  # the user has chosen between them
             continue
-        is_time = column_role(name) not in (*PATH_ROLES, "fps")
-        is_guessed = column_role(name) and not (is_time and column_map.has_times)
+        role = column_role(name)
+        is_time = role not in (*PATH_ROLES, "fps")
+        is_ruled_out = is_excluded(name, names, column_map) or (role == "id" and column_map.excludes(role))
+        is_guessed = role and not is_ruled_out and not (is_time and column_map.has_times)
         if is_guessed or name in mapped:
             cause = f"two columns are called {name!r}; rename or remove one, or map the second as {name}_2"
-            error = ColumnError(cause, list(column_map) or (TIME_KEYS if is_time else PATH_KEYS))
+            error = ColumnError(cause, column_map.mapped_keys or (TIME_KEYS if is_time else PATH_KEYS))
             raise SettingsError(error.explain(_number_repeated(names), column_map))
 
 
@@ -539,15 +567,30 @@ class _CsvRecord(NamedTuple):
 
 def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *, strict: bool) -> Iterator[_CsvRecord]:
     """Parse CSV lines, which are numbered from `first_number`, and skip blank records."""
-    reader = csv.reader(texts, delimiter=separator, skipinitialspace=strict, strict=strict)
+    parser = load_csv_parser()
     number = first_number
+    num_characters = 0  # of the current record
+
+    def iter_lines() -> Iterator[str]:
+        nonlocal num_characters
+        for text in texts:
+            num_characters += len(text)
+            if num_characters > MAX_CELL_CHARACTERS:
+                raise SettingsError(
+                    f"line {number}: this row is too long: the limit is {MAX_CELL_CHARACTERS:,} characters",
+                    hints=["shorten it, or add its closing quote if that is missing"],
+                )
+            yield text
+
+    reader = parser.reader(iter_lines(), delimiter=separator, skipinitialspace=strict, strict=strict)
     try:
         for cells in reader:
+            num_characters = 0
             next_number = first_number + reader.line_num
             if "".join(cells).strip():
                 yield _CsvRecord(cells, number, next_number - 1)
             number = next_number
-    except csv.Error as error:
+    except parser.Error as error:
         raise SettingsError(f"line {number}: invalid CSV ({error}); double any quotes inside cells") from None
 
 
@@ -564,8 +607,14 @@ def _is_comment(cells: list[str], is_first_column_text: bool) -> bool:
 def _check_record(record: _CsvRecord, names: list[str], separator: str, *, strict: bool) -> None:
     """Raise SettingsError if a CSV record has a stray quote, or more cells than there are columns."""
     cells, first_line, last_line = record
-    for cell in cells:
-        if "\n" in cell and cell.strip() and _contains_rows(cell, separator):
+    for cell, name in zip(cells, chain(names, repeat("")), strict=False):
+        has_line_break = "\n" in cell or "\r" in cell
+        if (
+            has_line_break
+            and cell.strip()
+            and _contains_rows(cell, separator)
+            and not _is_one_path(cell, name, names, separator)
+        ):
             problem = f"line {first_line}: a cell continues to line {last_line}; double any quotes inside cells"
             if strict:
                 raise SettingsError(problem)
@@ -586,9 +635,18 @@ def _number_repeated(names: list[str]) -> list[str]:
     return numbered
 
 
+def _is_one_path(cell: str, column: str, names: list[str], separator: str) -> bool:
+    """Return whether a cell with a line break is one file's name, as opposed to several names or rows."""
+    if column_role(column) not in PATH_ROLES:
+        return False
+    has_several_names = any(has_media_suffix(line.strip()) for line in cell.strip().splitlines()[:-1])
+    may_have_rows = len(names) == 1 or separator in cell
+    return not (has_several_names or may_have_rows) or path_exists(cell)
+
+
 def _contains_rows(cell: str, separator: str) -> bool:
     """Return whether a stray quote has made the following rows part of a cell."""
-    continued = cell.partition("\n")[2]
+    continued = re.sub(r"\r\n?", "\n", cell).partition("\n")[2]
     cells = re.split(f"[{separator}\n]", continued)
     return (separator == "\t" and separator in continued) or any(map(has_media_suffix, cells))
 
@@ -770,7 +828,7 @@ def read_workbook_rows(
     file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str], column_map: ColumnMap
 ) -> Iterable[TableRow]:
     """Return the rows of the first sheet that lists videos, using the cached values of formulas."""
-    lines = _read_sheet_as_tsv(file, column_map.values())
+    lines = _read_sheet_as_tsv(file, column_map.names)
     return read_text_rows(lines, is_name, separators="\t", fields=fields, column_map=column_map)
 
 
