@@ -30,6 +30,7 @@ from .pipeline_defects import (
     had_wrong_sizes,
     has_rounded_integers,
     lacks_unit_length,
+    pools_numbers_with_unit_vectors,
     pools_predictions,
     pools_unit_vectors,
     returns_integers,
@@ -95,6 +96,7 @@ CORRECTIONS = (
     ),
     Correction(6, "it saved the predictions of the middle input instead of their mean", pools_predictions),
     Correction(7, "its predictions have wrong class names; the embeddings are correct", is_swin_22k, has_predictions),
+    Correction(8, "it rescaled the means of single numbers along with the embeddings", pools_numbers_with_unit_vectors),
 )
 
 

@@ -116,6 +116,13 @@ def took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
         return num_stored > sum(segment.start == 0 for segment in probe.extractor.table.get_segments(source))
 
 
+def pools_numbers_with_unit_vectors(extractor: Extractor) -> bool:
+    """Whether a model's dictionary has normalized vectors and single numbers, which are averaged over time."""
+    takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
+    is_pooled = takes_mean or SamplingChoices.from_settings(extractor.settings).has_steps
+    return is_pooled and any(stream.is_normalized and () in stream.vf_parts.values() for stream in extractor.streams)
+
+
 def pools_predictions(extractor: Extractor) -> bool:
     """Whether each time step's predictions are averaged over several model inputs."""
     if not extractor.predicts:
