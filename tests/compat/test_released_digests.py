@@ -5,10 +5,12 @@ import json
 import pkgutil
 import sys
 from importlib import resources
+from pathlib import Path
 
 import pytest
 from released_digests import compute_digests
 from released_functions import compute_extractor_digest, compute_function_digests, compute_stream_digest
+from released_normalize import compute_class_digests, compute_pickle_digests
 
 from video_features.extraction import ImageTransform
 from video_features.models.custom.object_digest import hash_object
@@ -68,6 +70,19 @@ def test_stream_has_its_released_digest():
 def test_stream_of_a_tuned_family_has_its_released_digest():
     (stream,) = S3D.build(S3D.Settings(), predict=False).streams
     assert hash_object(stream.vf_model_slot)[:8] == "ccf9e1c2"  # in d2e9e0b
+
+
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="not recorded for this Python's bytecode")
+def test_models_with_their_own_normalize_keep_their_digests():
+    released = "971a6063 fc985faf 6515ba7a f7a584a2 4635539e 057286d8 243743cd"  # in 5146cb1
+    assert compute_class_digests() == released.split()
+
+
+@pytest.mark.slow
+def test_extractors_pickle_normalize_where_they_did(monkeypatch):
+    monkeypatch.chdir(Path(__file__).parent)
+    released = "211a1bb1 eb6a876c e79c4cf6 4f189601 3105dc43 0040e84c 46bab1ad"  # in 5146cb1
+    assert compute_pickle_digests() == released.split()
 
 
 def test_later_field_counts_only_with_a_value():

@@ -18,7 +18,9 @@ FRAME_PAIRS = Window(size=2, step=1)
 
 
 @dataclass(frozen=True, kw_only=True)
-class FlowSettings(FrameSettings, without=(*list_settings(Group.LAYERS, Group.STEPS, Group.SKIPPING), "mean", "std")):
+class FlowSettings(
+    FrameSettings, without=(*list_settings(Group.LAYERS, Group.STEPS, Group.SKIPPING), "mean", "std", "normalize")
+):
     """Settings of optical flow features. N frames yield N − 1 flow fields (2, H, W): x and y displacement in pixels."""
 
     side_size: int | None = setting(

@@ -20,6 +20,7 @@ from ..errors import OutputError, SettingsError
 from ..extraction.color_notice import ColorNotice
 from ..extraction.extractor import Extractor, Loader
 from ..extraction.layers.selected_streams import select_outputs
+from ..extraction.normalization import apply_normalization
 from ..extraction.probing.shape_inference import infer_shapes
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..inputs.segment_tables import SegmentFile
@@ -33,10 +34,10 @@ from ..runtimes.devices import choose_device
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import ColumnMap, parse_column_map
-from ..settings.feature_settings import get_segmentation_settings
+from ..settings.feature_settings import AddedNormalize, get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
 from ..settings.recipes.recipe import to_absolute_recipe
-from ..settings.shared import Group, get_shared, is_set, is_shared, list_settings
+from ..settings.shared import Group, get_shared, is_set, is_shared, list_fields_in_released_order, list_settings
 from ..settings.views import read_raw
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
@@ -53,7 +54,7 @@ log = logging.getLogger(__name__)
 
 MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
 # Shared settings that are pickled only if they are set, which keeps the released bytes; see `LoadArguments`.
-PICKLED_ONLY_IF_SET = ("weights_by_order", "model_kwargs")
+PICKLED_ONLY_IF_SET = ("weights_by_order", "model_kwargs", "normalize")
 
 
 class LoadArguments(NamedTuple):
@@ -142,7 +143,7 @@ def build_run_extractors(
 
 
 def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, is_dry_run: bool) -> Extractor:
-    """Apply the settings that select layers, and find the output shapes that the family does not declare.
+    """Apply the settings that select layers and normalize, and find the output shapes that the family does not declare.
 
     For a user's own model (a `CustomFeature`), also attach the hashes that identify the model in saved outputs.
     """
@@ -155,12 +156,12 @@ def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, 
         return infer_shapes(select_outputs(extractor, device), device, is_dry_run=is_dry_run)
 
     if not isinstance(feature, CustomFeature):
-        return probe_outputs(extractor)
+        return apply_normalization(probe_outputs(extractor))
     # Probing runs the user's code, which may modify its own lists and dicts. The hashes must ignore these changes.
     with noting_writes(feature.identity.containers):
         extractor = probe_outputs(tie_to_code(extractor, feature))
     tie_to_results(extractor, feature)  # stores the model's results on test inputs in the streams
-    return track_model(apply_added_settings(extractor), feature)
+    return track_model(apply_normalization(apply_added_settings(extractor)), feature)
 
 
 def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:
@@ -347,9 +348,11 @@ def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
     extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
     for item in extractors:
         settings = item.requested_settings or item.settings
-        values[item.feature] = {field.name: getattr(settings, field.name) for field in fields(settings)}
+        names = [field.name for field in list_fields_in_released_order(settings)]
+        values[item.feature] = {name: getattr(settings, name) for name in names}
         for name in PICKLED_ONLY_IF_SET:
-            if is_shared(settings, name) and not is_set(settings, name):
+            was_always_pickled = name == "normalize" and isinstance(settings, AddedNormalize)
+            if is_shared(settings, name) and not is_set(settings, name) and not was_always_pickled:
                 del values[item.feature][name]
     fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table
     return pickle.dumps((extractor.name, values, run.device, run.show_pred, fingerprint))

@@ -19,7 +19,7 @@ from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.column_map import ColumnMap
 from ..settings.config_files import split_setting_name
 from ..settings.conflicts import list_replaced
-from ..settings.feature_settings import keep_given_settings
+from ..settings.feature_settings import AddedNormalize, keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
@@ -444,6 +444,8 @@ def _find_owners(
         return prefer(lambda feature: not has_clip_total(classes[feature]))
     if name == "sampling" and "extraction_total" in shared:
         return prefer(lambda feature: has_any(feature, ["extraction_total", "extraction_fps", "every", "steps"]))
+    if name == "normalize":  # users' models had it first, so `r21d,mine.py --normalize` applies only to mine.py
+        return prefer(lambda feature: issubclass(classes[feature], AddedNormalize))
     if name == "token_grid":
         return prefer(lambda feature: values[feature].get("pool") == "tokens")
     if name in RATE_SETTINGS:  # as in `clip,r21d --fps 1 --r21d.frame-step 2`

@@ -92,6 +92,7 @@ def setting(
 
 # A setting of pre- or postprocessing: it leaves the model unchanged, and its default is left out of the metadata.
 processing_setting = partial(setting, changes_model=False, is_recorded_by_default=False)
+_normalize_setting = partial(processing_setting, False, "L2-normalize the embeddings.", group=Group.STORAGE)
 
 
 @shared_settings
@@ -350,6 +351,18 @@ class OutputSettings(FeatureSettings):
         bounds=Bounds(1, 256, "few feature maps are finer"),
         is_recorded_by_default=False,
     )
+    normalize: bool = _normalize_setting()
+
+
+@shared_settings
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class AddedNormalize(FeatureSettings):
+    """Gives `normalize` to a user's model, even if its settings do not extend `OutputSettings`.
+
+    Users' models had the setting before all others did. This base marks them, to keep their pickles and commands.
+    """
+
+    normalize: bool = _normalize_setting()
 
 
 @shared_settings

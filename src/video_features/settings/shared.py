@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import copy
 import inspect
-from dataclasses import Field
+from dataclasses import Field, fields
 from enum import Enum, auto
 from typing import Any, ClassVar, TypeVar, get_type_hints
 
@@ -70,6 +70,10 @@ ESTABLISHED: dict[str, tuple[str, ...]] = {
     "FrameSettings": ("keyframes", "min_gap_seconds", "max_gap_seconds", "min_change"),
     "ClipSettings": ("extraction_total",),
 }
+# Several families declared this setting before it was shared. Their configs, pickles and digests must not change.
+FORMERLY_OWN = "normalize"
+# Marks a class into which `_redeclare` has copied that setting. Digests ignore attributes with such a name.
+COPIED_MARKER = "__vf_copied_setting__"
 
 _declarations: dict[str, dict[type, Field[Any]]] = {}  # {name: {shared class: its field}}
 
@@ -140,9 +144,11 @@ def _redeclare(cls: type[Any], name: str, mixin: type) -> None:
     mixin_fields = vars(mixin).get("__dataclass_fields__", {})
     member = mixin_fields.get(name, vars(mixin)[name])
     fields_by_base = (getattr(base, "__dataclass_fields__", {}) for base in cls.__mro__[1:])
-    inherited_field = next(fields[name] for fields in fields_by_base if name in fields)
+    inherited_field = next(inherited[name] for inherited in fields_by_base if name in inherited)
     if member is inherited_field:
         return
+    if name == FORMERLY_OWN:
+        setattr(cls, COPIED_MARKER, True)
     is_setting = isinstance(member, Field) and bool(member.metadata)
     if is_setting:
         cls.__annotations__[name] = get_type_hints(mixin)[name]
@@ -162,8 +168,25 @@ def is_recent(settings: Any, name: str) -> bool:
 
     Users' commands and saved configs may predate such a setting, and must keep their meaning.
     """
+    if name == FORMERLY_OWN:
+        return is_shared(settings, name)
     base = _find_base(settings, name)
     return base is not None and not _is_listed(REDECLARABLE, base, name) and not _is_listed(ESTABLISHED, base, name)
+
+
+def list_fields_in_released_order(settings: Any) -> list[Field[Any]]:
+    """Return the fields of a settings object, with `FORMERLY_OWN` at the place where the family has declared it.
+
+    `dataclasses.fields` lists a redeclared field at the place of the base class's field.
+    """
+    names: list[str] = []
+    for cls in reversed(type(settings).__mro__):
+        if "__dataclass_fields__" in vars(cls):
+            is_shared_base = cls in _declarations[FORMERLY_OWN] and cls.__name__ == "OutputSettings"
+            declares_it = FORMERLY_OWN in vars(cls) and not is_shared_base  # `without` leaves only an annotation
+            names += [name for name in inspect.get_annotations(cls) if name != FORMERLY_OWN or declares_it]
+    names.append(FORMERLY_OWN)
+    return sorted(fields(settings), key=lambda field: names.index(field.name))
 
 
 def _get_field(name: str) -> Field[Any]:

@@ -24,6 +24,7 @@ class SharedSettings:
     weights_by_order: bool
     model_kwargs: ModelKwargs | None
     modules: ModuleNames | None
+    normalize: bool
     segments: str | None
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None
     every: str | None

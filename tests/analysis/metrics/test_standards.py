@@ -194,6 +194,18 @@ FVD, VIDEOMAE = ("fvd-i3d-tfhub-16f", 1), ("fvd-videomae-ssv2-16f", 0)
             WeightsMetadata("ab", "hf-hub:laion/clap-htsat-unfused"),
             ("fad-clap-laion-audio", 1),
         ),
+        (
+            "vggish",
+            {"recipe": "fad-vggish", "normalize": True},
+            VGGISH,
+            ("fad-vggish", 1, "normalize is true, not false"),
+        ),
+        (
+            "hf_audio",
+            {"recipe": "fad-clap", "normalize": True},
+            WeightsMetadata("ab", "hf-hub:laion/clap-htsat-unfused"),
+            ("fad-clap-laion-audio", 1),
+        ),
         ("hf_audio", {"model_name": "openai/whisper-tiny"}, VGGISH, None),
         ("s3d", {}, TFHUB, None),
     ],

@@ -11,6 +11,7 @@ from ...models import registry
 from ...outputs.provenance import Provenance, get_recorded_settings
 from ...settings.parsing import parse_settings
 from ...settings.recipes.recipe import find_recipe
+from ...settings.shared import is_shared
 from ...settings.views import read_raw
 
 
@@ -38,7 +39,7 @@ STANDARDS = {
 }
 IGNORED_SETTINGS = {
     *("video_stream", "audio_stream", "decoder"),  # select the input
-    *("flow_type", "step_size", "pred_texts", "normalize"),  # do not change the standard embeddings
+    *("flow_type", "step_size", "pred_texts"),  # do not change the standard embeddings
     *("checkpoint", "configuration"),  # covered by comparing the weights
 }
 
@@ -65,7 +66,10 @@ def match_standard(provenance: Provenance) -> Standard | None:
 
 def _setting_deviations(recorded: dict[str, Any], settings: Any) -> Iterator[str]:
     """Describe the recorded settings that differ from `settings`. Unrecorded settings have their default."""
-    for name in sorted({*recorded, *get_recorded_settings(settings)} - IGNORED_SETTINGS):
+    names = {*recorded, *get_recorded_settings(settings)} - IGNORED_SETTINGS
+    if not is_shared(settings, "normalize"):  # CLAP's own setting has no effect: its embeddings are always normalized
+        names.discard("normalize")
+    for name in sorted(names):
         default = getattr(type(settings), name, None)
         actual = recorded.get(name, default)
         expected = getattr(settings, name, None)

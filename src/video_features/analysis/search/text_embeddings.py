@@ -25,6 +25,7 @@ from ...messages import Hint, Message, either
 from ...models.custom.model_file import FILE_ARGUMENT
 from ...results.vectors import Vectors
 from ...runtimes.devices import CPU, choose_device
+from ...settings.views import read_shared
 from ...storage import Storage
 from ...storage.mounts import find_forbidden_characters
 from ...storage.paths.locations import display_location
@@ -75,7 +76,8 @@ class TextEmbedder:
         if warning:
             log.warning(warning)
         states: list[Vectors] = self._encode.tokens(texts)
-        normalizes = self._extractor.streams[0].postprocess is normalize_embeddings
+        has_own_setting = self._extractor.streams[0].postprocess is normalize_embeddings
+        normalizes = has_own_setting or read_shared(self._extractor.settings).normalize
         return list(map(to_unit_length, states)) if normalizes else states
 
     def embed_with_tokens(self, texts: Sequence[str]) -> Iterator[tuple[Vectors, Vectors]]:

@@ -4,30 +4,15 @@ from __future__ import annotations
 
 from abc import ABCMeta
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Literal, cast
 
-import numpy as np
-
-from ...errors import SettingsError
-from ...extraction import Extractor, Stream
-from ...extraction.predictions.zero_shot import to_unit_length
-from ...extraction.probing.probe import get_probe
-from ...extraction.stream import is_unit_length, list_outputs, split_outputs
-from ...messages import Hint, Message
-from ...runtimes.base import Array
-from ...settings import AudioSettings, ClipSettings, FeatureSettings
-from ...settings.feature_settings import processing_setting
+from ...extraction import Extractor
+from ...settings import AudioSettings, ClipSettings
+from ...settings.feature_settings import AddedNormalize, processing_setting
 from ...settings.parsing import get_setting_names
-from ...settings.shared import Group, shared_settings
+from ...settings.shared import Group, is_shared, shared_settings
 from ...settings.visual_settings import FirstClipSettings
 from ..base import AudioModel, ClipModel, FrameModel, ModelFamily
-
-
-@shared_settings
-@dataclass(frozen=True, kw_only=True)
-class _Normalize(FeatureSettings):
-    normalize: bool = processing_setting(False, "L2-normalize the embeddings.", group=Group.STORAGE)
 
 
 @shared_settings
@@ -66,8 +51,10 @@ def add_settings(family: type[ModelFamily]) -> type[ModelFamily]:
         candidates["first_clip"] = _FirstClip
     if issubclass(own, AudioSettings) and issubclass(family, AudioModel):
         candidates["tail"] = _AudioTail
-    candidates["normalize"] = _Normalize
+    candidates["normalize"] = AddedNormalize
     added = [cls for name, cls in candidates.items() if not hasattr(own, name) and name not in get_setting_names(own)]
+    if is_shared(own, "normalize"):
+        added.append(AddedNormalize)
     settings = type("Settings", (own, *added), {"__module__": family.__module__})
     dataclass(frozen=True, kw_only=True)(settings)
     namespace = {"__module__": family.__module__, "__doc__": family.__doc__, "Settings": settings}
@@ -80,25 +67,4 @@ def apply_added_settings(extractor: Extractor) -> Extractor:
     settings = extractor.settings
     if isinstance(settings, _AudioTail) and settings.tail == "pad" and extractor.audio is not None:
         extractor = extractor.changed(audio=replace(extractor.audio, tail="pad"))
-    if isinstance(settings, _Normalize) and settings.normalize:
-        extractor = extractor.changed(streams=[_with_unit_length(stream) for stream in extractor.streams])
     return extractor
-
-
-def _with_unit_length(stream: Stream) -> Stream:
-    normalized = stream.changed(is_normalized=True)
-    if not any(is_unit_length(normalized, output.key) for output in list_outputs([stream])):
-        cause = Message("{normalize}: {} returns no vectors of floats", stream.model)
-        raise SettingsError(cause, hints=[Hint("remove {normalize}")])
-    return normalized.changed(postprocess=partial(_normalize, normalized))
-
-
-def _normalize(stream: Stream, features: Array, item_shape: tuple[int, ...]) -> Array:
-    embeddings = stream.postprocess(features, item_shape)
-    probe = get_probe(stream)
-    if probe is not None and probe.has_measured(tuple(item_shape)) and probe.has_layout_per_size:
-        stream = probe.fit_to_items(stream, tuple(item_shape))
-    if not stream.vf_parts:
-        return to_unit_length(embeddings)
-    parts = split_outputs(stream, embeddings).values()
-    return np.concatenate([part.reshape(*embeddings.shape[:-1], -1) for part in parts], axis=-1)

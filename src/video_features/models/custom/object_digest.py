@@ -26,6 +26,7 @@ from ..._utils.bytecode import iter_instructions, reads_name
 from ..._utils.logs import log_and_ignore
 from ...extraction.extractor import Extractor
 from ...extraction.stream import ModelSlot
+from ...settings.shared import COPIED_MARKER, FORMERLY_OWN
 from .base import CustomFeature, ModelIdentity
 from .equivalents import Substitute, list_legacy_substitutes, to_meaning
 from .library_paths import is_library_path
@@ -329,6 +330,8 @@ class _ObjectHasher:
         }
         if self._substitute is not None and self.ignores_read_ahead and _sets_read_ahead(cls):
             members.pop("read_ahead", None)
+        if COPIED_MARKER in vars(cls):  # the member is a mixin's, and is hashed there
+            members.pop(FORMERLY_OWN, None)
         if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
             # The digest must not change when a release adds a field to our base class.
             # Generated methods such as `__init__` list all inherited fields, so regenerate them without our new fields.

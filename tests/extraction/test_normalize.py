@@ -1,0 +1,132 @@
+"""The shared setting `normalize`, for built-in models, plug-ins and users' modules."""
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from support.media.media_files import tones, write_audio
+from support.models.custom_project import CPU, FRAMES, MEANS, assert_close, embed, project, run_cell
+from support.models.family_cases import LITE0
+from support.running import check_line
+from support.warning_lists import get_warnings
+from video_features import SettingsError, extract, load, load_features, search
+from video_features.models import registry
+from video_features.outputs.provenance import get_library_versions
+from video_features.settings.parsing import get_setting_names
+
+__all__ = ["project"]
+
+MODULES = run_cell("""
+from torch import nn
+
+class Brightest(nn.Module):
+    def forward(self, batch):
+        return batch.flatten(2).argmax(2)
+
+class ColorAndPeak(nn.Module):
+    def forward(self, batch):
+        return {"color": batch.flatten(2).mean(2), "peak": batch.flatten(1).amax(1)}
+""")
+
+
+def unit(vectors):
+    return nn.functional.normalize(torch.tensor(np.asarray(vectors)), dim=-1).numpy()
+
+
+def save(features, **settings):
+    return list(extract("frames", features, source_fps=4, output="out", **CPU | settings))
+
+
+def test_every_family_with_embeddings_has_the_setting():
+    without = [
+        name for name in registry.installed() if "normalize" not in get_setting_names(registry.family(name).Settings)
+    ]
+    assert without == ["pwc", "quality", "raft", "shots", "speech"]
+
+
+def test_mean_of_a_video_is_the_normalized_mean_of_unit_vectors(installed_families):
+    colors_and_sizes = np.column_stack([FRAMES.mean((1, 2)), np.full((8, 2), 16)])
+    assert_close(embed("colour", normalize=True), unit(colors_and_sizes))
+    assert_close(embed("colour", normalize=True, per="video"), unit([unit(colors_and_sizes).mean(0)]))
+    assert_close(embed("colour", normalize=True, steps=2), unit(unit(colors_and_sizes).reshape(2, 4, 5).mean(1)))
+
+
+def test_audio(small_vggish):
+    audio = write_audio(Path("a.wav"), tones(2))
+    assert_close(small_vggish(normalize=True).extract(audio), unit(small_vggish().extract(audio)))
+
+
+@pytest.mark.slow
+@pytest.mark.sample(ci=2)
+@pytest.mark.parametrize("output", [{}, {"pool": "tokens"}, {"crops": 3}, {"modules": ["blocks.0", "blocks.1"]}])
+def test_each_vector_of_each_array_is_normalized(output):
+    def compute(**settings):
+        return load("timm", model=LITE0, **CPU, **output, **settings).extract(FRAMES[:2], source_fps=4).values
+
+    plain, normalized = compute(), compute(normalize=True)
+    assert list(normalized) == list(plain)
+    for key, array in plain.items():
+        assert_close(normalized[key], unit(array))
+
+
+@pytest.mark.slow
+def test_predictions_and_search_are_unchanged():
+    def find_scores(folder, **settings):
+        (outcome,) = extract("frames", LITE0, source_fps=4, show_pred=True, output=folder, **CPU, **settings)
+        hits = search(folder, image="frames/3.png", merge=False)
+        return outcome.features.predictions, [hit.score for hit in hits]
+
+    (predictions, scores), (unit_predictions, unit_scores) = find_scores("plain"), find_scores("unit", normalize=True)
+    assert unit_predictions == predictions
+    assert unit_scores == pytest.approx(scores, abs=1e-5)
+
+
+def test_zero_vector_stays_zero():
+    extractor = load("color.py", normalize=True, **CPU)
+    assert extractor.extract(np.zeros((1, 16, 16, 3), np.uint8), source_fps=4).embeddings.tolist() == [[0, 0, 0]]
+
+
+@pytest.mark.slow
+def test_integers_and_single_numbers_are_never_scaled():
+    with pytest.raises(SettingsError, match="returns no vectors of floats"):
+        embed(MODULES["Brightest"](), normalize=True)
+    features = load(MODULES["ColorAndPeak"](), normalize=True, per="video", **CPU).extract(FRAMES, source_fps=4)
+    assert_close(features.values["color"], unit([unit(MEANS).mean(0)]))
+    assert_close(features.values["peak"], [FRAMES.max((1, 2, 3)).mean() / 255])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("settings", "is_outdated"), [({"per": "video"}, True), ({}, False)])
+def test_numbers_that_an_older_release_has_scaled_are_reported(settings, is_outdated, monkeypatch):
+    with monkeypatch.context() as older:
+        older.setitem(get_library_versions(), "video_features_revision", "7")
+        save(MODULES["ColorAndPeak"](), normalize=True, **settings)
+    Path("out/outcomes.jsonl").unlink()  # it has the current revision
+    (outcome,) = save(MODULES["ColorAndPeak"](), normalize=True, **settings)
+    assert outcome.status == "skipped"
+    assert ["single numbers" in warning for warning in outcome.warnings] == [True] * is_outdated
+
+
+def test_outputs_without_it_are_done_and_are_not_mixed_with_normalized_ones(installed_families):
+    save("colour")
+    assert "normalize" not in load_features("out").record["settings"]
+    assert [outcome.status for outcome in save("colour", normalize=False)] == ["skipped"]
+    (outcome,) = save("colour", normalize=True)
+    assert outcome.status == "failed" and "normalize" in outcome.reason
+
+
+@pytest.mark.slow
+def test_released_command_with_several_models_keeps_its_meaning(installed_families, caplog):
+    """Before the setting was shared, only the user's model had it."""
+    plugin, own = save(["colour", "color.py"], normalize=True)
+    assert_close(own.features.embeddings, unit(MEANS))
+    assert plugin.features.embeddings[0, -1] == 16
+    (warning,) = get_warnings(caplog)
+    assert "applies only to color" in warning and "for colour too" in warning
+
+
+def test_flow_is_refused():
+    assert "not of raft" in check_line("extract raft frames --normalize", exit_code=2)
