@@ -430,7 +430,7 @@ def test_overview_finds_outliers_near_duplicates_and_mislabeled_videos(open_page
         page.keyboard.press("Enter")
         playwright.expect(page.locator("main code")).to_contain_text("video-features extract clip")
         playwright.expect(page.locator(".spans > li")).to_have_count(7)
-        playwright.expect(page.locator(".spans > li").first).to_contain_text("c5.mp40:00.0–0:02.0 · tabby cat 58%")
+        playwright.expect(page.locator(".spans > li").first).to_contain_text("c5.mp40:00.0–0:02.0tabby cat 58%")
         page.close()
 
 

@@ -196,7 +196,7 @@ def test_find_similar_uses_the_current_frame(presses: int, best: str, open_page:
     for _ in range(presses):
         page.keyboard.press("ArrowRight")
     page.get_by_role("button", name="Find similar").click()
-    playwright.expect(page.locator(".spans > li").first).to_contain_text(f"a.mp4{best} · 1.00")
+    playwright.expect(page.locator(".spans > li").first).to_contain_text(f"a.mp4{best}similarity 1.00")
     page.locator(".spans > li > a").first.click()
     playwright.expect(page.locator(".hit-lane .legend")).to_have_text("cosine similarity 1.00")
 
@@ -239,6 +239,43 @@ def test_only_the_checked_hits_are_saved(open_page: Any, tmp_path: Path) -> None
         checkboxes.nth(1).press("/")
         playwright.expect(page.locator("#text")).to_be_focused()
         page.close()
+
+
+def test_improbable_hits_are_set_apart_and_not_saved(
+    open_page: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def save() -> list[int]:
+        file = download(page, page.get_by_role("button", name="JSON"), tmp_path / "hits.json")
+        return [row["rank"] for row in json.loads(file.read_text())]
+
+    probabilities = {0.5: 0.9, 0.4: 0.004, 0.2: 0.0009, 0.1: 0.0}
+    monkeypatch.setattr(
+        "video_features.analysis.search.queries.load_probability_function",
+        lambda item, model: lambda score: probabilities[round(score, 1)],
+    )
+    write_scores(tmp_path / "out", tmp_path / "a.mp4", [0.2, 0.5, 0.1, 0.4])
+    with serving(tmp_path / "out") as other:
+        page = open_page(other + SEARCH)
+        page.get_by_role("heading", name="2 improbable hits").wait_for()
+        playwright.expect(page.locator(".improbable li").first).to_contain_text("3. a.mp4")
+        assert page.locator(".score small").all_inner_texts() == [
+            *("similarity 0.50", "match 90%", "similarity 0.40", "match 0.4%"),
+            *("similarity 0.20", "match < 0.1%", "similarity 0.10", "match < 0.1%"),
+        ]
+        widths = np.array([bar.bounding_box()["width"] for bar in page.locator(".score i").all()])
+        assert widths / widths[0] == pytest.approx([1, 0.75, 0.25, 0], abs=0.03)
+        assert save() == [1, 2]
+        page.locator(".improbable").get_by_role("checkbox").last.check()
+        assert save() == [1, 2, 4]
+        page.get_by_label("Save all").check()
+        assert save() == [1, 2, 3, 4]
+        page.close()
+
+
+@pytest.mark.sweep
+def test_link_with_the_extractor_name_before_the_model_still_works(open_page: Any) -> None:
+    page = open_page("#/search?feature=name%20clip%20ViT-B_32&text=3")
+    page.get_by_text("Ranked by cosine similarity").wait_for()
 
 
 @pytest.mark.sweep

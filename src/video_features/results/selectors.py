@@ -39,7 +39,9 @@ def suggest_selector(feature: str, model: str) -> str:
 
 
 def format_model_title(name: str, model: str) -> str:
-    """Return an extractor's name followed by its model, unless the name is the model: `siglip google/siglip-…`."""
+    """Return an extractor's name and its model, without naming the model twice: `clip ViT-B/32`, `google/siglip-…`."""
+    if name in WELL_KNOWN and name in model.casefold():
+        return model
     return name if name.endswith(model) else f"{name} {model}"
 
 

@@ -174,7 +174,9 @@ def _similarity_results_payload(
     if to_probability:
         for span, (best, *_) in zip(spans, groups, strict=True):
             span["probability"] = to_probability(best.score)
-        payload["nothing_matches"] = all(span["probability"] < queries.MATCH_PROBABILITY for span in spans)
+            span["is_improbable"] = span["probability"] < queries.MATCH_PROBABILITY
+        payload["min_probability"] = queries.MATCH_PROBABILITY
+        payload["nothing_matches"] = all(span["is_improbable"] for span in spans)
     video_ids = list(dict.fromkeys(span["video"] for span in spans))
     curves = [_curve_payload(entry, query, CURVE_POINTS) for entry in entries if entry.video.id in video_ids]
     payload["curves"] = sorted(curves, key=lambda curve: video_ids.index(curve["video"]))
