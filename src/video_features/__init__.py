@@ -38,6 +38,7 @@ if TYPE_CHECKING:
         Score,
         SegmentRow,
         SegmentTable,
+        StackedFeatures,
         Status,
         Video,
         VideoReader,
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
         read_list,
         read_segment_table,
         search,
+        stack_features,
         status,
         table,
     )
@@ -86,6 +88,7 @@ __all__ = [
     "SegmentRow",
     "SegmentTable",
     "SettingsError",
+    "StackedFeatures",
     "Status",
     "Video",
     "VideoFeaturesError",
@@ -110,6 +113,7 @@ __all__ = [
     "read_list",
     "read_segment_table",
     "search",
+    "stack_features",
     "status",
     "table",
 ]
@@ -122,6 +126,7 @@ _READER_MODULES = {
     "load_features": ".outputs.readers.load_features",
     "open_index": ".outputs.readers.index",
     "open_video": ".inputs.open_video",
+    "stack_features": ".outputs.readers.stack_features",
 }
 
 sys.meta_path.insert(0, LegacyModuleFinder())

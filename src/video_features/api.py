@@ -47,9 +47,11 @@ from .models.registry import list_models
 from .outputs.export.push import push
 from .outputs.readers.index import OutputIndex, open_index
 from .outputs.readers.load_features import iter_features, load_features
+from .outputs.readers.stack_features import stack_features
 from .outputs.readers.videos.saved_videos import SavedVideo
 from .outputs.segments import SegmentRow, SegmentTable
 from .results import Features, Outcome, Prediction, align
+from .results.stacked_features import StackedFeatures
 from .runner.background_conversion import defer_conversions
 from .runner.convert import convert
 from .runner.dry_run import Plan, plan_videos
@@ -89,6 +91,7 @@ __all__ = [
     "Score",
     "SegmentRow",
     "SegmentTable",
+    "StackedFeatures",
     "Status",
     "Video",
     "VideoReader",
@@ -111,6 +114,7 @@ __all__ = [
     "read_list",
     "read_segment_table",
     "search",
+    "stack_features",
     "status",
     "table",
 ]
@@ -220,7 +224,7 @@ def extract(
         modules: The submodules whose outputs to extract, such as "layer3". Each name becomes a key of
             `Features.values`.
         token_grid: With `pool="tokens"`, average-pool the tokens to a square grid with this many cells per side.
-        normalize: Whether to scale embeddings to unit length, for your own models and models with a text encoder.
+        normalize: Whether to scale each embedding to unit length.
         colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
             declared in the file.
         device: "cpu", "cuda:N", "mps" or a `torch.device`. By default, a GPU if one is available.
@@ -388,7 +392,7 @@ def load(
         modules: The submodules whose outputs to extract, such as "layer3". Each name becomes a key of
             `Features.values`.
         token_grid: With `pool="tokens"`, average-pool the tokens to a square grid with this many cells per side.
-        normalize: Whether to scale embeddings to unit length, for your own models and models with a text encoder.
+        normalize: Whether to scale each embedding to unit length.
         colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
             declared in the file.
         batch_size: Inputs per forward pass.

@@ -508,13 +508,19 @@ def _to_milliseconds(seconds: npt.NDArray[np.float64]) -> npt.NDArray[np.float64
     return np.round(seconds * 1000, 9)  # 0.28 s is 280 ms, not 280.00000000000006
 
 
+def check_pandas() -> None:
+    """Raise ImportError, with the install command, if pandas is missing."""
+    try:
+        import pandas  # noqa: F401
+    except ModuleNotFoundError as error:
+        raise ImportError(f"to_pandas needs pandas: {suggest_install('pandas')}") from error
+
+
 def _to_data_frame(features: Features[Any]) -> pd.DataFrame:
     """Return one row per time step. See `Features.to_pandas` for the columns."""
     embeddings = {key: features.read_float32(key) for key in features.values}
-    try:
-        import pandas as pd
-    except ModuleNotFoundError as error:
-        raise ImportError(f"to_pandas needs pandas: {suggest_install('pandas')}") from error
+    check_pandas()
+    import pandas as pd
 
     columns: dict[str, Any] = {
         "video": pd.Series([features.name] * len(features.start_seconds), dtype=str),

@@ -142,7 +142,7 @@ def find_duplicates_in(
     against_videos = against.videos if against else ()
     warnings = check_comparable_sets(feature_set, against, key) if against else []
     if is_default_key:
-        warnings += describe_default_key(feature_set.videos[0], key)
+        warnings += describe_default_key(feature_set.videos[0].metadata.shapes, key)
     ranks = _rank_by_folder(feature_set.videos, prefer)  # decides which of two copies is kept
     # Embeddings of solid colors or silence would match across unrelated videos, so they are left out.
     blanks = _get_blank_embeddings(feature_set, key, warnings, with_flat=with_flat)

@@ -92,7 +92,7 @@ def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, ha
     if len(shapes[key]) > 2:
         yield f"features of shape {tuple(shapes[key][1:])} are averaged over all axes but the last"
     if is_default_key:
-        yield from describe_default_key(feature_set.videos[0], key)
+        yield from describe_default_key(shapes, key)
     yield from feature_set.describe_unmeasured(key)
 
 

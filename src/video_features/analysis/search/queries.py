@@ -73,7 +73,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-MATCH_PROBABILITY = 1e-3  # a warning is logged if a text's best hit has a lower match probability
+MATCH_PROBABILITY = 1e-3  # below this, `search` warns about a text's best hit, and the viewer sets a hit apart
 # Settings that do not apply to a query image.
 VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinterlace", *list_settings(Group.SKIPPING))
 
@@ -183,7 +183,7 @@ def _report_searched_array(saved: FeatureItem, *, is_default: bool) -> None:
         return
     report_averaged_layers(saved.output)
     if is_default:
-        for message in describe_default_key(saved.output, key):
+        for message in describe_default_key(saved.output.metadata.shapes, key):
             log.warning(Message("{}: {}", saved.model, message))
     if saved.dim == 1:
         log.warning("%s: %s has one number per time step, so scores compare only its sign", saved.model, key)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ...errors import DamagedError
-from ...results import TEXTS_KEY, Features, LazyFeatures
+from ...results import TEXTS_KEY, Features, LazyArrays, LazyFeatures
 from ...results.selectors import matches_selector
 from ...results.vectors import Vectors, get_vector_dim, has_vector_shapes, to_vectors
 from ...storage.paths.locations import Location, display_location
@@ -160,11 +160,7 @@ class SavedOutput(ABC):
         shapes = self.metadata.shapes
         if len(shapes) == 1 or not self.metadata.is_from_own_model:
             return next(iter(shapes))
-        features = self.load()
-        # An array that has scales holds quantized floats.
-        float_keys = [key for key in shapes if key in (features.scales or {}) or features.values[key].dtype.kind == "f"]
-        candidates = [key for key in shapes if get_vector_dim(shapes[key]) > 1] or list(shapes)
-        return next((key for key in candidates if key in float_keys), candidates[0])
+        return choose_vector_key(self.load())
 
     def count_measured(self, key: str) -> int:
         """Return the number of time steps, without the steps for which a `VideoModel` returned NaN in array `key`."""
@@ -206,6 +202,17 @@ class SavedOutput(ABC):
             if not np.isfinite(block).all() and not self.metadata.is_from_video_model:
                 raise DamagedError.at(features.source, "its output has NaN or infinity")
             yield block
+
+
+def choose_vector_key(features: Features[Any]) -> str:
+    """Return the key of the first array, but prefer vectors to single numbers, and then floats to integers."""
+    shapes = features.shapes
+    arrays = LazyArrays.wrap(features.values)
+    candidates = [key for key in shapes if get_vector_dim(shapes[key]) > 1] or list(shapes)
+    for key in candidates:
+        if key in (features.scales or {}) or arrays.view(key).dtype.kind == "f":  # scales mean quantized floats
+            return key
+    return candidates[0]
 
 
 @dataclass(eq=False)

@@ -90,9 +90,8 @@ def report_averaged_layers(output: SavedOutput) -> None:
         log.info("%s: using the mean of its layers; `extract --layer` saves a single layer", provenance.model_label)
 
 
-def describe_default_key(output: SavedOutput, key: str) -> list[str]:
-    """Return a message that names the array in use, if the output has several arrays."""
-    keys = output.metadata.shapes
+def describe_default_key(keys: Collection[str], key: str) -> list[str]:
+    """Return a message that names the array in use, if an output has several arrays, the `keys`."""
     if len(keys) == 1:
         return []
     return [Message("using {} out of {}", key, " and ".join(keys), hints=[Hint("choose another with {key}")])]

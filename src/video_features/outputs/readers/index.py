@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import os
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, lru_cache
@@ -15,8 +15,9 @@ from pathlib import Path
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.timeline.segments import Segment
+from ...media.video_spec import Video
 from ...messages import Setting, to_message
-from ...results import Features
+from ...results import NOT_APPLICABLE, Features
 from ...results.selectors import suggest_selector
 from ...settings.parsing import check_not_empty
 from ...storage.paths.locations import Location, display_location, parse_location, split_location
@@ -25,7 +26,7 @@ from ..run_log import RunLog
 from .base import SavedOutput
 from .feature_set import FeatureSet
 from .layouts.discovery import list_outputs
-from .videos.expected_videos import list_run_groups
+from .videos.expected_videos import RunGroup, list_run_groups
 from .videos.output_listing import OutputListing
 from .videos.saved_videos import FileState, SavedVideo, get_file_state, get_fingerprint
 from .videos.video_names import Match, VideoNames, list_lookup_names
@@ -315,12 +316,24 @@ class OutputIndex:
 
     def count_unfinished(self, label: str) -> int:
         """Return how many videos of the logged runs have no output of a model, because they failed or are pending."""
-        unfinished = set()
+        return len({video.key() for video, _ in self._iter_unfinished(label)})
+
+    def find_unfinished(self, label: str) -> dict[str, str]:
+        """Return the videos that `count_unfinished` counts, as `{location: why it has no output}`."""
+        reasons: dict[str, str] = {}
+        for video, group in self._iter_unfinished(label):
+            outcome = group.get_latest_outcome(video)
+            if outcome is not None and outcome.status in ("failed", NOT_APPLICABLE):
+                reasons.setdefault(video.location, str(outcome.reason))
+            else:
+                reasons.setdefault(video.location, "not extracted yet, or its output was removed")
+        return reasons
+
+    def _iter_unfinished(self, label: str) -> Iterator[tuple[Video, RunGroup]]:
         with suppress(OutputError):  # no run is logged
             for group in list_run_groups(RunLog(self.root)):
                 if group.provenance.model_label == label:
-                    unfinished |= {expected.video.key() for expected in group.iter_videos(self) if not expected.outputs}
-        return len(unfinished)
+                    yield from ((expected.video, group) for expected in group.iter_videos(self) if not expected.outputs)
 
     def get_video(self, output: SavedOutput) -> SavedVideo:
         """Return the video that an output of this index belongs to."""

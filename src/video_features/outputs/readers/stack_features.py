@@ -1,0 +1,226 @@
+"""`stack_features`, the public function that collects the embeddings of many videos in one matrix."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Sequence
+from os import PathLike
+from typing import Any, Protocol, runtime_checkable
+
+from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
+from ...messages import Hint, to_message
+from ...results import Features, Outcome
+from ...results.selectors import matches_selector
+from ...results.stacked_features import StackBuilder, StackedFeatures, StackedVideo
+from ...results.vectors import SHOTS, SPEECH, has_vector_shapes
+from ...settings import unknown_name_message
+from ...settings.shared import Group, get_group
+from ..code_versions import find_differences
+from ..provenance import Provenance
+from .base import SavedOutput, choose_vector_key
+from .feature_set import describe_default_key, get_single_feature_set
+from .index import OutputIndex, load_index
+from .videos.name_origins import find_given_id
+
+log = logging.getLogger(__name__)
+
+MAX_NAMED_FAILURES = 3  # in the warning
+# Except for `normalize`, the other shared settings only choose and decode the model's inputs, or round its outputs.
+MODEL_GROUPS = (Group.WEIGHTS, Group.LAYERS)
+
+
+@runtime_checkable
+class FinishedRun(Protocol):
+    """The part of `RunSummary` that has its results."""
+
+    @property
+    def features(self) -> Sequence[Features]: ...
+    @property
+    def failures(self) -> Sequence[Outcome]: ...
+
+
+def stack_features(
+    source: str | PathLike[str] | OutputIndex | FinishedRun | Iterable[Features[Any] | Outcome],
+    feature: str | None = None,
+    *,
+    key: str | None = None,
+) -> StackedFeatures:
+    """Collect the embeddings of many videos in one matrix, with one row per time step.
+
+    The videos of a folder or a run are sorted by path, so the order depends neither on the format nor on the workers.
+    Features that you pass yourself keep their order. Videos are read one at a time, so the memory needed is about that
+    of the matrix and one video.
+
+    Logs a warning if videos have failed, or if they were sampled or decoded with different settings.
+
+    Examples:
+        ```python
+        stacked = stack_features("output", "clip")
+        stacked.embeddings  # float32 (N, 512)
+        stacked.paths, stacked.start_seconds, stacked.end_seconds  # (N,) each
+        ```
+
+    Args:
+        source: An output folder in any format, as a local path, a URL or an `OutputIndex`. Or the result of `extract`,
+            the summary of a run that saved nothing, or any iterable of `Features` or outcomes.
+        feature: The feature, model or well-known name, as in `load_features`. Not needed if only one has embeddings.
+        key: The array to stack if the feature has several, such as "flow" of I3D. By default, the first array of
+            embeddings, with a warning.
+
+    Raises:
+        SettingsError: Several models match, or there is no such array.
+        OutputError: There are no embeddings, an output is damaged, or the videos differ in their weights, in settings
+            that change the model's output, or in the shape of a time step.
+    """
+    if isinstance(source, str | PathLike):
+        source = load_index(source)
+    if isinstance(source, OutputIndex):
+        stacked = _stack_folder(source, feature, key)
+    elif isinstance(source, FinishedRun):
+        stacked = _stack_items([*source.failures, *source.features], feature, key, is_run=True)
+    elif isinstance(source, Features | Outcome):
+        stacked = _stack_items([source], feature, key)
+    elif isinstance(source, Iterable):
+        stacked = _stack_items(source, feature, key)
+    else:
+        raise SettingsError(f"stack_features takes an output folder, a run or features, got {short_repr(source)}")
+    if stacked.failed:
+        _warn_about_failures(list(stacked.failed))
+    return stacked
+
+
+def _stack_folder(index: OutputIndex, feature: str | None, key: str | None) -> StackedFeatures:
+    index = index.without_stray_arrays()
+    feature_set = get_single_feature_set(index.select_embeddings(feature))
+    outputs = [output for chosen in feature_set.videos for output in _list_outputs_by_id(index, chosen)]
+    index.warn_about_changed()
+    stacker = _Stacker(key, expected_rows=sum(output.num_steps for output in outputs))
+    for output in outputs:  # in file order, which reads each shard once
+        stacker.add(output.load().with_name(output.name), index.get_video(output).path)
+    return stacker.finish(index.find_unfinished(outputs[0].model_label), by_path=True)
+
+
+def _list_outputs_by_id(index: OutputIndex, chosen: SavedOutput) -> list[SavedOutput]:
+    """Return a video's chosen output, and that model's outputs under other IDs, as from a list that repeats a video."""
+    outputs = index.get_video(chosen).all_outputs
+    if len(outputs) == 1:
+        return [chosen]
+    by_id = {find_given_id(chosen): chosen}
+    for output in outputs:
+        if output.has_embeddings and not find_differences(chosen.metadata.provenance, output.metadata.provenance):
+            by_id.setdefault(find_given_id(output), output)
+    return list(by_id.values())
+
+
+def _stack_items(
+    items: Iterable[object], feature: str | None, key: str | None, *, is_run: bool = False
+) -> StackedFeatures:
+    stacker = _Stacker(key)
+    failures: list[Outcome] = []
+    stacked_names = set[str]()  # the names that were given to `extract`
+    unused_labels = set[str]()
+    for item in items:
+        if isinstance(item, Outcome):
+            is_run = True
+            if item.features is None or item.status not in ("done", "skipped"):
+                failures.append(item)
+                continue
+            features, name = item.features, item.extractor_name
+        elif isinstance(item, Features):
+            features, name = item, item.extractor_name or item.feature
+        else:
+            cause = f"stack_features takes Features or outcomes, but an item is {short_repr(item)}"
+            raise SettingsError(cause, hints=["for several folders, chain their iter_features"])
+        is_selected = feature == name or matches_selector(feature, features.feature, features.model_name)
+        if is_selected and has_vector_shapes(features.shapes, features.record.get("settings")):
+            # Lazy features keep their arrays once they are read. Read a copy, because the caller may hold them all.
+            stacker.add(features.with_name(features.name), features.source)
+            stacked_names.add(name)
+        else:
+            unused_labels.add(_get_label(features))
+    if not stacked_names:
+        raise _explain_no_embeddings(feature, sorted(unused_labels), failures)
+    failed = {item.location: str(item.reason) for item in failures if item.extractor_name in stacked_names}
+    return stacker.finish(failed, by_path=is_run)
+
+
+class _Stacker:
+    """Stacks one array of videos, and checks that all of them come from the first video's model."""
+
+    def __init__(self, key: str | None, expected_rows: int = 0) -> None:
+        self._key = key
+        self._builder = StackBuilder(expected_rows)
+        self._provenance: Provenance | None = None
+        self._warned_settings = set[str]()
+
+    def add(self, features: Features[Any], path: str) -> None:
+        provenance = Provenance.from_json({"feature": "", "settings": {}, "weights": {}, **features.record})
+        if self._provenance is None:
+            self._provenance = provenance
+        else:
+            self._check_same_model(self._provenance, provenance, path)
+        if self._key is None:
+            self._key = choose_vector_key(features)
+            for message in describe_default_key(features.shapes, self._key):
+                log.warning(message)
+        if self._key not in features.shapes:
+            raise SettingsError(f"{path}: {unknown_name_message('key', self._key, list(features.shapes))}")
+        self._builder.add(features, self._key, path)
+
+    def _check_same_model(self, first: Provenance, other: Provenance, path: str) -> None:
+        if first.model_label != other.model_label:
+            raise SettingsError(
+                f"cannot stack {first.model_label} and {other.model_label}, whose embeddings are not comparable",
+                hints=[Hint("choose one, such as {feature}", feature=first.model_label)],
+            )
+        first_path = self._builder.videos[0].path
+        for name, (first_value, value) in find_differences(first, other).items():
+            difference = f"{name} is {first_value} for {first_path}, but {value} for {path}"
+            if _changes_model_output(name):
+                hint = "extract all videos with the same model and settings, into a new folder"
+                raise OutputError(f"cannot stack {first.model_label}: {difference}", hints=[hint])
+            if name not in self._warned_settings:
+                self._warned_settings.add(name)
+                log.warning("stacking features with different settings: %s", escape_unprintable(difference))
+
+    def finish(self, failed: dict[str, str], *, by_path: bool) -> StackedFeatures:
+        videos = self._builder.videos
+        if by_path:
+            videos = sorted(videos, key=_get_sort_key)
+        return self._builder.finish(videos, dict(sorted(failed.items())))
+
+
+def _changes_model_output(name: str) -> bool:
+    """Return whether a difference in this setting, or in these weights, makes embeddings incomparable."""
+    if name.startswith((f"{SHOTS}.", f"{SPEECH}.")):  # only chooses the segments
+        return False
+    return name == "normalize" or get_group(name) in (None, *MODEL_GROUPS)
+
+
+def _get_sort_key(video: StackedVideo) -> tuple[str, float, str]:
+    if video.path.startswith("array sha256:"):  # a video in memory has no path, so keep the order of the inputs
+        return "", 0.0, ""
+    return video.path, float(video.start_seconds[0]), video.name
+
+
+def _get_label(features: Features[Any]) -> str:
+    return f"{features.feature} {features.model_name}".rstrip()
+
+
+def _explain_no_embeddings(feature: str | None, labels: Sequence[str], failures: Sequence[Outcome]) -> OutputError:
+    cause = "no embeddings to stack" if feature is None else f"no embeddings of {feature!r} to stack"
+    if labels:
+        cause += f", only outputs of {', '.join(labels)}"
+    if failures:
+        cause += f"; {pluralize(len(failures), 'output')} failed, such as {failures[0].reason}"
+    if labels:
+        return OutputError(cause)
+    return OutputError(cause, hints=["if a run has saved its features, or was iterated before, pass its output folder"])
+
+
+def _warn_about_failures(videos: Sequence[str]) -> None:
+    named = ", ".join(map(escape_unprintable, videos[:MAX_NAMED_FAILURES]))
+    if len(videos) > MAX_NAMED_FAILURES:
+        named += ", …"
+    cause = f"no rows for {pluralize(len(videos), 'video')} that failed or did not finish: {named}"
+    log.warning(to_message(cause, hints=["the result's `failed` has the reasons"]))
