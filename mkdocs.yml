@@ -70,6 +70,7 @@ nav:
           - reference/runs.md
   - Project:
       - changelog.md
+      - reference/upgrading.md
       - security.md
       - contributing.md
       - architecture.md

@@ -52,8 +52,8 @@ class RunSettings:
     layout: Literal["flat", "mirror"] = setting(
         "flat",
         Message(
-            "Layout of the output folder. flat: all outputs in one folder, named after the videos. mirror: reproduce "
-            "the folder structure below {input_root}."
+            "Layout of the output folder. flat: outputs are named after the videos; only {recursive} adds subfolders. "
+            "mirror: reproduce the folder structure below {input_root}."
         ),
     )
     input_root: Location | None = setting(
