@@ -7,6 +7,7 @@ import pytest
 import torch
 from torch import nn
 
+from plugins import colour
 from support.media.media_files import tones, write_audio
 from support.models.custom_project import CPU, FRAMES, MEANS, assert_close, embed, project, run_cell
 from support.models.family_cases import LITE0
@@ -19,6 +20,7 @@ from video_features.settings.parsing import get_setting_names
 
 __all__ = ["project"]
 
+COLORS_AND_SIZES = np.column_stack([FRAMES.mean((1, 2)), np.full((8, 2), 16)])  # the embeddings of `colour`
 MODULES = run_cell("""
 from torch import nn
 
@@ -48,10 +50,25 @@ def test_every_family_with_embeddings_has_the_setting():
 
 
 def test_mean_of_a_video_is_the_normalized_mean_of_unit_vectors(installed_families):
-    colors_and_sizes = np.column_stack([FRAMES.mean((1, 2)), np.full((8, 2), 16)])
-    assert_close(embed("colour", normalize=True), unit(colors_and_sizes))
-    assert_close(embed("colour", normalize=True, per="video"), unit([unit(colors_and_sizes).mean(0)]))
-    assert_close(embed("colour", normalize=True, steps=2), unit(unit(colors_and_sizes).reshape(2, 4, 5).mean(1)))
+    assert_close(embed("colour", normalize=True), unit(COLORS_AND_SIZES))
+    assert_close(embed("colour", normalize=True, per="video"), unit([unit(COLORS_AND_SIZES).mean(0)]))
+    assert_close(embed("colour", normalize=True, steps=2), unit(unit(COLORS_AND_SIZES).reshape(2, 4, 5).mean(1)))
+
+
+def test_each_stream_is_normalized(monkeypatch):
+    colour.change_stream(monkeypatch)
+    build_one = colour.build
+
+    def build_two(settings, *, predict):
+        extractor = build_one(settings, predict=predict)
+        (first,) = extractor.streams
+        second = first.changed(key="shifted", postprocess=lambda features, shape: features - 100)
+        return extractor.changed(streams=[first, second])
+
+    monkeypatch.setattr(colour, "build", build_two)
+    values = load("colour", normalize=True, **CPU).extract(FRAMES, source_fps=4).values
+    assert_close(values["colour"], unit(COLORS_AND_SIZES))
+    assert_close(values["shifted"], unit(COLORS_AND_SIZES - 100))
 
 
 def test_audio(small_vggish):

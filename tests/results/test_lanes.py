@@ -127,3 +127,11 @@ def test_brief_confident_class_has_a_lane() -> None:
     ]
     _, lane = LaneBuilder(features(np.ones((99, 4)), range(99), range(1, 100), predictions={"net": classes})).build(10)
     assert len(lane.curves) == 8 and lane.curves["shot"][0] == 1
+
+
+def test_title_names_the_model_once() -> None:
+    record = {"feature": "hf_image", "settings": {"model_name": "google/siglip-base"}, "source": {"path": "a.mp4"}}
+    starts = np.arange(2.0)
+    features = Features({"hf_image": np.eye(2, dtype=np.float32)}, starts, starts + 1, 1, record=record)
+    figure = features.with_name("a", "siglip").plot()
+    assert figure.axes[0].get_title(loc="left") == "a.mp4 · google/siglip-base"
