@@ -130,6 +130,17 @@ def test_model_must_be_chosen():
             stack_features(source, "clip")
 
 
+def test_errors_use_well_known_names():
+    write_features(Path("out"), Path("a.mp4"), "hf_image", np.zeros((1, 2)), "google/siglip-base-patch16-224")
+    write_features(Path("out"), Path("a.mp4"), "timm", np.ones((1, 2)), "small")
+    features = list(iter_features("out"))
+    with pytest.raises(SettingsError, match=r'cannot stack siglip and timm small, .* feature="siglip"'):
+        stack_features(features)
+    assert stack_features(features, "siglip").embeddings.tolist() == [[0, 0]]
+    with pytest.raises(OutputError, match="only outputs of siglip, timm small"):
+        stack_features(features, "clip")
+
+
 @pytest.mark.parametrize(
     "record",
     [

@@ -10,7 +10,7 @@ from typing import Any, Protocol, runtime_checkable
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...messages import Hint, to_message
 from ...results import Features, Outcome
-from ...results.selectors import matches_selector
+from ...results.selectors import matches_selector, name_model, name_models
 from ...results.stacked_features import StackBuilder, StackedFeatures, StackedVideo
 from ...results.vectors import SHOTS, SPEECH, has_vector_shapes
 from ...settings import unknown_name_message
@@ -169,16 +169,17 @@ class _Stacker:
 
     def _check_same_model(self, first: Provenance, other: Provenance, path: str) -> None:
         if first.model_label != other.model_label:
+            first_name, other_name = name_models([first.model_label, other.model_label])
             raise SettingsError(
-                f"cannot stack {first.model_label} and {other.model_label}, whose embeddings are not comparable",
-                hints=[Hint("choose one, such as {feature}", feature=first.model_label)],
+                f"cannot stack {first_name} and {other_name}, whose embeddings are not comparable",
+                hints=[Hint("choose one, such as {feature}", feature=first_name)],
             )
         first_path = self._builder.videos[0].path
         for name, (first_value, value) in find_differences(first, other).items():
             difference = f"{name} is {first_value} for {first_path}, but {value} for {path}"
             if _changes_model_output(name):
                 hint = "extract all videos with the same model and settings, into a new folder"
-                raise OutputError(f"cannot stack {first.model_label}: {difference}", hints=[hint])
+                raise OutputError(f"cannot stack {name_model(first.model_label)}: {difference}", hints=[hint])
             if name not in self._warned_settings:
                 self._warned_settings.add(name)
                 log.warning("stacking features with different settings: %s", escape_unprintable(difference))
@@ -210,7 +211,7 @@ def _get_label(features: Features[Any]) -> str:
 def _explain_no_embeddings(feature: str | None, labels: Sequence[str], failures: Sequence[Outcome]) -> OutputError:
     cause = "no embeddings to stack" if feature is None else f"no embeddings of {feature!r} to stack"
     if labels:
-        cause += f", only outputs of {', '.join(labels)}"
+        cause += f", only outputs of {', '.join(name_models(labels))}"
     if failures:
         cause += f"; {pluralize(len(failures), 'output')} failed, such as {failures[0].reason}"
     if labels:
