@@ -8,10 +8,12 @@ from contextlib import ExitStack, contextmanager
 from itertools import product
 
 from .._utils.hints import can_follow
+from .._utils.logs import log_and_ignore
 from ..errors import OutputError
 from ..messages import Hint, Message
 from ..models.custom.base import CustomFeature
 from ..models.custom.object_digest import ignoring_changes
+from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import create_background_packer
 from ..outputs.readers.caching.catalog import open_catalog
 from ..results import Features, Outcome
@@ -24,6 +26,7 @@ from .finishing import count_missing_videos, prune_outputs, remove_outdated_outp
 from .notices import RunNotices
 from .preparing.prepared_run import PreparedRun, prepare_run
 from .request import Request
+from .resume.update_decision import NO_EXTRAS
 from .run_registration import register_run, save_settings
 from .scheduler import Scheduler
 
@@ -73,6 +76,16 @@ class Job:
                 self.prepared.run_log.unregister_run()
                 self.prepared.new_folders.remove_if_empty()
             raise
+
+    def locate_files(self, outcome: Outcome) -> tuple[Location, ...]:
+        """Return an outcome's files after the run, when a dataset format has packed them into a shard."""
+        context = self.prepared.context
+        if isinstance(context.sink, DatasetSink) and outcome.features is not None:
+            with log_and_ignore(OutputError, log, "Cannot find the shard of %s", outcome.location):
+                stored = context.sink.find(outcome.features.name, context.provenance[outcome.extractor_name], NO_EXTRAS)
+                if stored is not None:
+                    return (stored.location,)
+        return outcome.files
 
     def suggest_tensor_cores(self) -> None:
         """Log a hint if `fast` would use tensor cores that this run leaves idle."""
@@ -126,10 +139,12 @@ class Job:
             write_error,
             on_decision=notices.add_decision,
         )
-        yield from self._process_videos(scheduler, notices, is_writable=is_writable)
+        yield from self._process_videos(scheduler, notices, observer, is_writable=is_writable)
         self._finish(scheduler, notices, is_writable=is_writable)
 
-    def _process_videos(self, scheduler: Scheduler, notices: RunNotices, *, is_writable: bool) -> Iterator[Outcome]:
+    def _process_videos(
+        self, scheduler: Scheduler, notices: RunNotices, observer: Observer, *, is_writable: bool
+    ) -> Iterator[Outcome]:
         """Yield the scheduler's outcomes. For a dataset format, finished videos are packed into shards meanwhile."""
         context, run = self.prepared.context, self.prepared.run
         packer = create_background_packer(context.sink, context.provenance.values(), run.claim_seconds)
@@ -147,7 +162,8 @@ class Job:
                     must_save_settings = False
                     save_settings(self.prepared)
                 if run.on_extraction == "print" and outcome.features:
-                    _print_features(outcome.features)
+                    with observer.hidden():
+                        _print_features(outcome.features)
                 if packer is not None:
                     packer.add(outcome)
                 notices.add_outcome(outcome)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any
 
-from .._utils.hints import ConfigKeys, render
+from .._utils.hints import ConfigKeys, is_command_running, render
 from .._utils.option_names import find_spellings
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting, either
@@ -19,7 +19,7 @@ from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.column_map import ColumnMap
 from ..settings.config_files import split_setting_name
 from ..settings.conflicts import list_replaced
-from ..settings.feature_settings import keep_given_settings
+from ..settings.feature_settings import AddedNormalize, keep_given_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
@@ -158,10 +158,9 @@ class Request:
 
         tables = list_segment_tables(self.features.values())
         if not tables and not num_lists:
-            raise SettingsError(
-                Message("{column_map} needs a table"),
-                hints=[Hint("give it with {segments}, `extract --from-list` or `read_list`")],
-            )
+            video_list = Setting("file_with_video_paths") if is_command_running() else "`read_list`"
+            hint = Hint("give it with {segments} or {}", video_list)
+            raise SettingsError(Message("{column_map} needs a table"), hints=[hint])
         column_map = self.run.column_map.for_tables(len(tables) + num_lists)
         return replace(self, run=replace(self.run, column_map=column_map if tables else None)), column_map
 
@@ -444,6 +443,8 @@ def _find_owners(
         return prefer(lambda feature: not has_clip_total(classes[feature]))
     if name == "sampling" and "extraction_total" in shared:
         return prefer(lambda feature: has_any(feature, ["extraction_total", "extraction_fps", "every", "steps"]))
+    if name == "normalize":  # users' models had it first, so `r21d,mine.py --normalize` applies only to mine.py
+        return prefer(lambda feature: issubclass(classes[feature], AddedNormalize))
     if name == "token_grid":
         return prefer(lambda feature: values[feature].get("pool") == "tokens")
     if name in RATE_SETTINGS:  # as in `clip,r21d --fps 1 --r21d.frame-step 2`

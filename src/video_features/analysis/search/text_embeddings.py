@@ -25,6 +25,7 @@ from ...messages import Hint, Message, either
 from ...models.custom.model_file import FILE_ARGUMENT
 from ...results.vectors import Vectors
 from ...runtimes.devices import CPU, choose_device
+from ...settings.views import read_shared
 from ...storage import Storage
 from ...storage.mounts import find_forbidden_characters
 from ...storage.paths.locations import display_location
@@ -75,7 +76,8 @@ class TextEmbedder:
         if warning:
             log.warning(warning)
         states: list[Vectors] = self._encode.tokens(texts)
-        normalizes = self._extractor.streams[0].postprocess is normalize_embeddings
+        has_own_setting = self._extractor.streams[0].postprocess is normalize_embeddings
+        normalizes = has_own_setting or read_shared(self._extractor.settings).normalize
         return list(map(to_unit_length, states)) if normalizes else states
 
     def embed_with_tokens(self, texts: Sequence[str]) -> Iterator[tuple[Vectors, Vectors]]:
@@ -231,10 +233,7 @@ def _load_text_encoder(extractor: Extractor, device: str | None) -> Any:
             raise SettingsError(f"{extractor.name} has no text encoder", hints=[EMBED_TEXTS_HINTS])
         raise SettingsError(
             Message("{} has no text encoder, or none for this {pool}", stream.model),
-            hints=[
-                "use clip, embeddinggemma, pe_av, hf_image with SigLIP or CLIP, hf_audio with CLAP, or hf_video "
-                "with X-CLIP or VideoPrism LVT"
-            ],
+            hints=["use clip, siglip, xclip, clap, embeddinggemma or pe_av"],
         )
     host = extractor.vf_get_host(stream)
     with host.load_options.apply() if uses_embed_texts(extractor) else nullcontext():

@@ -32,6 +32,7 @@ from .pipeline_defects import (
     has_rounded_integers,
     lacks_unit_length,
     pools_frames_with_audio,
+    pools_numbers_with_unit_vectors,
     pools_predictions,
     pools_unit_vectors,
     returns_integers,
@@ -108,6 +109,7 @@ CORRECTIONS = (
         skipped_first_keyframe,
         concerns=may_skip_first_keyframe,
     ),
+    Correction(8, "it rescaled the means of single numbers along with the embeddings", pools_numbers_with_unit_vectors),
 )
 
 
