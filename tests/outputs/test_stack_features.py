@@ -89,9 +89,10 @@ def test_one_row_per_video_or_time_range():
     assert stacked.embeddings[:, 0] == pytest.approx([60, 120, 180], abs=3)
 
 
-def test_video_with_two_ids_has_rows_for_both():
+def test_video_with_two_ids_has_rows_for_both(caplog):
     outcomes = extract_colour([Video("v/a.mp4", id="y"), Video("v/a.mp4", id="x")], per="video")
     assert list(stack_features("out").names) == list(stack_features(outcomes).names) == ["x", "y"]
+    assert ["rows are repeated for 1 video" in warning for warning in get_warnings(caplog)] == [True, True]
 
 
 def test_table_is_a_segment_table():

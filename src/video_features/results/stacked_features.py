@@ -32,7 +32,7 @@ class StackedFeatures:
         start_seconds: float64 (N,). The start of each time step in its video.
         end_seconds: float64 (N,). The end of each time step.
         failed: `{video: reason}` for the videos that have no rows, because they failed, lack the frames or the audio
-            for the feature, or were not extracted yet.
+            for the feature, or were not extracted yet. For a run, each video is named as in its outcome.
     """
 
     embeddings: npt.NDArray[Any]

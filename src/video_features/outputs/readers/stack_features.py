@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from os import PathLike
 from typing import Any, Protocol, runtime_checkable
@@ -188,6 +189,7 @@ class _Stacker:
         videos = self._builder.videos
         if by_path:
             videos = sorted(videos, key=_get_sort_key)
+            _warn_about_repeats(videos)
         return self._builder.finish(videos, dict(sorted(failed.items())))
 
 
@@ -217,6 +219,15 @@ def _explain_no_embeddings(feature: str | None, labels: Sequence[str], failures:
     if labels:
         return OutputError(cause)
     return OutputError(cause, hints=["if a run has saved its features, or was iterated before, pass its output folder"])
+
+
+def _warn_about_repeats(videos: Sequence[StackedVideo]) -> None:
+    """Warn if the same time range of a file was saved under several names, as after a later run with IDs."""
+    counts = Counter((video.path, video.start_seconds[0], video.end_seconds[-1]) for video in videos)
+    repeated = [path for (path, _, _), count in counts.items() if count > 1]
+    if repeated:
+        cause = f"rows are repeated for {pluralize(len(repeated), 'video')} with several names, such as {repeated[0]}"
+        log.warning(to_message(escape_unprintable(cause), hints=["the result's `names` distinguishes them"]))
 
 
 def _warn_about_failures(videos: Sequence[str]) -> None:
