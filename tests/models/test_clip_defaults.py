@@ -14,6 +14,7 @@ from PIL import Image
 from support.running import extract_all
 from video_features import Video, load, load_features
 from video_features.models.clip import OPENAI_ARCHITECTURES, Clip
+from video_features.models.clip.open_clip_catalog import describe_openai_model
 from video_features.models.loading import build_extractor
 
 
@@ -27,6 +28,7 @@ def test_openai_models_match_open_clip(name, architecture):
     assert np.array_equal(stream.preprocess(frame), transform(Image.fromarray(frame)))
     assert stream.embedding_shape == (config["embed_dim"],)
     assert f"{Clip.published_weights(name).repository}/" == pretrained["hf_hub"]
+    assert describe_openai_model(name)["preprocessing"] == preprocessing | {"size": (preprocessing["size"],) * 2}
     # open_clip's name for the same model is looked up in its catalog.
     assert stream.preprocess == build_extractor("clip", {"model_name": f"{architecture}/openai"}).streams[0].preprocess
 

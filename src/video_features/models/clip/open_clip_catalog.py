@@ -184,7 +184,15 @@ def describe_openai_model(name: str) -> ClipInfo:
     fields = {"resize": [model.image_size], "interpolation": "bicubic", "crop": size, "mean": mean, "std": std}
     return ClipInfo(
         embedding_size=model.embedding_size,
-        preprocessing={"size": size, "mean": OPENAI_MEAN, "std": OPENAI_STD},
+        preprocessing={
+            "size": size,
+            "mode": "RGB",
+            "mean": OPENAI_MEAN,
+            "std": OPENAI_STD,
+            "interpolation": "bicubic",
+            "resize_mode": "shortest",
+            "fill_color": 0,
+        },
         transform=Conversion(fields=fields, error=None),
         text_model=False,
         text_tokenizer=False,
