@@ -96,7 +96,8 @@ def mjpeg_tables(path: Path) -> Path:
 
 def hevc_transfer(path: Path) -> Path:
     """A message of type 147 declares HLG. Later keyframes get a reserved type instead."""
-    clip = encode(path.with_name("clip.mp4"), "-c:v libx265 -color_trc bt709 -x265-params atc-sei=18:open-gop=0")
+    options = "-s 128x128 -c:v libx265 -color_trc bt709"  # x265 corrupts its heap on smaller frames
+    clip = encode(path.with_name("clip.mp4"), f"{options} -x265-params atc-sei=18:open-gop=0:pools=none")
     return remux(path, clip, edit=lambda data: data.replace(b"\x4e\x01\x93\x01\x12", b"\x4e\x01\xf0\x01\x12"))
 
 
