@@ -15,8 +15,6 @@ from .features import Features, check_pandas
 if TYPE_CHECKING:
     import pandas as pd
 
-GROWTH_DIVISOR = 64  # a matrix of unknown length grows by at least 1/64, so that it is not resized for every video
-
 
 @dataclass(frozen=True, eq=False)
 class StackedFeatures:
@@ -92,53 +90,52 @@ class StackedVideo:
 
 
 class StackBuilder:
-    """Copies the embeddings of one video after another into a matrix that is resized and reordered in place.
+    """Copies the embeddings of one video after another into a buffer that grows, and reorders its rows in place.
 
-    `np.concatenate` would need twice the memory.
+    `np.concatenate` would need twice the memory. So would `ndarray.resize`, which copies a large array even on Linux.
     """
 
     def __init__(self, expected_rows: int = 0) -> None:
         self.videos: list[StackedVideo] = []
         self._expected_rows = expected_rows
-        self._matrix: npt.NDArray[Any] = np.empty(0)
+        self._no_rows: npt.NDArray[Any] = np.empty(0)  # has the matrix's type and the shape of its rows
+        self._buffer = bytearray()
+        self._num_bytes = 0
         self._num_rows = 0
 
     def add(self, features: Features[Any], key: str, path: str) -> None:
         """Append one array of a video. Raises OutputError if its shape or type differs from the first video's."""
         embeddings = np.asarray(features.select(key).embeddings)
         if not self.videos:
-            self._matrix = np.empty((self._expected_rows, *embeddings.shape[1:]), embeddings.dtype)
-        if embeddings.shape[1:] != self._matrix.shape[1:] or embeddings.dtype != self._matrix.dtype:
+            self._no_rows = embeddings[:0].copy()
+            self._buffer = bytearray(self._expected_rows * embeddings[:1].nbytes)
+        if embeddings.shape[1:] != self._no_rows.shape[1:] or embeddings.dtype != self._no_rows.dtype:
             raise OutputError(
-                f"cannot stack {key}: a time step is {_describe_step(self._matrix)} in {self.videos[0].path}, "
+                f"cannot stack {key}: a time step is {_describe_step(self._no_rows)} in {self.videos[0].path}, "
                 f"but {_describe_step(embeddings)} in {path}",
                 hints=["extract embeddings of a fixed shape, or read the videos one by one with iter_features"],
             )
-        stop = self._num_rows + len(embeddings)
-        if stop > len(self._matrix):
-            self._resize(stop + len(self._matrix) // GROWTH_DIVISOR)
-        self._matrix[self._num_rows : stop] = embeddings
+        self._buffer[self._num_bytes : self._num_bytes + embeddings.nbytes] = embeddings.tobytes()
+        self._num_bytes += embeddings.nbytes
         times = np.array(features.start_seconds, np.float64), np.array(features.end_seconds, np.float64)
         self.videos.append(StackedVideo(path, features.name, self._num_rows, *times))
-        self._num_rows = stop
+        self._num_rows += len(embeddings)
 
     def finish(self, videos: Sequence[StackedVideo], failed: dict[str, str]) -> StackedFeatures:
         """Return the result. `videos` has all of `self.videos`, in the order that their rows shall have."""
-        self._resize(self._num_rows)
+        del self._buffer[self._num_bytes :]
+        matrix = np.frombuffer(self._buffer, self._no_rows.dtype).reshape(self._num_rows, *self._no_rows.shape[1:])
         sources = np.concatenate([np.arange(video.first_row, video.first_row + len(video)) for video in videos])
-        _reorder_rows(self._matrix, sources)
+        _reorder_rows(matrix, sources)
         lengths = [len(video) for video in videos]
         return StackedFeatures(
-            embeddings=self._matrix,
+            embeddings=matrix,
             paths=np.repeat(np.array([video.path for video in videos], object), lengths),
             names=np.repeat(np.array([video.name for video in videos], object), lengths),
             start_seconds=np.concatenate([video.start_seconds for video in videos]),
             end_seconds=np.concatenate([video.end_seconds for video in videos]),
             failed=failed,
         )
-
-    def _resize(self, num_rows: int) -> None:
-        self._matrix.resize((num_rows, *self._matrix.shape[1:]), refcheck=False)  # no view of the matrix exists yet
 
 
 def _reorder_rows(matrix: npt.NDArray[Any], sources: npt.NDArray[np.intp]) -> None:
