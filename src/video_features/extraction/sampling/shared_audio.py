@@ -72,7 +72,10 @@ def read_with_shared_audio(
         for track, sample in samples:
             if in_step and not isinstance(sample, MediaError):
                 for audio, reader in readers.items():
-                    while read_until[audio] < sample.end_seconds and (chunk := next(reader, None)) is not None:
+                    while read_until[audio] < sample.end_seconds:
+                        chunk = next(reader, None)
+                        if chunk is None:
+                            break
                         yield audio, chunk
                         if isinstance(chunk, AudioChunk):
                             read_until[audio] = chunk.end_seconds

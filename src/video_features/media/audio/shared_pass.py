@@ -272,7 +272,9 @@ class SharedPasses:
         """Discard all passes if there is no room for more audio, unless the only pass is the one that is needed."""
         if self._spool is None:
             return
-        if (self._spool.is_full or len(self._passes) > MAX_PASSES) and self._passes.keys() != {key}:
+        is_full = self._spool.is_full or len(self._passes) > MAX_PASSES
+        is_only_pass = self._passes.keys() == {key}
+        if is_full and not is_only_pass:
             self._has_overflowed |= self._num_to_decode_ahead > 0
             self._num_to_decode_ahead = 0
             self.close()

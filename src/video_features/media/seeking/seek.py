@@ -195,7 +195,10 @@ def _needs_earlier_parameter_sets(track: VideoFileTrack, keyframe: Packet[Stream
 def _follows_encoder_change(track: VideoFileTrack, keyframe: Packet[Stream]) -> bool:
     """Return whether an earlier keyframe, other than the first, has turned the workaround for x264 on or off."""
     parser = NalParser.from_stream(track.stream)
-    if parser is None or not parser.is_444 or parser.is_old_x264(keyframe) is not None or not track.container.is_local:
+    if parser is None or not parser.is_444:
+        return False
+    names_its_encoder = parser.is_old_x264(keyframe) is not None
+    if names_its_encoder or not track.container.is_local:  # scanning a URL's keyframes would download them all
         return False
     return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_encoder_changes(track))
 
