@@ -483,3 +483,20 @@ def test_identical_videos_get_their_own_random_features(random_part):
     extract(["a.mp4", "b.mp4"], model, transform=v2.Compose(steps), output="out", device="cpu").run()
     first, second = (load_features("out", video=name).embeddings for name in ("a.mp4", "b.mp4"))
     assert not np.array_equal(first, second)
+
+
+@pytest.mark.parametrize("field", ["normalize: bool = True", "scale: float = 2.0", "batch_size: int = 4"])
+def test_plain_settings_field_is_refused_with_its_correction(field):
+    def write_model(file, declaration):
+        settings = f"\n    class Settings(FrameSettings):\n        {declaration}\n"
+        Path(file).write_text(f"from video_features.settings import FrameSettings, setting\n{COLOR}{settings}")
+
+    annotation, default = field.split(" = ")
+    correction = f'setting({default}, "Help text.")'
+    write_model("plain.py", field)
+    with pytest.raises(SettingsError, match="not declared as a setting"):
+        embed("plain.py")
+    result = run_cli("extract", "plain.py", "frames", *OPTIONS)
+    assert result.exit_code == 2 and correction in result.output
+    write_model("corrected.py", f"{annotation} = {correction}")
+    assert_close(embed("corrected.py"), MEANS)

@@ -21,7 +21,7 @@ from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .model_kwargs import ModelKwargs, parse_model_kwargs
 from .sampling_choices import check_given_settings, explain_missing_setting
 from .usual_names import PYTHON_ADVICE, unknown_setting_message
-from .validation import get_type_hints, literal_values, union_members
+from .validation import check_declarations, get_type_hints, literal_values, union_members
 from .video_model_settings import UNSUPPORTED_SETTINGS, VideoModelSettings
 from .yaml_values import QuotedString, RawMapping
 
@@ -288,7 +288,8 @@ def get_model_name(settings: Any) -> str | None:
 
 
 def get_ordered_fields(cls: type[Any]) -> list[dataclasses.Field[Any]]:
-    """Return the fields of a settings class, with inherited fields last."""
+    """Return the fields of a settings class, with inherited fields last. Raises SettingsError for a plain field."""
+    check_declarations(cls)
     return sorted(dataclasses.fields(cls), key=lambda field: field.name not in cls.__annotations__)
 
 

@@ -69,6 +69,17 @@ def get_bounds(cls: type, name: str) -> Bounds | None:
     return None
 
 
+def check_declarations(cls: type) -> None:
+    """Raise SettingsError if a settings class has a plain dataclass field, such as `scale: float = 2.0`."""
+    for field in dataclasses.fields(cls):
+        if "changes_values" not in field.metadata:
+            default = "DEFAULT" if field.default is dataclasses.MISSING else repr(field.default)
+            raise SettingsError(
+                f"the field {field.name} of the model's Settings is not declared as a setting",
+                hints=[f'import setting from video_features.settings, and assign setting({default}, "Help text.")'],
+            )
+
+
 def check_bounds(settings: Any) -> None:
     """Raise SettingsError if a number is outside its bounds."""
     for field in dataclasses.fields(settings):
