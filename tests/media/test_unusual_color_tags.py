@@ -12,7 +12,7 @@ import numpy.typing as npt
 import pytest
 
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
-from video_features import SegmentRow, cut, open_video
+from video_features import SegmentRow, cut, load, open_video
 from video_features.media import ReadOptions, iter_samples, open_source
 
 # As numbered in ITU-T H.273.
@@ -78,3 +78,12 @@ def test_resized_clip_keeps_the_tag(tag: str, value: int, tmp_path: Path) -> Non
     assert clip.status == "done", clip.reason
     with av.open(str(path)) as source, av.open(str(clip.file)) as result:
         assert getattr(next(result.decode(video=0)), tag) == getattr(next(source.decode(video=0)), tag)
+
+
+@pytest.mark.parametrize("colors", ["bt601", "tagged"])
+@pytest.mark.parametrize("name", TAGS)
+def test_unsupported_matrix_is_reported(name: str, colors: str, tmp_path: Path, installed_families: None) -> None:
+    path = write(tmp_path / "a.mp4", *TAGS[name])
+    warnings = load("colour", colors=colors, device="cpu").extract(path).warnings
+    expected = [True] if name in ("ycgco", "ictcp") else []
+    assert [f"the {name} color matrix" in warning.lower() for warning in warnings] == expected

@@ -34,6 +34,17 @@ YUV420_FORMATS = ("yuv420p", "yuvj420p")
 Orientation = tuple[bool, tuple[int, ...]]  # whether to transpose a frame, and which axes to flip afterward
 SIDE_DATA_TYPES = 64  # an upper bound: FFmpeg 8 has 32 types
 PAIRWISE_FORMATS = ("yuv420p", "yuvj420p", "yuva420p", "yuv422p", "yuvj422p")  # see `_fill_odd_column`
+# The color matrices that FFmpeg's scaler cannot apply, by their ITU-T H.273 code.
+UNSUPPORTED_MATRICES = {
+    8: "YCgCo",
+    11: "SMPTE ST 2085",
+    12: "chromaticity-derived",
+    13: "chromaticity-derived",
+    14: "ICtCp",
+    15: "IPT-C2",
+    16: "YCgCo-Re",
+    17: "YCgCo-Ro",
+}
 
 
 class FrameConverter:
@@ -49,6 +60,7 @@ class FrameConverter:
         # Called only for its warning about HDR, so that a dry run, which converts no frames, also shows the warning.
         self._renderer.needs_tone_mapping(self._stream_tags)
         warn_about_dolby_vision(container, stream)
+        _warn_about_unsupported_matrix(container, stream)
         # A pool of idle reformatters, so that several threads can convert frames at once. Thread-local storage would
         # not be safe: a forked process frees the reformatters of the parent's other threads, and then waits forever for
         # their FFmpeg worker threads, which do not exist after a fork.
@@ -84,10 +96,8 @@ class FrameConverter:
 
         Returns an empty string if the declared matrix is used, and for RGB, grayscale and HDR streams.
         """
-        format = stream.codec_context.format
-        has_chroma = format is not None and not format.is_rgb and len(format.components) >= 3
         uses_declared_matrix = self._scaler is not None and self._scaler.is_tagged
-        if not has_chroma or uses_declared_matrix or self._stream_tags.transfer in TRANSFER_NAMES:
+        if not _has_chroma(stream) or uses_declared_matrix or self._stream_tags.transfer in TRANSFER_NAMES:
             return ""
         return COLOR_MATRICES.get(int(stream.codec_context.colorspace), "")
 
@@ -148,6 +158,20 @@ class FrameConverter:
         converted = to_rgb_bt601(decoded, reformatter, format)
         self._reformatters.append(reformatter)
         return converted.to_ndarray()
+
+
+def _warn_about_unsupported_matrix(container: Container, stream: VideoStream) -> None:
+    name = UNSUPPORTED_MATRICES.get(int(stream.codec_context.colorspace))
+    if name is not None and _has_chroma(stream):
+        container.warnings.add(
+            f"the {name} color matrix is not supported, so frames may have wrong colors",
+            hints=["use a BT.709 or BT.2020 version of the video"],
+        )
+
+
+def _has_chroma(stream: VideoStream) -> bool:
+    format = stream.codec_context.format
+    return format is not None and not format.is_rgb and len(format.components) >= 3
 
 
 def _has_16_bits(decoded: VideoFrame) -> bool:
