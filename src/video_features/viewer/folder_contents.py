@@ -102,8 +102,11 @@ class FolderContents:
     def spaces(self) -> dict[str, list[FeatureItem]]:
         """The searchable features by embedding space, in file order. A video has one output per space."""
         unique: dict[tuple[str, SavedVideo], FeatureItem] = {}
+        searchable = {item.space for item in self._saved_videos if item.is_searchable}
         for item, video in self._saved_videos.items():
-            if item.is_searchable and (item.is_chosen or (item.space, video) not in unique):
+            if item.space not in searchable or not item.output.entry.num_steps:
+                continue
+            if item.is_chosen or (item.space, video) not in unique:
                 unique[item.space, video] = item
         spaces: dict[str, list[FeatureItem]] = {}
         for item in unique.values():

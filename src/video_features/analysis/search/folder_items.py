@@ -250,11 +250,14 @@ class FolderItems:
     def list_spaces(self) -> list[SpaceItems]:
         """Group the searchable outputs by embedding space, with one output per video and model."""
         positions: dict[str, list[int]] = {}
+        searchable = set[str]()  # decided per space, because one video's array may have the shape of flow by chance
         for position, output in self._iter_chosen():
             space = self.get_space(output)
             if space.is_searchable:
+                searchable.add(space.key)
+            if output.entry.num_steps:
                 positions.setdefault(space.key, []).append(position)
-        return [SpaceItems(self, group) for group in positions.values()]
+        return [SpaceItems(self, group) for key, group in positions.items() if key in searchable]
 
     def _iter_chosen(self) -> Iterator[tuple[int, SavedOutput]]:
         listing = self.index.listing

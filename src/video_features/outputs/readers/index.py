@@ -441,8 +441,9 @@ def _is_same_range(first: Segment | None, second: Segment | None) -> bool:
 def _keep_embeddings(feature_sets: dict[str, FeatureSet]) -> dict[str, FeatureSet]:
     kept = {}
     for label, feature_set in feature_sets.items():
-        outputs = [output for output in feature_set.videos if output.has_embeddings]
-        if outputs:
+        # Decide per model. One video's array may have the shape of flow by chance, like the keypoints of two people.
+        if any(output.has_embeddings for output in feature_set.videos):
+            outputs = [output for output in feature_set.videos if output.num_steps]
             kept[label] = replace(feature_set, videos=outputs)
     return kept
 
