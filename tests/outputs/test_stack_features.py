@@ -7,9 +7,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from support.media.media_files import write_video
+from support.media.media_files import tones, write_audio, write_video
 from support.outputs.viewer_run import write_features
-from support.running import extract_colour
+from support.running import extract_all, extract_colour
 from support.warning_lists import get_warnings
 from video_features import (
     Features,
@@ -20,8 +20,10 @@ from video_features import (
     iter_features,
     open_index,
     read_segment_table,
+    search,
     stack_features,
 )
+from video_features.models.base import VideoModel
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
@@ -81,6 +83,14 @@ def test_features_and_videos_in_memory_keep_their_order():
     assert stacked.embeddings[:, 0].tolist() == list(range(6))
 
 
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_order_of_videos_in_memory_does_not_depend_on_which_finished_first(format):
+    arrays = [np.full((1, 16, 16, 3), level, np.uint8) for level in range(12)]
+    outcomes = extract_colour(arrays, source_fps=1, format=format)
+    for source in ("out", reversed(outcomes)):
+        assert stack_features(source).embeddings[:, 0].tolist() == list(range(12))
+
+
 def test_one_row_per_video_or_time_range():
     ranges = [Video("v/b.mp4", 1, 3, "late"), Video("v/b.mp4", 0, 1, "zero"), Video("v/a.mp4")]
     extract_colour(ranges, per="video")
@@ -116,6 +126,62 @@ def test_failed_videos_are_named(caplog):
         assert Path(video).name == "broken.mp4" and reason == outcomes[-1].reason
         (warning,) = get_warnings(caplog)
         assert "no rows for 1 video" in warning and "broken.mp4" in warning
+
+
+class Poses(VideoModel):
+    """Finds one person per frame. For the two frames of a.mp4, `keypoints` has the shape of flow: (1, 2, 17, 3)."""
+
+    name = "poses"
+
+    def read(self, video):
+        return video.num_frames
+
+    def compute(self, model, num_frames):
+        return {"embedding": np.full(4, num_frames, np.float32), "keypoints": np.ones((num_frames, 17, 3), np.float32)}
+
+
+class LateFrames(Poses):
+    """Has a time step for each frame after the second, so none for a.mp4."""
+
+    name = "late"
+
+    def compute(self, model, num_frames):
+        starts = np.arange(2.0, num_frames)
+        return {"embedding": np.ones((len(starts), 4), np.float32), "start_seconds": starts, "end_seconds": starts + 1}
+
+
+def test_array_that_resembles_flow_loses_no_video():
+    outcomes = extract_all("v", Poses)
+    for source in ("out", outcomes):
+        assert stack_features(source, key="embedding").embeddings[:, 0].tolist() == [2, 3]
+    assert [Path(video).name for video in stack_features(outcomes).failed] == ["a.mp4"]
+    for query in LEVELS:
+        assert sorted(Path(hit.path).name for hit in search("out", like=query)) == ["a.mp4", "b.mp4"]
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_video_without_time_steps_is_named(format):
+    outcomes = extract_all("v", LateFrames, format=format)
+    for source in ("out", outcomes, iter_features("out")):
+        stacked = stack_features(source)
+        assert list(stacked.names) == ["b"]
+        assert [Path(video).name for video in stacked.failed] == ["a.mp4"]
+
+
+def test_summary_names_the_inputs_that_suit_only_another_feature():
+    inputs = [*LEVELS, write_audio(Path("speech.wav"), tones(2))]
+    stacked = stack_features(extract(inputs, ["colour", "loudness"], device="cpu").run(progress=False), "colour")
+    check_sorted_by_path(stacked)
+    assert list(stacked.failed) == ["speech.wav"]
+
+
+def test_partly_iterated_run_is_refused():
+    run = extract("v", "colour", device="cpu")
+    next(run)
+    with pytest.raises(OutputError, match="already started"):
+        stack_features(run)
+    with pytest.raises(OutputError, match="iterated before"):
+        stack_features(run.run(progress=False))
 
 
 def test_model_must_be_chosen():
@@ -188,9 +254,10 @@ def test_run_without_features_names_the_remedy():
 
 
 @pytest.mark.parametrize("source", ["folder", "list", "generator"])
-def test_memory_is_the_matrix_and_one_video(source):
+@pytest.mark.parametrize(("num_videos", "num_steps"), [(40, 50), (2, 1000)])
+def test_memory_is_the_matrix_and_one_video(source, num_videos, num_steps):
     def generate():
-        return (np.full((50, 1000), number, np.float32) for number in range(40))
+        return (np.full((num_steps, 1000), number, np.float32) for number in range(num_videos))
 
     for number, values in enumerate(generate()):
         write_features(Path("out"), Path(f"{number:02}.mp4"), "net", values)
@@ -201,5 +268,5 @@ def test_memory_is_the_matrix_and_one_video(source):
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert stacked.embeddings[::50, 0].tolist() == list(range(40))
-    assert peak_bytes < 1.25 * stacked.embeddings.nbytes
+    assert stacked.embeddings[::num_steps, 0].tolist() == list(range(num_videos))
+    assert peak_bytes < (1.22 + 1 / num_videos) * stacked.embeddings.nbytes

@@ -30,7 +30,8 @@ class StackedFeatures:
         start_seconds: float64 (N,). The start of each time step in its video.
         end_seconds: float64 (N,). The end of each time step.
         failed: `{video: reason}` for the videos that have no rows, because they failed, lack the frames or the audio
-            for the feature, or were not extracted yet. For a run, each video is named as in its outcome.
+            for the feature, have no time steps, or were not extracted yet. For a run, each video is named as in its
+            outcome. A video that was listed under several IDs appears once, even if only some of its IDs have failed.
     """
 
     embeddings: npt.NDArray[Any]
@@ -113,13 +114,22 @@ class StackBuilder:
             raise OutputError(
                 f"cannot stack {key}: a time step is {_describe_step(self._no_rows)} in {self.videos[0].path}, "
                 f"but {_describe_step(embeddings)} in {path}",
-                hints=["extract embeddings of a fixed shape, or read the videos one by one with iter_features"],
+                hints=["extract embeddings of one shape and type, or read the videos one by one with iter_features"],
             )
-        self._buffer[self._num_bytes : self._num_bytes + embeddings.nbytes] = embeddings.tobytes()
-        self._num_bytes += embeddings.nbytes
+        self._append_bytes(embeddings.ravel().view(np.uint8).data)
         times = np.array(features.start_seconds, np.float64), np.array(features.end_seconds, np.float64)
         self.videos.append(StackedVideo(path, features.name, self._num_rows, *times))
         self._num_rows += len(embeddings)
+
+    def _append_bytes(self, data: memoryview) -> None:
+        # Assigning to a slice of the bytearray itself would first copy the data.
+        end = self._num_bytes + len(data)
+        if end <= len(self._buffer):
+            memoryview(self._buffer)[self._num_bytes : end] = data
+        else:
+            del self._buffer[self._num_bytes :]
+            self._buffer += data
+        self._num_bytes = end
 
     def finish(self, videos: Sequence[StackedVideo], failed: dict[str, str]) -> StackedFeatures:
         """Return the result. `videos` has all of `self.videos`, in the order that their rows shall have."""

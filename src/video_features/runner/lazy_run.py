@@ -6,7 +6,7 @@ import time
 import warnings
 import weakref
 from collections.abc import Callable, Generator, Iterator, Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
 from .._utils.hints import make_plain
@@ -29,6 +29,7 @@ class RunSummary:
         features: The features that `run` has computed, if no `output` folder was given. Otherwise the list is empty,
             because saved features are not kept in memory.
         text: The printed summary.
+        not_applicable_outcomes: If no `output` folder was given, the outcomes that `not_applicable` counts.
     """
 
     done: int
@@ -38,6 +39,7 @@ class RunSummary:
     failures: list[Outcome]
     features: list[Features]
     text: str
+    not_applicable_outcomes: list[Outcome] = field(default_factory=list, kw_only=True)
 
     def __repr__(self) -> str:
         return self.text
@@ -72,6 +74,7 @@ class Run(Generator[Outcome, None, None]):
         self._outcomes: Iterator[Outcome] = iter(())
         self._counter = self._create_counter()
         self._failures: list[Outcome] = []
+        self._not_applicable: list[Outcome] = []
         self._summary: RunSummary | None = None
         self._finalizer = weakref.finalize(self, _warn_unstarted, name)
 
@@ -79,6 +82,11 @@ class Run(Generator[Outcome, None, None]):
         if self._state == "not started":
             return f"<{self._name}(…) is lazy, and nothing has run yet: call .run(), or iterate over its outcomes>"
         return f"<{self._name}(…), {self._state}: {self._counter.counts()}>"
+
+    @property
+    def has_started(self) -> bool:
+        """Whether the run was iterated or closed, so that iterating it now may not yield all of its outcomes."""
+        return self._state != "not started"
 
     def _explain_missing_attribute(self, name: str) -> NoReturn:
         message = f"'Run' object has no attribute {name!r}"
@@ -136,6 +144,8 @@ class Run(Generator[Outcome, None, None]):
         make_plain(outcome, "reason", "warnings", spellings=self._spellings)
         if outcome.status == "failed":
             self._failures.append(outcome)
+        elif outcome.status == NOT_APPLICABLE and self._root is None:
+            self._not_applicable.append(outcome)
         # Features that were read back from disk lack the warnings of the extraction, so attach the warnings.
         if outcome.warnings and outcome.features is not None:
             outcome = replace(outcome, features=outcome.features.with_warnings(outcome.warnings))
@@ -173,11 +183,12 @@ class Run(Generator[Outcome, None, None]):
             failures=self._failures,
             features=unsaved,
             text="\n".join(lines),
+            not_applicable_outcomes=self._not_applicable,
         )
 
 
 def _list_public_attributes(cls: type[Any]) -> set[str]:
-    return {name for name in (*dir(cls), *(field.name for field in fields(cls))) if not name.startswith("_")}
+    return {name for name in (*dir(cls), *(member.name for member in fields(cls))) if not name.startswith("_")}
 
 
 def _warn_unstarted(name: str) -> None:

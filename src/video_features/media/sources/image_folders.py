@@ -92,7 +92,8 @@ def list_images(folder: Path, location: str, members: Mapping[Path, int] | None 
 
 def _select(files: FilesBySuffix, suffixes: Iterable[str]) -> list[Path]:
     """Return the files that have one of the suffixes, in natural order."""
-    return sorted((path for suffix in suffixes for path in files.get(suffix, ())), key=_natural_key)
+    paths = (path for suffix in suffixes for path in files.get(suffix, ()))
+    return sorted(paths, key=lambda path: to_natural_key(path.name))
 
 
 def _check_image_formats(files: FilesBySuffix, images: list[Path], location: str) -> None:
@@ -171,6 +172,6 @@ def _image_file_size(path: Path) -> int:
         raise MediaError(f"{path}: {describe_stat_error(path, error)}") from None
 
 
-def _natural_key(path: Path) -> list[tuple[int, str]]:
+def to_natural_key(name: str) -> list[tuple[int, str]]:
     """Return a sort key in which numbers compare by value: 2.jpg comes before 10.jpg."""
-    return [(int(part), "") if part.isdecimal() else (-1, part) for part in re.split(r"(\d+)", path.name)]
+    return [(int(part), "") if part.isdecimal() else (-1, part) for part in re.split(r"(\d+)", name)]

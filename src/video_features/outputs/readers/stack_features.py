@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from os import PathLike
 from typing import Any, Protocol, runtime_checkable
 
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
+from ...media.sources.image_folders import to_natural_key
 from ...messages import Hint, to_message
 from ...results import Features, Outcome
 from ...results.selectors import matches_selector, name_model, name_models
@@ -28,6 +29,16 @@ log = logging.getLogger(__name__)
 MAX_NAMED_FAILURES = 3  # in the warning
 # Except for `normalize`, the other shared settings only choose and decode the model's inputs, or round its outputs.
 MODEL_GROUPS = (Group.WEIGHTS, Group.LAYERS)
+NO_TIME_STEPS = "its output has no time steps"
+RESEMBLES_FLOW = "one of its arrays has the shape of optical flow; choose another array with key"
+
+
+@runtime_checkable
+class LazyRun(Protocol):
+    """The part of `Run` that shows whether it can still yield all of its outcomes."""
+
+    @property
+    def has_started(self) -> bool: ...
 
 
 @runtime_checkable
@@ -38,6 +49,12 @@ class FinishedRun(Protocol):
     def features(self) -> Sequence[Features]: ...
     @property
     def failures(self) -> Sequence[Outcome]: ...
+    @property
+    def not_applicable_outcomes(self) -> Sequence[Outcome]: ...
+    @property
+    def done(self) -> int: ...
+    @property
+    def skipped(self) -> int: ...
 
 
 def stack_features(
@@ -49,8 +66,8 @@ def stack_features(
     """Collect the embeddings of many videos in one matrix, with one row per time step.
 
     The videos of a folder or a run are sorted by path, so the order depends neither on the format nor on the workers.
-    Features that you pass yourself keep their order. Videos are read one at a time, so the memory needed is about that
-    of the matrix and one video.
+    Videos in memory are sorted by name, so unnamed ones keep their order. So do features that you pass yourself. Videos
+    are read one at a time, so the memory needed is about that of the matrix and one video.
 
     Logs a warning if videos have failed, or if they were sampled or decoded with different settings.
 
@@ -70,15 +87,17 @@ def stack_features(
 
     Raises:
         SettingsError: Several models match, or there is no such array.
-        OutputError: There are no embeddings, an output is damaged, or the videos differ in their weights, in settings
-            that change the model's output, or in the shape of a time step.
+        OutputError: There are no embeddings, an output is damaged, the run was already iterated, or the videos differ
+            in their weights, in settings that change the model's output, or in the shape of a time step.
     """
+    _check_not_consumed(source)
     if isinstance(source, str | PathLike):
         source = load_index(source)
     if isinstance(source, OutputIndex):
         stacked = _stack_folder(source, feature, key)
     elif isinstance(source, FinishedRun):
-        stacked = _stack_items([*source.failures, *source.features], feature, key, is_run=True)
+        items = [*source.failures, *source.not_applicable_outcomes, *source.features]
+        stacked = _stack_items(items, feature, key, is_run=True)
     elif isinstance(source, Features | Outcome):
         stacked = _stack_items([source], feature, key)
     elif isinstance(source, Iterable):
@@ -90,6 +109,15 @@ def stack_features(
     return stacked
 
 
+def _check_not_consumed(source: object) -> None:
+    """Raise OutputError if a run or its summary no longer has the features of every video."""
+    hints = ["pass its output folder if it has one, or else a new extract(…)"]
+    if isinstance(source, LazyRun) and source.has_started:
+        raise OutputError("cannot stack a run that has already started, because it yields each video once", hints=hints)
+    if isinstance(source, FinishedRun) and len(source.features) < source.done + source.skipped:
+        raise OutputError("a run's summary lacks the features that were saved, or iterated before .run()", hints=hints)
+
+
 def _stack_folder(index: OutputIndex, feature: str | None, key: str | None) -> StackedFeatures:
     index = index.without_stray_arrays()
     feature_set = get_single_feature_set(index.select_embeddings(feature))
@@ -98,7 +126,12 @@ def _stack_folder(index: OutputIndex, feature: str | None, key: str | None) -> S
     stacker = _Stacker(key, expected_rows=sum(output.num_steps for output in outputs))
     for output in outputs:  # in file order, which reads each shard once
         stacker.add(output.load().with_name(output.name), index.get_video(output).path)
-    return stacker.finish(index.find_unfinished(outputs[0].model_label), by_path=True)
+    label = outputs[0].model_label
+    failed = index.find_unfinished(label)
+    for output in index.select(feature)[label].videos:
+        if not output.num_steps:
+            failed[index.get_video(output).path] = NO_TIME_STEPS
+    return stacker.finish(failed, by_path=True)
 
 
 def _list_outputs_by_id(index: OutputIndex, chosen: SavedOutput) -> list[SavedOutput]:
@@ -108,7 +141,7 @@ def _list_outputs_by_id(index: OutputIndex, chosen: SavedOutput) -> list[SavedOu
         return [chosen]
     by_id = {find_given_id(chosen): chosen}
     for output in outputs:
-        if output.has_embeddings and not find_differences(chosen.metadata.provenance, output.metadata.provenance):
+        if output.num_steps and not find_differences(chosen.metadata.provenance, output.metadata.provenance):
             by_id.setdefault(find_given_id(output), output)
     return list(by_id.values())
 
@@ -120,29 +153,40 @@ def _stack_items(
     failures: list[Outcome] = []
     stacked_names = set[str]()  # the names that were given to `extract`
     unused_labels = set[str]()
+    omitted = defaultdict[str, dict[str, str]](dict)  # {name: {video: why it has no rows}}
     for item in items:
         if isinstance(item, Outcome):
             is_run = True
             if item.features is None or item.status not in ("done", "skipped"):
                 failures.append(item)
+                omitted[item.extractor_name][item.location] = str(item.reason)
                 continue
-            features, name = item.features, item.extractor_name
+            features, name, location = item.features, item.extractor_name, item.location
         elif isinstance(item, Features):
-            features, name = item, item.extractor_name or item.feature
+            features, name, location = item, item.extractor_name or item.feature, item.source
         else:
             cause = f"stack_features takes Features or outcomes, but an item is {short_repr(item)}"
             raise SettingsError(cause, hints=["for several folders, chain their iter_features"])
         is_selected = feature == name or matches_selector(feature, features.feature, features.model_name)
-        if is_selected and has_vector_shapes(features.shapes, features.record.get("settings")):
+        if is_selected and _has_embeddings(features, key):
             # Lazy features keep their arrays once they are read. Read a copy, because the caller may hold them all.
             stacker.add(features.with_name(features.name), features.source)
             stacked_names.add(name)
         else:
             unused_labels.add(_get_label(features))
+            if is_selected:
+                omitted[name][location] = RESEMBLES_FLOW if len(features) else NO_TIME_STEPS
     if not stacked_names:
         raise _explain_no_embeddings(feature, sorted(unused_labels), failures)
-    failed = {item.location: str(item.reason) for item in failures if item.extractor_name in stacked_names}
+    failed = {video: reason for name in stacked_names for video, reason in omitted[name].items()}
     return stacker.finish(failed, by_path=is_run)
+
+
+def _has_embeddings(features: Features[Any], key: str | None) -> bool:
+    shapes = features.shapes
+    if key is not None and key in shapes:
+        shapes = {key: shapes[key]}
+    return has_vector_shapes(shapes, features.record.get("settings"))
 
 
 class _Stacker:
@@ -200,10 +244,11 @@ def _changes_model_output(name: str) -> bool:
     return name == "normalize" or get_group(name) in (None, *MODEL_GROUPS)
 
 
-def _get_sort_key(video: StackedVideo) -> tuple[str, float, str]:
-    if video.path.startswith("array sha256:"):  # a video in memory has no path, so keep the order of the inputs
-        return "", 0.0, ""
-    return video.path, float(video.start_seconds[0]), video.name
+def _get_sort_key(video: StackedVideo) -> tuple[str, float, list[tuple[int, str]], str]:
+    natural_name = to_natural_key(video.name)
+    if video.path.startswith("array sha256:"):  # in memory; the default names count the inputs: array_0, array_1, …
+        return "", 0.0, natural_name, video.name
+    return video.path, float(video.start_seconds[0]), natural_name, video.name
 
 
 def _get_label(features: Features[Any]) -> str:
@@ -216,9 +261,7 @@ def _explain_no_embeddings(feature: str | None, labels: Sequence[str], failures:
         cause += f", only outputs of {', '.join(name_models(labels))}"
     if failures:
         cause += f"; {pluralize(len(failures), 'output')} failed, such as {failures[0].reason}"
-    if labels:
-        return OutputError(cause)
-    return OutputError(cause, hints=["if a run has saved its features, or was iterated before, pass its output folder"])
+    return OutputError(cause)
 
 
 def _warn_about_repeats(videos: Sequence[StackedVideo]) -> None:
@@ -234,5 +277,5 @@ def _warn_about_failures(videos: Sequence[str]) -> None:
     named = ", ".join(map(escape_unprintable, videos[:MAX_NAMED_FAILURES]))
     if len(videos) > MAX_NAMED_FAILURES:
         named += ", …"
-    cause = f"no rows for {pluralize(len(videos), 'video')} that failed or did not finish: {named}"
+    cause = f"no rows for {pluralize(len(videos), 'video')}: {named}"
     log.warning(to_message(cause, hints=["the result's `failed` has the reasons"]))
