@@ -1,5 +1,6 @@
 """`stack_features`: one matrix for a folder, a run or any features."""
 
+import pickle
 import tracemalloc
 from fractions import Fraction
 from pathlib import Path
@@ -153,8 +154,8 @@ class LateFrames(Poses):
 def test_array_that_resembles_flow_loses_no_video():
     outcomes = extract_all("v", Poses)
     for source in ("out", outcomes):
-        assert stack_features(source, key="embedding").embeddings[:, 0].tolist() == [2, 3]
-    assert [Path(video).name for video in stack_features(outcomes).failed] == ["a.mp4"]
+        assert stack_features(source).embeddings[:, 0].tolist() == [2, 3]
+    assert [Path(video).name for video in stack_features(outcomes, key="keypoints").failed] == ["a.mp4"]
     for query in LEVELS:
         assert sorted(Path(hit.path).name for hit in search("out", like=query)) == ["a.mp4", "b.mp4"]
 
@@ -173,6 +174,12 @@ def test_summary_names_the_inputs_that_suit_only_another_feature():
     stacked = stack_features(extract(inputs, ["colour", "loudness"], device="cpu").run(progress=False), "colour")
     check_sorted_by_path(stacked)
     assert list(stacked.failed) == ["speech.wav"]
+
+
+def test_summary_that_an_older_release_has_pickled():
+    summary = extract("v", "colour", device="cpu").run(progress=False)
+    del vars(summary)["not_applicable_outcomes"]
+    check_sorted_by_path(stack_features(pickle.loads(pickle.dumps(summary))))
 
 
 def test_partly_iterated_run_is_refused():

@@ -30,8 +30,8 @@ class StackedFeatures:
         start_seconds: float64 (N,). The start of each time step in its video.
         end_seconds: float64 (N,). The end of each time step.
         failed: `{video: reason}` for the videos that have no rows, because they failed, lack the frames or the audio
-            for the feature, have no time steps, or were not extracted yet. For a run, each video is named as in its
-            outcome. A video that was listed under several IDs appears once, even if only some of its IDs have failed.
+            for the feature, have no time steps, or were not extracted yet. A run's failures are named as in their
+            outcomes. A video that was listed under several IDs appears once, even if only some of its IDs have failed.
     """
 
     embeddings: npt.NDArray[Any]

@@ -6,7 +6,7 @@ import time
 import warnings
 import weakref
 from collections.abc import Callable, Generator, Iterator, Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
 from .._utils.hints import make_plain
@@ -39,7 +39,7 @@ class RunSummary:
     failures: list[Outcome]
     features: list[Features]
     text: str
-    not_applicable_outcomes: list[Outcome] = field(default_factory=list, kw_only=True)
+    not_applicable_outcomes: tuple[Outcome, ...] = ()
 
     def __repr__(self) -> str:
         return self.text
@@ -183,12 +183,12 @@ class Run(Generator[Outcome, None, None]):
             failures=self._failures,
             features=unsaved,
             text="\n".join(lines),
-            not_applicable_outcomes=self._not_applicable,
+            not_applicable_outcomes=tuple(self._not_applicable),
         )
 
 
 def _list_public_attributes(cls: type[Any]) -> set[str]:
-    return {name for name in (*dir(cls), *(member.name for member in fields(cls))) if not name.startswith("_")}
+    return {name for name in (*dir(cls), *(field.name for field in fields(cls))) if not name.startswith("_")}
 
 
 def _warn_unstarted(name: str) -> None:

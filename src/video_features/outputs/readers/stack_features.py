@@ -30,7 +30,7 @@ MAX_NAMED_FAILURES = 3  # in the warning
 # Except for `normalize`, the other shared settings only choose and decode the model's inputs, or round its outputs.
 MODEL_GROUPS = (Group.WEIGHTS, Group.LAYERS)
 NO_TIME_STEPS = "its output has no time steps"
-RESEMBLES_FLOW = "one of its arrays has the shape of optical flow; choose another array with key"
+RESEMBLES_FLOW = "its array has the shape of optical flow, (N, 2, H, W)"
 
 
 @runtime_checkable
@@ -183,7 +183,10 @@ def _stack_items(
 
 
 def _has_embeddings(features: Features[Any], key: str | None) -> bool:
+    """Return whether the array to stack has embeddings, whatever the shapes of the other arrays are."""
     shapes = features.shapes
+    if key is None and len(shapes) > 1:
+        key = choose_vector_key(features)
     if key is not None and key in shapes:
         shapes = {key: shapes[key]}
     return has_vector_shapes(shapes, features.record.get("settings"))
