@@ -494,8 +494,9 @@ def test_plain_settings_field_is_refused_with_its_correction(field):
     annotation, default = field.split(" = ")
     correction = f'setting({default}, "Help text.")'
     write_model("plain.py", field)
-    with pytest.raises(SettingsError, match="not declared as a setting"):
-        embed("plain.py")
+    for run in (embed, save):
+        with pytest.raises(SettingsError, match="not declared as a setting"):
+            run("plain.py")
     result = run_cli("extract", "plain.py", "frames", *OPTIONS)
     assert result.exit_code == 2 and correction in result.output
     write_model("corrected.py", f"{annotation} = {correction}")

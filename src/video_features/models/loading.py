@@ -38,6 +38,7 @@ from ..settings.feature_settings import AddedNormalize, get_segmentation_setting
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import Group, get_shared, is_set, is_shared, list_fields_in_released_order, list_settings
+from ..settings.validation import check_declarations
 from ..settings.views import read_raw
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
@@ -102,6 +103,7 @@ def build_extractors(
 
     built = {}
     for name, settings in requested.items():
+        check_declarations(type(settings))
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
             extractor = registry.family(feature).build(settings, predict=predict)

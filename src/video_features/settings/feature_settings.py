@@ -20,7 +20,7 @@ from .conflicts import check_conflicts
 from .lengths import parse_length
 from .model_kwargs import ModelKwargs
 from .shared import Group, get_shared, is_set, keep_own_names, shared_settings
-from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices, check_declarations
+from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)
@@ -227,7 +227,6 @@ class FeatureSettings:
             cls.__annotations__.setdefault(name, ClassVar[Any])
 
     def __post_init__(self) -> None:
-        check_declarations(type(self))
         check_bounds(self)
         check_choices(self)
         for name in ("every", "window"):
