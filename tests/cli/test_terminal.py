@@ -15,7 +15,7 @@ import pytest
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.terminal import Terminal
-from support.running import check_line
+from support.running import check_line, run_in_terminal
 from video_features._utils.text_tables import format_full_table
 from video_features.cli.main import cli
 from video_features.cli.runs.terminal_display import STEP_MODULES
@@ -38,22 +38,7 @@ def show(monkeypatch: pytest.MonkeyPatch) -> Show:
     """Run a command line in a terminal, and return the lines that remain on the screen, without log messages."""
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(progress, "BAR_DELAY_SECONDS", 0)
-
-    def run(line: str) -> list[str]:
-        terminal = Terminal()
-        with monkeypatch.context() as patch, pytest.raises(SystemExit):
-            patch.setattr(sys, "stdout", terminal)
-            patch.setattr(sys, "stderr", terminal)
-            cli.main(shlex.split(line), prog_name="video-features")
-        lines = []
-        for written in re.sub(r"\x1b\[[0-9;]*m", "", terminal.getvalue()).split("\n"):
-            shown = ""
-            for part in written.split("\r"):
-                shown = part + shown[len(part) :]
-            lines.append(shown.rstrip())
-        return list(filter(None, lines))
-
-    return run
+    return lambda line: run_in_terminal(*shlex.split(line)).lines
 
 
 def test_run_leaves_its_failures_and_a_summary(show: Show, caplog: pytest.LogCaptureFixture) -> None:

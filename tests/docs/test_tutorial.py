@@ -8,18 +8,17 @@ from typing import Any
 
 import av
 import pytest
-from click.testing import CliRunner
 from doc_examples import BLOCK, commands
 
 from support.outputs.viewer_run import fetch_when_indexed, serving
+from support.running import run_in_terminal
 from video_features import WeightsError, load, read_segment_table
-from video_features.cli.main import cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 
 TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorial.md"
 # The lines of a command's output that depend neither on the machine nor on rounding.
-STABLE_LINE = re.compile(r"^(?:done|skipped|videos|hits\.csv): .*", flags=re.MULTILINE)
+STABLE_LINE = re.compile(r"^(?:\d+ done.* failed|(?:videos:|hits\.csv:|Saved|  clip).*)", flags=re.MULTILINE)
 LAST_SHOTS_SECONDS = 7.48  # in bikes.mp4, the bicycle leans against a wall from here on (model-labelled)
 
 
@@ -47,9 +46,11 @@ def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
                 found = fetch_when_indexed(address, "api/features/0/search?text=a+cartoon+rabbit")
             assert found["spans"][0]["name"] == "bigbuckbunny.mp4"
             continue
-        result = CliRunner().invoke(cli, [name, *arguments, *options.get(name, [])])
-        assert result.exit_code == 0, result.output
-        assert STABLE_LINE.findall(result.output.replace("\\", "/")) == STABLE_LINE.findall(shown)
+        screen = run_in_terminal(name, *arguments, *options.get(name, []))
+        output = "\n".join(screen.lines).replace("\\", "/")
+        assert screen.exit_code == 0, output
+        expected = STABLE_LINE.findall(shown)
+        assert expected and STABLE_LINE.findall(output) == expected
 
     assert session["features"].embeddings.shape == (10, 512)  # 250 frames at 25 fps
     assert Path(session["hit"].path).name == "bigbuckbunny.mp4"

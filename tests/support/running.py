@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
 import shlex
-from typing import Any
+from contextlib import redirect_stderr, redirect_stdout
+from typing import Any, NamedTuple
 
+import pytest
 from click.testing import CliRunner, Result
 
+from support.mocks.terminal import Terminal
 from video_features import Features, Outcome, extract, plan
 from video_features.cli.main import cli
 
@@ -26,6 +30,25 @@ def check_line(line: str, exit_code: int = 0) -> str:
     result = run_line(line)
     assert result.exit_code == exit_code, result.output
     return result.output
+
+
+class Screen(NamedTuple):
+    exit_code: int | str
+    lines: list[str]
+
+
+def run_in_terminal(*arguments: str) -> Screen:
+    """Run `video-features` in a terminal, and return the lines that remain on the screen, without log messages."""
+    terminal = Terminal()
+    with redirect_stdout(terminal), redirect_stderr(terminal), pytest.raises(SystemExit) as exited:
+        cli.main(arguments, prog_name="video-features")
+    lines = []
+    for written in re.sub(r"\x1b\[[0-9;]*m", "", terminal.getvalue()).split("\n"):
+        shown = ""
+        for part in written.split("\r"):
+            shown = part + shown[len(part) :]
+        lines.append(shown.rstrip())
+    return Screen(exited.value.code or 0, list(filter(None, lines)))
 
 
 def extract_all(videos: Any, feature: Any, output: Any = "out", **settings: Any) -> list[Outcome]:
