@@ -3,6 +3,7 @@
 import errno
 import os
 import shutil
+import sys
 from pathlib import Path
 
 import numpy as np
@@ -143,7 +144,7 @@ def test_intact_entry_survives_an_error_while_loading(error, empty_cache, monkey
     assert "cannot be loaded" in warning
 
 
-@pytest.mark.skipif(not Path("/proc/self/maps").exists(), reason="needs Linux")
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 @pytest.mark.parametrize(("mount", "is_mapped"), [("ext4", True), ("nfs4", False), ("wekafs", False)])
 def test_weights_are_mapped_only_on_a_local_disk(mount, is_mapped, empty_cache, monkeypatch):
     monkeypatch.setattr("video_features.storage.mounts.get_mount_type", lambda path: mount)
