@@ -36,6 +36,7 @@ from support.models.troubled_conversion import check_colors, write_model_and_vid
 from support.page_examples import read_example
 from support.platforms import require
 from support.stress.changing_archive import encode
+from support.stress.worker_deaths import check_run_with_deaths, draw_deaths
 from support.waiting import wait_until
 from video_features import (
     OutputError,
@@ -52,6 +53,7 @@ from video_features.inputs.tasks import iter_tasks
 from video_features.models import registry
 from video_features.results import Outcome
 from video_features.runner.engines.ray.cluster import connect_to_cluster, count_worker_slots, get_worker_resources
+from video_features.runner.engines.ray.ray_executor import RayExecutor
 from video_features.runner.engines.ray.ray_worker import RayWorker
 from video_features.runner.job import Job
 from video_features.runner.request import Request as RunRequest
@@ -188,6 +190,15 @@ def test_run_continues_in_pytorch_if_converting_kills_a_worker(isolate, cluster,
     settings = {"device": "cpu", "address": cluster.address, "cpus_per_worker": 1, "workers": 1, "isolate": isolate}
     check_colors(list(extract(videos, model, output=tmp_path / "out", engine="ray", **settings)), "torch")
     assert caplog.text.count("continuing in PyTorch") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.sample(quick=0, ci=1)
+@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.skipif(sys.platform != "linux", reason="looks at processes in /proc")
+def test_each_video_gets_one_outcome_whenever_a_process_dies(seed, cluster, tmp_path, monkeypatch):
+    settings = {"engine": "ray", "address": cluster.address, "cpus_per_worker": 1, "workers": 1, "device": "cpu"}
+    check_run_with_deaths(draw_deaths(seed), RayExecutor, tmp_path, monkeypatch, isolate=seed % 3 == 2, **settings)
 
 
 @pytest.mark.slow

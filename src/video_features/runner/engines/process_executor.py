@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import multiprocessing
+import os
 import signal
 import sys
 import time
@@ -19,7 +20,7 @@ from typing import Any, NamedTuple
 from ..._utils.logs import is_verbose
 from ..._utils.process import available_cpus
 from ..._utils.signals import signals_blocked
-from ...errors import SettingsError, VideoFeaturesError, escape_unprintable
+from ...errors import SettingsError, VideoFeaturesError, escape_unprintable, format_exception
 from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
@@ -52,6 +53,8 @@ log = logging.getLogger(__name__)
 
 MAX_STARTS = 3  # failed starts after which the run continues without that process
 PROBE_EXIT_SECONDS = 1.0  # grace period before an unused probe process is killed
+RESTART_PAUSE_SECONDS = 0.5  # a dying fork server refuses requests before `multiprocessing` sees that it has ended
+ORPHAN_EXIT_CODE = 255  # what `multiprocessing` reports for all children of a dead fork server, even if they still run
 
 
 def prepare_worker_processes(config: WorkerConfig) -> None:
@@ -78,6 +81,9 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
 
     A process works on several videos at once, so it may be unclear which video caused a crash or a timeout. A video
     that is retried therefore runs alone in its process.
+
+    A process counts as dead once its channel has closed, and only `_receive` concludes that. Whatever ends a process,
+    `_end_process` queues its tasks again, so a task is always in one process, in the retry queue, or completed.
 
     Args:
         threads: CPU threads if there is only one process, by default all. Several processes share the cores evenly.
@@ -123,7 +129,8 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         deadline = time.monotonic() + SHUTDOWN_SECONDS
         for process in running:
             process.join(max(0.0, deadline - time.monotonic()))
-            self._kill(process)
+            process.kill()
+            self._on_worker_lost(process.tasks)
 
     def _list_usable_workers(self) -> list[_WorkerProcess]:
         return self._processes
@@ -142,8 +149,6 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         return process.reading is None and len(process.tasks) < self._max_in_progress
 
     def _dispatch(self, process: _WorkerProcess, task: Task) -> None:
-        if process.is_started and not process.is_alive:
-            self._kill(process)
         if not process.is_started:
             process.start(self._config, self._threads)
         process.send_task(task)
@@ -157,20 +162,23 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
     def _listen(self, seconds: float) -> None:
         busy = {process.channel.connection: process for process in self._processes if process.tasks}
         for connection in wait(list(busy), seconds):
-            process = busy[connection]
-            try:
-                while process.tasks:
-                    message = process.channel.receive(partial(self._log_relay.log, process.name), timeout=0)
-                    if message is None:
-                        break
-                    self._handle(process, message)
-            except ChannelClosed:
-                self._handle_exit(process)
+            self._receive(busy[connection])
+
+    def _receive(self, process: _WorkerProcess) -> None:
+        """Handle all messages that a process has sent, and then its death if it has died."""
+        try:
+            while process.tasks:
+                message = process.channel.receive(partial(self._log_relay.log, process.name), timeout=0)
+                if message is None:
+                    break
+                self._handle(process, message)
+        except ChannelClosed:
+            self._handle_death(process)
 
     def _handle(self, process: _WorkerProcess, message: WorkerMessage) -> None:
         """Update a worker's state and the progress display with one of the worker's messages.
 
-        The time limit counts from `process.timed_since`. `process.suspect` is the task that the worker is decoding or
+        The time limit counts from `process.timed_since`. `process.current` is the task that the worker is decoding or
         waiting for.
         """
         process.last_message_at = time.monotonic()
@@ -189,7 +197,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 process.timed_since = min(process.timed_since + message.seconds, process.last_message_at)
                 self._observer.converting(message)
             case ReadProgress():
-                self._observer.progress(process.name, process.suspect, message.seconds, message.length)
+                self._observer.progress(process.name, process.current, message.seconds, message.length)
             case ReadWaiting():
                 process.awaited = next((task for task in process.tasks if task.index == message.task_index), None)
                 # The wait for an earlier task is over, so restart the time limit.
@@ -206,42 +214,40 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 self._handle_outcomes(process, process.tasks.popleft(), message.outcomes)
                 if message.is_exiting:
                     process.join(SHUTDOWN_SECONDS)
-                    self._kill(process)
-                    self._requeue(process, self._take_tasks(process))
+                    self._end_process(process)
             case StartFailed():
                 self._drop_process(process, message.error)
 
-    def _take_tasks(self, process: _WorkerProcess) -> deque[Task]:
-        """Remove and return the tasks of a process that will not finish them."""
-        tasks = process.tasks
-        process.tasks = deque()
-        process.reading = None
-        process.awaited = None
-        self._observer.idle(process.name)
-        return tasks
+    def _end_process(self, process: _WorkerProcess, suspect: Task | None = None, cause: str = "") -> list[Task]:
+        """Kill a process if it is still running, remove its partially written files, and requeue all of its tasks.
 
-    def _handle_exit(self, process: _WorkerProcess) -> None:
-        """Requeue a dead process's tasks. The crash counts against the task that it was decoding or waiting for."""
-        suspect, was_ready = process.suspect, process.is_ready
+        `suspect` may have killed the process, and fails if that has happened before. Returns the queued tasks.
+        """
+        process.kill()
+        tasks = process.take_tasks()
+        self._observer.idle(process.name)
+        self._on_worker_lost(tasks)
+        if suspect is None:
+            return self._requeue(process, tasks)
+        others = [task for task in tasks if task is not suspect]
+        return self._requeue(process, [suspect, *others], [suspect], cause)
+
+    def _handle_death(self, process: _WorkerProcess) -> None:
+        """End a dead process, and count the death against its conversion, its start, or one of its tasks."""
         process.join(SHUTDOWN_SECONDS)  # so that its exit code is known
-        has_conversion_failed = self._has_died_of_conversion(process)
-        cause = self._kill(process)
-        if has_conversion_failed:
+        cause = _describe_exit(process.exit_code)
+        if self._has_died_of_conversion(process):
             self._abandon_conversion(process, f"killed the worker ({cause})")
             return
-        if not was_ready:
+        suspect = process.suspect
+        retried = self._end_process(process, suspect, cause)
+        if not process.is_ready:
             process.failed_starts += 1
-            if process.failed_starts == MAX_STARTS:
-                error = VideoFeaturesError(
-                    f"a worker process died {MAX_STARTS} times while starting ({cause}). In a script, put the "
-                    "code that calls extract below `if __name__ == '__main__':`"
-                )
-                self._drop_process(process, error)
-                return
-        others = [task for task in self._take_tasks(process) if task is not suspect]
-        suspects = [suspect] if was_ready else []  # a crash during startup is not the fault of a video
-        retried = self._requeue(process, [suspect, *others], suspects, cause)
-        if suspect in retried:
+        if process.failed_starts == MAX_STARTS:
+            self._drop_process(process, _create_start_error(cause))
+        elif suspect is None:
+            log.debug("Replacing process %s, which died between videos (%s)", process.name, cause)
+        elif suspect in retried:
             log.warning(
                 "%s: the process reading it died (%s); retrying once", escape_unprintable(suspect.location), cause
             )
@@ -252,14 +258,14 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         if not process.conversion.is_cached:
             return True
         # Every worker compiles while it decodes its first video, and a bad video must not slow down the whole run.
-        return process.may_lack_memory and self._is_retry(process.suspect)
+        return process.may_lack_memory and self._is_retry(process.current)
 
     def _abandon_conversion(self, process: _WorkerProcess, cause: str) -> None:
-        """Requeue the tasks of a process that has ended during a conversion, without blaming any of them."""
+        """End a process that has died or hangs during a conversion, without blaming any of its tasks."""
         assert process.conversion is not None
+        self._end_process(process)
         self._continue_in_pytorch(process.conversion.model, cause)
         self._observer.converting(ConversionEnded(time.monotonic() - process.converting_since))
-        self._requeue(process, self._take_tasks(process))
 
     def _drop_process(self, process: _WorkerProcess, error: VideoFeaturesError) -> None:
         """Continue without a process that cannot start. Raises `error` if it was the last process."""
@@ -270,8 +276,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
 
     def _retire(self, worker: _WorkerProcess) -> None:
         if worker.is_started:
-            self._kill(worker)
-        self._requeue(worker, self._take_tasks(worker))
+            self._end_process(worker)
         self._processes.remove(worker)
 
     def _check_workers(self) -> None:
@@ -288,7 +293,6 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 continue
             if process.conversion is not None:
                 if now - process.converting_since > conversion_limit:
-                    self._kill(process)
                     self._abandon_conversion(process, f"took more than {conversion_limit:g} s")
                 continue
             if not process.is_ready:
@@ -307,28 +311,41 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
     def _kill_timed_out(self, process: _WorkerProcess, reason: str) -> None:
         """Kill a process, fail the task that it is stuck on if that task is known, and requeue the other tasks."""
         culprit = process.tasks[0] if len(process.tasks) == 1 else process.awaited
-        self._kill(process)
-        tasks = self._take_tasks(process)
         if culprit is None:
-            first = escape_unprintable(tasks[0].location)
-            log.warning(Message("{} and {} more: {}; retrying each video alone", first, len(tasks) - 1, reason))
+            first, num_others = escape_unprintable(process.tasks[0].location), len(process.tasks) - 1
+            log.warning(Message("{} and {} more: {}; retrying each video alone", first, num_others, reason))
+            self._end_process(process)
         else:
-            tasks.remove(culprit)
+            process.tasks.remove(culprit)
+            self._end_process(process)
+            self._on_worker_lost([culprit])
             self._fail(process, culprit, reason)
-        self._requeue(process, tasks)
-
-    def _kill(self, process: _WorkerProcess) -> str:
-        """Kill a process, remove its partially written files, and return a description of its exit."""
-        cause = process.kill()
-        self._on_worker_lost(process.tasks)
-        return cause
 
 
 class _Child(NamedTuple):
+    """A started process.
+
+    Attributes:
+        liveness: A pipe that carries no data. Each side sees it close when the other side ends.
+    """
+
     process: Any  # the `multiprocessing` types differ by platform
     channel: Channel
-    # The write end of a pipe. It closes when the parent exits, which tells the child to exit too.
     liveness: Any
+
+    def kill(self) -> None:
+        """Kill the process if it is still running, wait until it has ended, and close its pipes."""
+        self.channel.close()
+        if self.process.is_alive():
+            self.process.kill()
+        elif self.process.exitcode == ORPHAN_EXIT_CODE and sys.platform == "linux" and not wait([self.liveness], 0):
+            with suppress(ProcessLookupError):
+                os.kill(self.process.pid, signal.SIGKILL)
+        self.process.join()
+        if self.process.exitcode == ORPHAN_EXIT_CODE:  # `join` has not waited
+            wait([self.liveness], SHUTDOWN_SECONDS)
+        self.process.close()
+        self.liveness.close()
 
 
 # Holds at most one entry: the process that has probed a run's models, kept to become that run's first worker.
@@ -343,6 +360,7 @@ class _WorkerProcess(Worker):
         tasks: The tasks in progress, oldest first.
         reading: The task that the process is decoding, or decodes next.
         awaited: The earlier task that is being computed, while `reading` waits for it.
+        has_missed_task: Whether the process was already dead when `reading` was sent.
         timed_since: The time from which `time_limit_seconds` is measured. It is reset when a task begins, ends or stops
             waiting, so that one task's time does not count against another task.
         conversion: The conversion to OpenVINO that is in progress, whose time counts against no task.
@@ -352,6 +370,7 @@ class _WorkerProcess(Worker):
     tasks: deque[Task] = field(default_factory=deque)
     reading: Task | None = None
     awaited: Task | None = None
+    has_missed_task: bool = False
     timed_since: float = 0.0  # time.monotonic()
     last_message_at: float = 0.0  # time.monotonic()
     conversion: ConversionStarted | None = None
@@ -365,13 +384,13 @@ class _WorkerProcess(Worker):
         return self._child is not None
 
     @property
-    def is_alive(self) -> bool:
-        return self._child is not None and bool(self._child.process.is_alive())
+    def exit_code(self) -> int | None:
+        return self._running.process.exitcode
 
     @property
     def may_lack_memory(self) -> bool:
         """Whether the process has ended with the signal that the system sends when memory runs out."""
-        return sys.platform != "win32" and bool(self._running.process.exitcode == -signal.SIGKILL)
+        return sys.platform != "win32" and self.exit_code == -signal.SIGKILL
 
     @property
     def channel(self) -> Channel:
@@ -383,9 +402,18 @@ class _WorkerProcess(Worker):
         return self._child
 
     @property
-    def suspect(self) -> Task:
-        """The task to suspect if the process crashes or hangs."""
+    def current(self) -> Task:
+        """The task that the process is decoding or waiting for."""
         return self.awaited or self.reading or self.tasks[0]
+
+    @property
+    def suspect(self) -> Task | None:
+        """The task that may have killed the process. None if it died while it was starting or idle."""
+        if not self.is_ready:
+            return None
+        if self.has_missed_task:
+            return self.tasks[0] if len(self.tasks) > 1 else None
+        return self.current
 
     def start(self, config: WorkerConfig, threads: int | None) -> None:
         """Start the process, or reuse the probe process, and have it load the models."""
@@ -399,8 +427,19 @@ class _WorkerProcess(Worker):
         self.tasks.append(task)
         self.reading = task
         self.timed_since = self.last_message_at = time.monotonic()
-        with suppress(ChannelClosed):  # a dead process is detected by the next read
+        try:
             self.channel.send(task)
+        except ChannelClosed:  # the next read detects the death
+            self.has_missed_task = True
+
+    def take_tasks(self) -> deque[Task]:
+        """Remove and return the tasks of a process that will not finish them."""
+        tasks = self.tasks
+        self.tasks = deque()
+        self.reading = None
+        self.awaited = None
+        self.has_missed_task = False
+        return tasks
 
     def request_stop(self) -> None:
         if not self.tasks or sys.platform == "win32":
@@ -411,22 +450,18 @@ class _WorkerProcess(Worker):
     def join(self, seconds: float) -> None:
         self._running.process.join(seconds)
 
-    def kill(self) -> str:
-        """Kill the process if it is still running, and return a description of its exit."""
-        process, channel, liveness = self._running
+    def kill(self) -> None:
+        child = self._running
         self._child = None
-        channel.close()
-        if process.is_alive():
-            process.kill()
-        process.join()
-        cause = _describe_exit(process.exitcode)
-        process.close()
-        liveness.close()
-        return cause
+        child.kill()
 
 
 def _describe_exit(exit_code: int | None) -> str:
-    if exit_code is None or exit_code >= 0:
+    if exit_code is None:
+        return "its connection broke"
+    if exit_code == ORPHAN_EXIT_CODE and get_start_method() == "forkserver":
+        return f"exit status {exit_code}, or unknown because the fork server died too"
+    if exit_code >= 0:
         return f"exit status {exit_code}"
     try:
         name = signal.Signals(-exit_code).name
@@ -496,11 +531,10 @@ def _get_seeded_rng_state() -> bytes | None:
 def stop_probe_process() -> None:
     """Stop the process that has probed the models, unless a `_WorkerProcess` has taken it."""
     while _probe_processes:
-        _, (process, channel, liveness) = _probe_processes.pop()
-        channel.close()
-        process.join(PROBE_EXIT_SECONDS)
-        process.kill()
-        liveness.close()
+        _, child = _probe_processes.pop()
+        child.channel.close()
+        child.process.join(PROBE_EXIT_SECONDS)
+        child.kill()
 
 
 def _take_or_start_process(run: RunSettings, device: str | None) -> _Child:
@@ -516,18 +550,35 @@ def _take_or_start_process(run: RunSettings, device: str | None) -> _Child:
 
 
 def _start_process() -> _Child:
-    """Start a worker process, and return it with the parent's ends of its two pipes."""
+    """Start a worker process, retrying if it or the fork server dies meanwhile. Raises VideoFeaturesError."""
+    attempts = 0
+    while True:
+        try:
+            return _try_to_start_process()
+        except (ConnectionError, EOFError) as error:
+            attempts += 1
+            if attempts == MAX_STARTS:
+                raise _create_start_error(format_exception(error)) from error
+            log.debug("Retrying the start of a worker process: %s", format_exception(error))
+            time.sleep(RESTART_PAUSE_SECONDS)
+
+
+def _create_start_error(cause: str) -> VideoFeaturesError:
+    return VideoFeaturesError(
+        f"a worker process died {MAX_STARTS} times while starting ({cause}). In a script, put the "
+        "code that calls extract below `if __name__ == '__main__':`"
+    )
+
+
+def _try_to_start_process() -> _Child:
     context: Any = multiprocessing.get_context(get_start_method())
     connection, worker_connection = context.Pipe()
-    # This pipe carries no data. It closes when the parent exits, which tells the worker to exit too.
-    worker_liveness, liveness = context.Pipe(duplex=False)
+    liveness, worker_liveness = context.Pipe()
     arguments = worker_connection, worker_liveness, is_verbose()
     process = context.Process(target=run_worker_process, args=arguments, daemon=True)
     if sys.platform != "win32":
         # Start the resource tracker before blocking signals, because starting the tracker unblocks them.
         resource_tracker.ensure_running()
-    with signals_blocked(always=True):
+    with worker_connection, worker_liveness, signals_blocked(always=True):
         process.start()
-    worker_connection.close()
-    worker_liveness.close()
     return _Child(process, Channel(connection), liveness)

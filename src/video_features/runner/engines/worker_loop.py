@@ -17,6 +17,7 @@ from __future__ import annotations
 import logging
 import os
 import signal
+import sys
 import threading
 import time
 from collections import deque
@@ -28,7 +29,7 @@ from multiprocessing.connection import Connection
 
 from ..._utils.garbage_collection import garbage_collection_paused
 from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
-from ..._utils.process import mark_as_own_process
+from ..._utils.process import mark_as_own_process, on_fork
 from ..._utils.signals import unblock_signals
 from ...errors import UnexpectedError, VideoFeaturesError, error_message, escape_unprintable, format_exception
 from ...extraction.extractor import collect_findings
@@ -170,6 +171,8 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
     if hasattr(signal, "SIGHUP"):
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, _interrupt)  # so that partially written files are removed
+    _keep_from_children(connection)
+    _keep_from_children(parent)
     threading.Thread(target=_exit_with_parent, args=(parent,), daemon=True).start()
     channel = WorkerChannel(connection)
     channel.forward_logs()
@@ -202,6 +205,13 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
             return
         channel.send(ModelsLoaded(describe_device(device)))
         run_worker_loop(processor, channel.receive, partial(_send, channel))
+
+
+def _keep_from_children(connection: Connection) -> None:
+    """Keep a process that a model starts from holding a pipe open, which would hide this worker's death."""
+    if sys.platform != "win32":  # where the handles are not inherited anyway
+        os.set_inheritable(connection.fileno(), False)
+    on_fork(in_child=connection.close)
 
 
 def _claim_device(config: WorkerConfig, name: str | None) -> Device:

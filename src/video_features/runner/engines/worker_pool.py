@@ -109,11 +109,13 @@ class WorkerPool(ABC, Generic[W]):
         self._retries.note_failure(task, worker, describe_cause(failure))
         if self._retries.has_untried(task, self._list_usable_workers()):
             log.debug("%s; trying another %s than %s", failure.reason, self.worker_name, worker.name)
-            # `_deaths` counts the workers that a task may have killed. Any entry, even 0, marks the task as a retry.
-            self._deaths.setdefault(task.index, 0)
+            self._mark_as_retry(task)
             self._retries.extend([task])
         else:
             self._complete(task, outcomes, is_workers_fault=False)
+
+    def _mark_as_retry(self, task: Task) -> None:
+        self._deaths.setdefault(task.index, 0)
 
     def _is_retry(self, task: Task) -> bool:
         return task.index in self._deaths
@@ -160,7 +162,7 @@ class WorkerPool(ABC, Generic[W]):
         """
         retried: list[Task] = []
         for task in tasks:
-            self._deaths.setdefault(task.index, 0)  # how many workers this task may have killed
+            self._mark_as_retry(task)
             if task in suspects:
                 self._deaths[task.index] += 1
                 self._retries.note_failure(task, worker, f"it died: {cause}")

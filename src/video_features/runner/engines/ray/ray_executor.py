@@ -32,7 +32,7 @@ from .ray_worker import BundleDone, RayWorker, WorkerReady, find_interrupted_con
 
 log = logging.getLogger(__name__)
 
-# How many times Ray may start one worker. After that, a new worker is requested, unless no worker has ever started.
+# How many times Ray may start one worker. After that, a new worker is requested, unless no start seems to succeed.
 MAX_STARTS = 3
 # A bundle is the list of tasks that a worker gets in one call. It should take about this long.
 BUNDLE_SECONDS = 10.0
@@ -85,7 +85,6 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         self._actor_class: Any = None
         self._workers: list[WorkerHandle] = []
         self._free: deque[WorkerHandle] = deque()  # started, with no bundle
-        self._has_any_started = False
         self._num_given_up = 0  # workers that are not replaced
         self._num_slots = 0  # how many workers fit on the cluster
         self._results: MessageQueue[CallResult] = MessageQueue()
@@ -243,7 +242,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
             case WorkerReady() as ready:
                 worker.site, worker.name = ready.node, ready.name
                 worker.conversion_key = ready.conversion_key
-                worker.is_ready = self._has_any_started = True
+                worker.is_ready = True
                 for entry in ready.logged:
                     self._log_relay.log(worker.name, entry)
                 self._set_free(worker)
@@ -257,13 +256,17 @@ class RayExecutor(WorkerPool[WorkerHandle]):
                 self._handle_exit(worker, _describe_error(error))
             case _:
                 reason = f"it died while starting ({_describe_error(error)})"
-                # Request a replacement only if some worker has shown that starting can succeed.
-                self._remove(worker, reason, is_permanent=not self._has_any_started)
+                # Request a replacement only if this worker has started before, or if another worker is running.
+                # Otherwise a run whose workers can no longer start would never end.
+                can_start = bool(worker.site) or any(other.is_ready for other in self._workers)
+                self._remove(worker, reason, is_permanent=not can_start)
 
     def _handle_bundle(self, worker: WorkerHandle, done: BundleDone) -> None:
         for entry in done.logged:
             self._log_relay.log(worker.name, entry)
         for task, outcomes in zip(worker.bundle, done.outcomes, strict=True):
+            if task.index in done.retried:
+                self._mark_as_retry(task)
             self._handle_outcomes(worker, task, outcomes)
         if not worker.num_failures:  # failures are fast, and would distort the average
             self._seconds_per_task = (self._seconds_per_task + done.elapsed_seconds / len(worker.bundle)) / 2

@@ -8,6 +8,7 @@ import socket
 import time
 import uuid
 from collections import deque
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -42,6 +43,7 @@ class BundleDone:
     seconds: dict[str, float]  # time per activity
     elapsed_seconds: float
     logged: list[LogMessage]  # since the previous reply
+    retried: Collection[int] = ()  # the indices of the tasks that the worker has retried in a new child process
 
 
 class ConversionTracker(Observer):
@@ -143,15 +145,18 @@ class RayWorker:
         executor = self._executor
         waiting = deque(tasks)
         outcomes: dict[int, list[Outcome]] = {}
+        retried: set[int] = set()
         while waiting or not executor.is_idle():
             while waiting and executor.has_room():
                 executor.submit(waiting.popleft())
             for completed in executor.completed():
                 outcomes[completed.task.index] = self._without_arrays(completed)
+                if completed.was_retried:
+                    retried.add(completed.task.index)
         seconds = dict(self._observer.seconds)
         self._observer.seconds.clear()
         in_order = [outcomes[task.index] for task in tasks]
-        return BundleDone(in_order, seconds, time.monotonic() - started_at, self._take_logged())
+        return BundleDone(in_order, seconds, time.monotonic() - started_at, self._take_logged(), retried)
 
     def stop(self) -> None:
         """Cancel the bundle in progress and remove its partially written files."""
