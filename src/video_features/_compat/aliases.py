@@ -9,6 +9,7 @@ import importlib
 import sys
 from functools import cache, partial
 from importlib.machinery import ModuleSpec
+from operator import attrgetter
 from types import ModuleType
 from typing import Any
 
@@ -16,6 +17,23 @@ from .reference_imports import SINGLE_FILE_FAMILIES, check_not_from_reference
 
 PACKAGE = "video_features"
 PLACEHOLDER = "_compat.pickles:Placeholder"
+
+
+# The earliest families, by where their class `Settings` is now: in the module, or in the family's class.
+MODULE_LEVEL_SETTINGS = (
+    *("clip", "hf_audio", "hf_image", "hf_video", "i3d", "pe_av", "pwc", "raft", "shots", "timm", "vggish"),
+    "videomae_v2",
+)
+NESTED_SETTINGS = {
+    "i3d_resnet50": "I3DResNet50",
+    "r21d": "R2Plus1D",
+    "resnet": "ResNet",
+    "s3d": "S3D",
+    "slowfast": "SlowFastFamily",
+    "sscd": "SSCD",
+    "synchformer": "Synchformer",
+    "torchvision_video": "TorchvisionVideo",
+}
 
 
 def _moved(module: str, names: str) -> dict[str, str]:
@@ -115,15 +133,26 @@ ALIASES: dict[str, dict[str, str]] = {
     "features.predictions": {"Class": "results:ClassScore", "Prediction": "results:Prediction"},
     "features.results": _moved("results", "Features Outcome"),
     "features.values": {"Deferred": "results:DeferredArray", "Values": "_compat.pickles:Values"},
+    "_compat.pickles": _moved("runner.status", "Status"),
     "lists": _moved("api", "Video"),
     "outputs.download": {"Download": "storage.temporary_download:TemporaryDownload"},
     "planning": _moved("_compat.pickles", "Plan"),
-    "run_status": _moved("_compat.pickles", "Status"),
+    "run_status": _moved("runner.status", "Status"),
     "runs.planning": _moved("_compat.pickles", "Plan"),
-    "runs.status": _moved("_compat.pickles", "Status"),
+    "runs.status": _moved("runner.status", "Status"),
     "scores.results": _moved("api", "Comparison Score"),
     "storage.download": {"Download": "storage.temporary_download:TemporaryDownload"},
     "tasks.videos": _moved("api", "Video"),
+    # Pickled settings
+    "models.custom.added_settings": {"_Normalize": "settings.feature_settings:AddedNormalize"},
+    **{f"families.{name}": {"Settings": f"models.{name}:Settings"} for name in MODULE_LEVEL_SETTINGS},
+    **{
+        f"{package}.{name}": {"Settings": f"models.{name}:{family}.Settings"}
+        for package in ("families", "models")
+        for name, family in NESTED_SETTINGS.items()
+    },
+    "run_settings": _moved("settings", "RunSettings"),
+    "settings.run": _moved("settings", "RunSettings"),
     # The internals of pickled `StoredFeatures`
     "outputs.datasets.dataset": {"Dataset": PLACEHOLDER},
     "outputs.datasets.files": {"Files": PLACEHOLDER, "Found": PLACEHOLDER},
@@ -362,7 +391,7 @@ def _import_alias(module_name: str, aliases: dict[str, str], name: str) -> Any:
     if name not in aliases:
         raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
     module, _, current = aliases[name].partition(":")
-    return getattr(importlib.import_module(f"{PACKAGE}.{module}"), current)
+    return attrgetter(current)(importlib.import_module(f"{PACKAGE}.{module}"))
 
 
 def _import_moved(module: str, name: str) -> Any:

@@ -78,9 +78,15 @@ def adapt_video_processor(video_processor: Any) -> None:
 
 
 def adapt_status(status: Any) -> None:
-    """Remove the legacy keywords from the reported signature of `Status`.
+    """Let `Status` open older pickles, and remove the legacy keywords from its reported signature.
 
     `extend_signature` normally gives the legacy name the parameter's position, and makes the current name keyword-only.
     But `conflicting`, the current name, was released as a positional parameter and must stay positional.
     """
     status.Status.__signature__ = status.Status.__signature__.current
+    restore = status.Status.__setstate__
+
+    def restore_with_defaults(self: Any, state: dict[str, Any]) -> None:
+        restore(self, vars(status.Status("", "", {}, None)) | state)
+
+    status.Status.__setstate__ = restore_with_defaults

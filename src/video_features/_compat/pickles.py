@@ -11,7 +11,7 @@ from ..errors import OutputError
 from ..outputs.readers.load_features import iter_features
 from ..results import Features, LazyArrays
 from ..results.lazy_features import LazyFeatures
-from ..runner import dry_run, status
+from ..runner import dry_run
 
 
 class Values(LazyArrays):
@@ -19,14 +19,6 @@ class Values(LazyArrays):
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update({**vars(LazyArrays({})), **state})
-
-
-class Status(status.Status):
-    """Unpickles the `Status` of an earlier release. Attributes that were added later get their defaults."""
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        defaults = vars(status.Status("", "", {}, None))
-        super().__setstate__(defaults | state)  # type: ignore[misc]  # added by `legacy_fields`
 
 
 class Plan(dry_run.Plan):

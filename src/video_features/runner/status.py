@@ -54,7 +54,9 @@ from .resume.unchanged_outputs import FinishedOutputCheck
 from .resume.update_decision import NO_EXTRAS, Action, Verb, decide_by_name
 
 MAX_LISTED_VIDEOS = 10  # the report names at most this many of the videos in progress
+MAX_VIDEOS_PER_REASON = 5  # and this many of those that failed or conflict for one reason
 DETAIL_INDENT = " " * 10
+REASON_INDENT = " " * 19  # after a count
 
 
 @legacy_fields({"otherwise": "conflicting"})
@@ -81,6 +83,8 @@ class Status:
         extractor_name: The name that was given to `extract`: the feature, or a model such as "siglip".
         is_total_known: False while a run is still finding videos, in a compressed archive or in a list on Ray.
             `videos` and `left` are then lower bounds.
+        failed_videos: The sorted locations of the videos that `failed` counts, by reason.
+        conflicting_videos: Likewise for `conflicting`.
     """
 
     feature: str
@@ -98,6 +102,8 @@ class Status:
     damaged: list[str] = field(default_factory=list)
     extractor_name: str = ""
     is_total_known: bool = True
+    failed_videos: dict[str, list[str]] = field(default_factory=dict)
+    conflicting_videos: dict[str, list[str]] = field(default_factory=dict)
 
     def __repr__(self) -> str:
         return format_statuses([self])
@@ -107,7 +113,15 @@ class Status:
         began = None if self.began is None else self.began.isoformat()
         failed = Counter({render(reason): count for reason, count in self.failed.items()})
         conflicting = Counter({render(reason): count for reason, count in self.conflicting.items()})
-        return {**vars(self), "began": began, "failed": failed, "conflicting": conflicting, "otherwise": conflicting}
+        return {
+            **vars(self),
+            "began": began,
+            "failed": failed,
+            "conflicting": conflicting,
+            "failed_videos": {render(reason): videos for reason, videos in self.failed_videos.items()},
+            "conflicting_videos": {render(reason): videos for reason, videos in self.conflicting_videos.items()},
+            "otherwise": conflicting,
+        }
 
 
 @legacy_keywords({"output_path": "folder"})
@@ -158,7 +172,8 @@ def _select_reports(counted: Sequence[tuple[Status, int]]) -> list[Status]:
             report.done += num_missing
             report.notes.append(f"moved or deleted after extraction: {pluralize(num_missing, 'video')}")
         if report.done or not is_superseded:
-            make_plain(report, "failed", "conflicting", "notes")  # converts the messages in these fields to strings
+            # Convert the messages in these fields to strings.
+            make_plain(report, "failed", "conflicting", "failed_videos", "conflicting_videos", "notes")
             reports.append(report)
     return reports
 
@@ -196,10 +211,7 @@ def _format_title(state: Status, latest: Status) -> str:
 def _describe_progress(state: Status) -> Iterator[str]:
     """Yield the lines that count the videos that are done, in progress and left."""
     yield f"{state.done:8} done\n{len(state.under_way):8} in progress"
-    for video in state.under_way[:MAX_LISTED_VIDEOS]:
-        yield f"{DETAIL_INDENT}{video}"
-    if len(state.under_way) > MAX_LISTED_VIDEOS:
-        yield f"{DETAIL_INDENT}and {len(state.under_way) - MAX_LISTED_VIDEOS} more; `status --json` lists all"
+    yield from _name_videos(state.under_way, MAX_LISTED_VIDEOS, DETAIL_INDENT)
     if state.is_total_known:
         yield f"{state.left:8} left"
     else:
@@ -207,12 +219,24 @@ def _describe_progress(state: Status) -> Iterator[str]:
         yield f"{left:>8} left: the total is unknown until a run has read its whole list and archives"
 
 
+def _name_videos(videos: Sequence[str], limit: int, indent: str) -> Iterator[str]:
+    for video in videos[:limit]:
+        yield f"{indent}{escape_unprintable(video)}"
+    if len(videos) > limit:
+        yield f"{indent}and {len(videos) - limit} more; `status --json` lists all"
+
+
 def _describe_problems(state: Status) -> Iterator[str]:
-    """Yield the lines that count the failed, conflicting and not applicable videos."""
-    for label, reasons in (("failed", state.failed), ("conflicting", state.conflicting)):
+    """Yield the lines about the failed, conflicting and not applicable videos."""
+    problems = (
+        ("failed", state.failed, state.failed_videos),
+        ("conflicting", state.conflicting, state.conflicting_videos),
+    )
+    for label, reasons, videos in problems:
         yield f"{reasons.total():8} {label}"
         for reason, count in reasons.most_common():
             yield f"{DETAIL_INDENT}{count:8} {escape_unprintable(render(reason, EXTRACT))}"
+            yield from _name_videos(videos.get(reason, []), MAX_VIDEOS_PER_REASON, REASON_INDENT)
     if any(render(reason) != render(reason, EXTRACT) for reason in (*state.failed, *state.conflicting)):
         yield f"{DETAIL_INDENT}These are the messages of `video-features extract`, and name its options."
     if state.not_applicable:
@@ -282,6 +306,8 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     if isinstance(sink, DatasetSink):
         report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
     report.damaged.sort()
+    for videos in (*report.failed_videos.values(), *report.conflicting_videos.values()):
+        videos.sort()
     return report, num_missing
 
 
@@ -405,24 +431,31 @@ def _count_video(
     def categorize(error: Exception) -> str:
         return failure_category(failure_reason(error, task.location), task.location)
 
+    def add_failure(reason: str) -> None:
+        report.failed[reason] += 1
+        report.failed_videos.setdefault(reason, []).append(task.location)
+
     report.videos += 1
     is_unread = logged is None and task.error is None and task.packed is None
     if is_unread and is_whole_archive(task.video):  # the archive may hold any number of videos
         report.is_total_known = False
     logged_status = None if logged is None else logged.status
     if task.error is not None:
-        report.failed[categorize(task.error)] += 1
+        add_failure(categorize(task.error))
     elif action.verb in (Verb.SKIP, Verb.UPDATE) or (action.lacks_metadata and logged_status == "skipped"):
         # Legacy arrays without metadata count as done once a run has checked and skipped them.
         report.done += 1
     elif action.error is not None:
-        is_failure = isinstance(action.error, LongNameError | MediaError) or is_access_error(action.error)
-        counts = report.failed if is_failure else report.conflicting
-        counts[categorize(action.error)] += 1
+        reason = categorize(action.error)
+        if isinstance(action.error, LongNameError | MediaError) or is_access_error(action.error):
+            add_failure(reason)
+        else:
+            report.conflicting[reason] += 1
+            report.conflicting_videos.setdefault(reason, []).append(task.location)
     elif holder is not None:
         report.under_way.append(f"{escape_unprintable(task.location)} ({holder})")
     elif logged is not None and logged.status == "failed":
-        report.failed[failure_category(logged.reason, logged.location)] += 1
+        add_failure(failure_category(logged.reason, logged.location))
     elif logged_status == NOT_APPLICABLE:
         report.not_applicable += 1
     else:
