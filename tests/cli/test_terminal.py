@@ -6,6 +6,7 @@ import importlib.util
 import logging
 import re
 import shlex
+import shutil
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -53,6 +54,37 @@ def test_run_leaves_its_failures_and_a_summary(show: Show, caplog: pytest.LogCap
     assert work.startswith("12 time steps from ") and title == "Saved, for example:"
     assert example == f"  colour (3, 5) → {Path('out/colour/a_colour.npy')}"
     assert show("extract colour v -o out")[-2:] == ["Already saved, for example:", example]
+
+
+def add_copies(count: int) -> None:
+    for number in range(count):
+        shutil.copy("v/a.mp4", f"v/copy{number}.mp4")
+
+
+@pytest.mark.parametrize("option", ["", "--quiet"])
+def test_repeated_failure_is_counted(show: Show, option: str) -> None:
+    add_copies(7)
+    check_line("extract colour v -o out --fps 2")
+    lines = show(f"extract colour v no.mp4 -o out {option}")
+    *printed, counted = [line for line in lines if "other settings" in line]
+    assert len(printed) == 3 and all("is not set); set --fps 2 to resume, or choose" in line for line in printed)
+    assert counted.startswith("failed: colour: 7 more: " if option else "      10 failed: ")
+    assert "failed: colour: no.mp4: no such file" in lines
+
+
+@pytest.mark.parametrize("option", ["", "--log-json", "--quiet --verbose"])
+def test_logs_keep_each_failure(option: str) -> None:
+    add_copies(7)
+    check_line("extract colour v -o out --fps 2")
+    assert check_line(f"extract colour v -o out {option}", 1).count("set --fps 2 to resume") >= 10
+
+
+def test_repeated_failure_of_cut_is_counted(show: Show) -> None:
+    add_copies(5)
+    Path("t.csv").write_text("path,start,end\n" + "".join(f"v/copy{number}.mp4,0,0.1\n" for number in range(5)))
+    check_line("cut t.csv -o clips --fps 10")
+    *printed, counted = [line for line in show("cut t.csv -o clips") if line.startswith("failed")]
+    assert len(printed) == 3 and counted.startswith("failed: 2 more: ")
 
 
 def test_example_is_a_new_output(show: Show) -> None:

@@ -25,13 +25,21 @@ ELLIPSIS = "…"
 T = TypeVar("T")
 
 
+def is_terminal(stream: TextIO | None) -> bool:
+    """Like `stream.isatty()`. A standard stream may also be None, closed, or a logger with only `write` and `flush`."""
+    try:
+        return stream is not None and stream.isatty()
+    except (AttributeError, OSError, ValueError):
+        return False
+
+
 def get_terminal_columns(stream: TextIO | None) -> int | None:
     """Return the width of the terminal that a stream writes to, or None for a file, a pipe or a width of 0."""
-    if stream is None or not stream.isatty():
+    if stream is None or not is_terminal(stream):
         return None
     try:
         return os.get_terminal_size(stream.fileno()).columns or None
-    except (OSError, ValueError):  # a console without a file descriptor, such as an IDE's
+    except (AttributeError, OSError, ValueError):  # a console without a file descriptor, such as an IDE's
         return DEFAULT_COLUMNS
 
 
@@ -40,7 +48,7 @@ def format_table(headers: Sequence[str], rows: Sequence[Sequence[str]], columns:
 
     `columns` is the available width in characters. It defaults to the terminal's, and is unlimited for a file or pipe.
     """
-    if columns is None and not sys.stdout.isatty() and "COLUMNS" not in os.environ:
+    if columns is None and not is_terminal(sys.stdout) and "COLUMNS" not in os.environ:
         columns = UNLIMITED_WIDTH
     full_widths = [max(map(len, column)) for column in zip(headers, *rows, strict=True)]
     remaining = (columns or shutil.get_terminal_size().columns) - full_widths[0]

@@ -14,9 +14,11 @@ from ..._utils.signals import EXIT_INTERRUPTED
 from ..._utils.strict_json import dump_json
 from ...errors import escape_unprintable, pluralize
 from ...runner.run_counter import format_duration
+from ...storage.paths.locations import display_location
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, handle_errors
 from ..hidden_aliases import AliasedOption
+from ..repeated_failures import RepeatedFailures
 from ..runs.option_groups import PRECUT_HELP, column_map_option
 from ..runs.terminal_display import is_brief
 
@@ -147,17 +149,22 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     began = time.monotonic()
     observer = Observer() if as_json or quiet else ProgressObserver(job.num_sources, began)
     clips: list[Clip] = []
+    repeats = RepeatedFailures(is_limited=not as_json and (quiet or is_brief()))
     try:
         with logging_redirect_tqdm(), closing(job.run(observer)) as outcomes:
             for _, clip in outcomes:
                 clips.append(clip)
+                if clip.status == "failed" and not repeats.add(clip.reason, display_location(str(clip.row.path))):
+                    continue
                 with progress_bar_hidden():
                     _print_clip(clip, as_json=as_json, quiet=quiet or (is_brief() and clip.file is not None))
     except KeyboardInterrupt:
+        repeats.print_counts()
         left = f"{len(job.rows) - len(clips)} of {len(job.rows)} left"
         text = f"interrupted: {format_counts(clips)}, {left}; no file is half-written. Rerun the command to continue"
         click.echo(_to_json("interrupted", job, clips) if as_json else text, err=True)
         return EXIT_INTERRUPTED
+    repeats.print_counts()
     if as_json:
         click.echo(_to_json("summary", job, clips), err=True)
     elif not quiet:

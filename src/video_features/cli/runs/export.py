@@ -9,12 +9,15 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ..._utils.text_tables import is_terminal
 from ...outputs.formats import list_convert_formats
 from ...settings.parsing import check_not_empty
 from ...storage.paths.locations import absolute_path, is_remote
 from ..completion import complete_folder, folder_argument
 from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
 from ..hidden_aliases import AliasedOption
+from ..repeated_failures import RepeatedFailures
+from .terminal_display import is_brief
 
 if TYPE_CHECKING:
     from ...outputs.export.segment_exports import Per
@@ -87,6 +90,7 @@ def convert(folder: str, format: str, output: str | None, per: Per | None, overw
     from tqdm import tqdm
 
     from ...runner.convert import convert as convert_outputs
+    from ...runner.progress import progress_bar_hidden
 
     check_not_empty("folder", folder)
     # The default target is FOLDER-FORMAT, so "." and ".." must be replaced by the folder's real name.
@@ -95,11 +99,14 @@ def convert(folder: str, format: str, output: str | None, per: Per | None, overw
     target = output or f"{named_folder}-{format}"
     counts: Counter[str] = Counter()
     outcomes = convert_outputs(folder, format, target, overwrite=overwrite, verify=verify, per=per)
-    with tqdm(outcomes, unit=" outputs", leave=False, disable=None) as progress_bar:
+    repeats = RepeatedFailures(is_limited=is_brief())
+    with tqdm(outcomes, unit=" outputs", leave=False, disable=not is_terminal(sys.stderr)) as progress_bar:
         for outcome in progress_bar:
             counts[outcome.status] += 1
-            if outcome.status == "failed":
-                tqdm.write(sanitize_message(outcome.reason), file=sys.stderr)
+            if outcome.status == "failed" and repeats.add(outcome.reason, outcome.location):
+                with progress_bar_hidden():
+                    click.echo(sanitize_message(outcome.reason), err=True)
+    repeats.print_counts()
     summary = ", ".join(f"{counts[status]} {status}" for status in ("done", "skipped", "failed") if counts[status])
     click.echo(f"{target}: {summary or 'there were no finished outputs'}", err=True)
     sys.exit(EXIT_FAILED if counts["failed"] else EXIT_OK)

@@ -24,6 +24,7 @@ from ...runner.request import Request
 from ...runner.run_counter import RunCounter, describe_changes, format_duration
 from ...storage.paths.locations import display_location
 from ..error_handling import EXIT_FAILED, EXIT_OK, TRACEBACK_HINT
+from ..repeated_failures import RepeatedFailures
 from .setting_advice import SettingAdvice
 from .terminal_display import is_brief, showing_steps
 
@@ -81,7 +82,9 @@ def _run_job(
         observer: Observer = progress
     else:
         observer = Observer() if as_json or quiet else ProgressObserver(job.total, began, job.suggest_fast)
-    printer = OutcomePrinter(quiet=quiet or progress is not None, with_speed=summary.is_single, with_logits=with_logits)
+    is_terse = quiet or progress is not None
+    repeats = RepeatedFailures(is_limited=is_terse)
+    printer = OutcomePrinter(quiet=is_terse, with_speed=summary.is_single, with_logits=with_logits, repeats=repeats)
     try:
         with logging_redirect_tqdm(), closing(observer):
             pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
@@ -95,15 +98,19 @@ def _run_job(
                     pending.clear()
     except KeyboardInterrupt:
         printer.flush()
+        repeats.print_counts()
         how_to_continue = "no file is half-written. Rerun the same command to continue; unfinished videos start over"
         text = f"interrupted: {summary.counts()}, {summary.left()}; {how_to_continue}"
         _print_summary(text, summary, as_json, "interrupted")
         return EXIT_INTERRUPTED
     except VideoFeaturesError:
+        repeats.print_counts()
         if as_json or summary.has_outcomes:
             _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
         raise
     printer.flush()
+    if quiet:  # otherwise the summary has the counts
+        repeats.print_counts()
     summary.finish(job.num_missing, job.num_pruned)
     if progress is not None and (summary.has_news or not summary.has_failures):
         click.echo("\n".join(_iter_brief_summary(job, summary, examples)), err=True)
@@ -178,7 +185,7 @@ def _is_plain_skip(outcome: Outcome) -> bool:
 
 @dataclass
 class OutcomePrinter:
-    """Prints the outcomes of one video after another. See `print_outcome` for the attributes.
+    """Prints the outcomes of one video after another. See `print_outcome` for the flags.
 
     Until a video succeeds, repeats of the same model error are not printed right away. If the run is then aborted, the
     user sees one final error instead of a line for each video.
@@ -187,6 +194,7 @@ class OutcomePrinter:
     quiet: bool
     with_speed: bool
     with_logits: bool
+    repeats: RepeatedFailures
     _suggester: FileSuggester = field(default_factory=FileSuggester)
     _held_back: list[Outcome] = field(default_factory=list)
     # The `failure_category` of each model error before the first successful video.
@@ -207,6 +215,8 @@ class OutcomePrinter:
         for outcome in self._held_back:
             reason = outcome.reason
             if outcome.status == "failed":
+                if not self.repeats.add(reason, outcome.location, outcome.extractor_name):
+                    continue
                 reason = self._suggester.annotate(reason, outcome.location)
             if outcome.fault == "model" and not is_verbose():
                 reason = to_message(reason, hints=[TRACEBACK_HINT])

@@ -129,9 +129,17 @@ def describe_source_conflict(
 
 
 def describe_settings_conflict(
-    stored: OutputMetadata, provenance: Provenance, source: SourceMetadata, *, overwrite: bool = False
+    stored: OutputMetadata,
+    provenance: Provenance,
+    source: SourceMetadata,
+    *,
+    overwrite: bool = False,
+    option_prefix: str | None = None,
 ) -> str | None:
-    """Return an error message if an output has other settings or weights than a run."""
+    """Return an error message if an output has other settings or weights than a run.
+
+    With an `option_prefix`, which is "" or "clip." in a run of several features, it suggests the saved settings.
+    """
     old, new = _align_settings(stored.provenance, provenance, overwrite=overwrite)
     if source.fps is not None:  # set only for sources without their own frame rate, such as images
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
@@ -170,6 +178,10 @@ def describe_settings_conflict(
         return Message("was extracted with {} ({})", OTHER_WEIGHTS, changed_model_parts, hints=hints)
     if changed_model_parts:
         changes.append(changed_model_parts)
+    elif option_prefix is not None:
+        resume_hint = _suggest_saved_settings(old, new, option_prefix)
+        if resume_hint is not None:
+            hints[0] = either(resume_hint, *CONFLICT_HINTS)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
 
 
@@ -252,11 +264,42 @@ def _describe_changed_time_steps(stored: Provenance, current: Provenance) -> str
     )
 
 
-def _describe_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
+def _list_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
     changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
     # Changing `segments` also adds or removes settings such as `shots.threshold`, which need no mention.
     if "segments" in changed:
         changed = [key for key in changed if "." not in key]
+    return changed
+
+
+def _suggest_saved_settings(old: dict[str, Any], new: dict[str, Any], prefix: str) -> Hint | None:
+    """Return `set --fps 2 to resume`, or None if the metadata does not say what to type, as for other weights."""
+    steps = []
+    for key in _list_changed_settings(old, new):
+        value = old.get(key)
+        if key in ("weights", "configuration") or not key.isidentifier() or not _can_be_typed(value):
+            return None
+        name = key if key == "source_fps" else prefix + key  # a setting of the run
+        if value is None:
+            steps.append(Message("remove {}", Setting(name)))
+        elif value is False:  # only a flag that is on by default has a `--no-` form
+            steps.append(Message("turn off {}", Setting(name)))
+        else:
+            steps.append(Message("set {}", Setting(name, value)))
+    return Hint("{} to resume", join_messages(" and ", steps))
+
+
+def _can_be_typed(value: Any) -> bool:
+    """Return whether a saved value is also an option's value, as opposed to the digest of a file or a table."""
+    if isinstance(value, list):
+        return bool(value) and all(_can_be_typed(item) and "," not in str(item) for item in value)
+    if isinstance(value, str):
+        return bool(value) and not re.fullmatch("(file|table) [0-9a-f]+", value)
+    return value is None or isinstance(value, int | float)
+
+
+def _describe_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
+    changed = _list_changed_settings(old, new)
     changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in changed))
     if len(changes) > MAX_NAMED_SETTINGS:
         changes = [*changes[:MAX_NAMED_SETTINGS], "…"]
