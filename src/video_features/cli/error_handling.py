@@ -80,7 +80,8 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
         click.echo(json.dumps({"event": "interrupted"}) if as_json else "interrupted", err=True)
         sys.exit(EXIT_INTERRUPTED)
     except BrokenPipeError:  # standard output was closed, as by `head`
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        if sys.__stdout__ is not None:  # Python flushes it again at exit
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.__stdout__.fileno())
         sys.exit(EXIT_FAILED)
     except SystemExit as error:
         calls = list(traceback.walk_tb(error.__traceback__))

@@ -303,6 +303,8 @@ def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry
 
 def _open(name: str) -> contextlib.AbstractContextManager[Any]:
     if name == "-":
+        if sys.stdin is None:
+            raise SettingsError("this process has no standard input", hints=["give the list as a file"])
         return contextlib.nullcontext(sys.stdin)
     if is_remote(name):
         folder, file = split_location(name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Iterable, Iterator
 from os import PathLike, fspath
 from pathlib import Path
@@ -106,7 +107,7 @@ def convert(
 
 def _as_run(outcomes: Iterator[Outcome], target: Location) -> Run:
     def start(shows_progress: bool) -> Iterator[Outcome]:
-        if not shows_progress:
+        if not shows_progress or sys.stderr is None:
             return outcomes
         return iter(tqdm(outcomes, unit=" outputs", leave=False, delay=1))
 

@@ -155,7 +155,7 @@ class ProgressObserver(Observer):
             self._draw_step(self._step_message, f" [{tqdm.format_interval(now - self._started_at)}]")
         elif self._bar_class:  # a terminal or a notebook
             self._draw_bar(self._bar_class, label, fraction, now)
-        else:
+        elif sys.stderr is not None:  # or `print` would write to standard output
             percentage = "" if fraction is None else f"{fraction:.0%}, "
             print(f"{label}: {percentage}{self._format_text(now)}", file=sys.stderr, flush=True)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import ssl
+import sys
 import time
 import urllib.error
 import urllib.request
@@ -15,7 +16,7 @@ from typing import Any
 
 from tqdm import tqdm
 
-from .._utils.text_tables import MAX_LABEL_CHARS, shorten_middle
+from .._utils.text_tables import MAX_LABEL_CHARS, is_terminal, shorten_middle
 from ..errors import WeightsError
 from ..storage.atomic_write import atomic_replace, remove_file
 from ..storage.http.connection import get_proxies, is_certificate_error, is_socks, ssl_context
@@ -167,7 +168,7 @@ def _write_response(response: Any, part: Path, offset: int, total: int | None) -
             desc=shorten_middle(part.stem, MAX_LABEL_CHARS),
             leave=False,
             dynamic_ncols=True,
-            disable=None,
+            disable=not is_terminal(sys.stderr),
         ) as bar,
     ):
         logged_at = time.monotonic()

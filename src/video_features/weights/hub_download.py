@@ -10,6 +10,7 @@ import errno
 import inspect
 import logging
 import os
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
@@ -210,6 +211,8 @@ def _create_bar_class(filename: str) -> type[Any]:
         def __init__(self, *arguments: Any, desc: str = "", **options: Any) -> None:
             label = desc.partition(": ")[2] or filename  # Xet has a bar for each phase, such as "downloading bytes"
             options |= {"leave": False, "dynamic_ncols": True, "position": None}  # below a run's progress line
+            if sys.stderr is None:  # as under pythonw
+                options["disable"] = True
             super().__init__(*arguments, desc=shorten_middle(label, MAX_LABEL_CHARS), **options)  # type: ignore[no-untyped-call]
 
     return DownloadBar
