@@ -9,19 +9,23 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from pandas._libs.parsers import STR_NA_VALUES
 
 from support.media.media_files import gray_frames, write_video
 from support.platforms import require
-from video_features import SegmentRow, SegmentTable, SettingsError, Video, read_list, read_segment_table
+from video_features import SegmentRow, SegmentTable, SettingsError, Video, cut, read_list, read_segment_table
 from video_features.outputs.segments import parquet, write_segments
 
 # The characters that start a formula, from OWASP's page on CSV injection, and text that Gnumeric converts.
 CONVERTED_TEXTS = ["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", " =1", "007", "3", "1e5", "1-2", "12:30", "50%", "TRUE"]
 CONVERTED_TEXTS += ["Mar 3", "1 Jan 2020", "#N/A"]
 OTHER_TEXTS = ["'tis", "'=1", "''007", 'a "b", c; d', "two lines\nsee notes.txt", "NA", "日本語", "3 dogs"]
+# What a text on a screen may have, and what our readers look for in a line.
+PIECES = [*"ab01.,;|'\"=+-@#e \té{[\r\u2028\x85", *["\n"] * 6, "intro.mp4", "/videos/0.mp4,1,2,", "https://a/b.wav"]
+PIECES += ["path,start_seconds,end_seconds", "# ", "00:00:01,000 --> 00:00:02,000", "TITLE: "]
+TEXTS = st.lists(st.sampled_from(PIECES), min_size=1, max_size=7).map("".join)
 
 
 def table_of(texts):
@@ -42,10 +46,38 @@ def test_columns_read_back_unchanged(format, tmp_path):
 
 
 @settings(max_examples=200, deadline=None)
-@given(st.lists(st.text("ab01.,;'\"=+-@#e \t\né", min_size=1, max_size=6), min_size=1, max_size=3))
-def test_any_text_reads_back_from_csv(tmp_path_factory, texts):
-    table_of(texts).save(path := tmp_path_factory.getbasetemp() / "texts.csv")
+@given(st.lists(TEXTS, min_size=1, max_size=3))
+@example(["Downloads\nintro.mp4"])
+@example(["Hi\n/videos/1.mp4,1.25,1.5,Bye", "a\r\nb\rc.mp4"])
+@pytest.mark.parametrize("format", ["csv", "json", "parquet"])
+def test_any_text_reads_back(format, tmp_path_factory, texts):
+    table_of(texts).save(path := tmp_path_factory.getbasetemp() / f"texts.{format}")
+    if format == "csv":
+        with path.open(encoding="utf-8", newline="") as file:  # for other programs, only the apostrophe is added
+            assert [row["text"].lstrip("'") for row in csv.DictReader(file)] == [text.lstrip("'") for text in texts]
     assert [row.text for row in read_segment_table(path)] == texts
+    assert [video.path for video in read_list(path)] == [f"/videos/{k}.mp4" for k in range(len(texts))]
+
+
+@pytest.mark.parametrize("text", ["Downloads\nintro.mp4", "Downloads\nintro.mp4, outro.mp4\n2 files"])
+def test_text_with_file_names_needs_no_quoted_path(text, tmp_path):
+    """Earlier releases and pandas quote only the cells that need it."""
+    pd.DataFrame(table_of([text]).to_dicts()).to_csv(tmp_path / "table.csv", index=False)
+    assert read_segment_table(tmp_path / "table.csv")[0].text == text
+
+
+@pytest.mark.parametrize("second_row", ['b.mp4,2,3,Bye",7', 'b.mp4,2,3,Bye"', 'b.mp4,2,3\nc.mp4,4,5,12",7'])
+def test_stray_quote_is_refused(second_row, tmp_path):
+    (tmp_path / "table.csv").write_text(f'path,start_seconds,end_seconds,text,rank\na.mp4,0,1,"Hi,6\n{second_row}\n')
+    with pytest.raises(SettingsError, match="a cell continues"):
+        read_segment_table(tmp_path / "table.csv")
+
+
+def test_metadata_of_clips_reads_back(tmp_path):
+    video = write_video(tmp_path / "a.mp4", gray_frames(10))
+    text = "Playlist\nb.mp4,0,1,c.mp4,0,1,2,3,Bye"
+    cut([SegmentRow(str(video), 0, 0.2, {"text": text})], output=tmp_path / "clips")
+    assert [row.text for row in read_segment_table(tmp_path / "clips" / "metadata.csv")] == [text]
 
 
 def test_csv_marks_only_the_text_that_a_spreadsheet_would_convert(tmp_path):

@@ -6,9 +6,7 @@ clips, in the form of Hugging Face's `videofolder`. Names are valid and unique o
 
 from __future__ import annotations
 
-import csv
 import hashlib
-import io
 import json
 import logging
 import os
@@ -28,7 +26,7 @@ from ..media import Identity
 from ..media.sources.source_paths import source_exists
 from ..messages import to_message
 from ..outputs.segments import SEGMENT_COLUMNS, parse_cell
-from ..outputs.segments.csv import escape_formula
+from ..outputs.segments.csv import escape_formula, format_csv_row
 from ..settings.column_map import NO_ID_HINT
 from ..storage.atomic_write import (
     atomic_replace,
@@ -268,11 +266,9 @@ def _render_metadata(entries: Iterable[FileEntry]) -> bytes:
             user_cells = {_escape_column(name): _format_cell(value) for name, value in cells.items()}
             lines.append(user_cells | clip_cells)
     columns = dict.fromkeys(chain(SEGMENT_COLUMNS, CLIP_COLUMNS, *lines))
-    text = io.StringIO()
-    writer = csv.DictWriter(text, columns)
-    writer.writeheader()
-    writer.writerows(lines)
-    return text.getvalue().encode(errors="backslashreplace")  # file names need not be UTF-8
+    rows = [columns, *([line.get(column) for column in columns] for line in lines)]
+    text = "".join(f"{format_csv_row(row)}\r\n" for row in rows)
+    return text.encode(errors="backslashreplace")  # file names need not be UTF-8
 
 
 def _escape_column(column: str) -> str:

@@ -507,7 +507,9 @@ def _read_csv_rows(
     for record in _iter_csv_records(texts, separator, first_number, strict=strict):
         if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
             continue
-        if record.last_line > record.first_line:
+        # In a row that is still as our writer left it, a CR belongs to the text.
+        is_as_written = record.starts_with_quote and record.ends_with_bare_lf
+        if record.last_line > record.first_line and not is_as_written:
             record = record._replace(cells=_normalize_line_breaks(record.cells, names))
         _check_record(record, names, separator, strict=strict)
         # Remove the escape character that keeps spreadsheets from interpreting a cell, unless the cell names an
@@ -563,6 +565,8 @@ class _CsvRecord(NamedTuple):
     cells: list[str]
     first_line: int
     last_line: int  # a quoted cell may span several lines
+    starts_with_quote: bool
+    ends_with_bare_lf: bool  # as opposed to CR LF, CR, or the end of the file
 
 
 def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *, strict: bool) -> Iterator[_CsvRecord]:
@@ -570,16 +574,21 @@ def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *
     parser = load_csv_parser()
     number = first_number
     num_characters = 0  # of the current record
+    starts_with_quote = False
+    latest_text = ""
 
     def iter_lines() -> Iterator[str]:
-        nonlocal num_characters
+        nonlocal num_characters, starts_with_quote, latest_text
         for text in texts:
+            if not num_characters:
+                starts_with_quote = text.startswith('"')
             num_characters += len(text)
             if num_characters > MAX_CELL_CHARACTERS:
                 raise SettingsError(
                     f"line {number}: this row is too long: the limit is {MAX_CELL_CHARACTERS:,} characters",
                     hints=["shorten it, or add its closing quote if that is missing"],
                 )
+            latest_text = text
             yield text
 
     reader = parser.reader(iter_lines(), delimiter=separator, skipinitialspace=strict, strict=strict)
@@ -588,7 +597,8 @@ def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *
             num_characters = 0
             next_number = first_number + reader.line_num
             if "".join(cells).strip():
-                yield _CsvRecord(cells, number, next_number - 1)
+                ends_with_bare_lf = latest_text.endswith("\n") and not latest_text.endswith("\r\n")
+                yield _CsvRecord(cells, number, next_number - 1, starts_with_quote, ends_with_bare_lf)
             number = next_number
     except parser.Error as error:
         raise SettingsError(f"line {number}: invalid CSV ({error}); double any quotes inside cells") from None
@@ -606,15 +616,17 @@ def _is_comment(cells: list[str], is_first_column_text: bool) -> bool:
 
 def _check_record(record: _CsvRecord, names: list[str], separator: str, *, strict: bool) -> None:
     """Raise SettingsError if a CSV record has a stray quote, or more cells than there are columns."""
-    cells, first_line, last_line = record
-    for cell, name in zip(cells, chain(names, repeat("")), strict=False):
+    cells, first_line, last_line = record.cells, record.first_line, record.last_line
+    for position, (cell, name) in enumerate(zip(cells, chain(names, repeat("")), strict=False)):
         has_line_break = "\n" in cell or "\r" in cell
-        if (
-            has_line_break
-            and cell.strip()
-            and _contains_rows(cell, separator)
-            and not _is_one_path(cell, name, names, separator)
-        ):
+        # A program that quotes the row's first cell, as our writers do, also doubles the quotes inside a text.
+        is_trusted = record.starts_with_quote and position > 0
+        if not has_line_break or not cell.strip() or is_trusted:
+            continue
+        # If the record has all its cells, a swallowed row has reached this column. A shorter line is part of a text.
+        is_text = column_role(name) not in PATH_ROLES and len(cells) == len(names)
+        min_cells = position + 1 if is_text else 1
+        if _contains_rows(cell, separator, min_cells) and not _is_one_path(cell, name, names, separator):
             problem = f"line {first_line}: a cell continues to line {last_line}; double any quotes inside cells"
             if strict:
                 raise SettingsError(problem)
@@ -644,11 +656,13 @@ def _is_one_path(cell: str, column: str, names: list[str], separator: str) -> bo
     return not (has_several_names or may_have_rows) or path_exists(cell)
 
 
-def _contains_rows(cell: str, separator: str) -> bool:
-    """Return whether a stray quote has made the following rows part of a cell."""
+def _contains_rows(cell: str, separator: str, min_cells: int) -> bool:
+    """Return whether a stray quote has made the following rows, of at least `min_cells` cells, part of a cell."""
     continued = re.sub(r"\r\n?", "\n", cell).partition("\n")[2]
-    cells = re.split(f"[{separator}\n]", continued)
-    return (separator == "\t" and separator in continued) or any(map(has_media_suffix, cells))
+    if separator == "\t" and separator in continued:
+        return True
+    rows = [line.split(separator) for line in continued.split("\n")]
+    return any(len(row) >= min_cells for row in rows) and any(map(has_media_suffix, chain.from_iterable(rows)))
 
 
 def _read_json_rows(lines: NumberedLines, path_column: str | None) -> Iterator[TableRow]:

@@ -36,8 +36,7 @@ ACTIVE_FORMULA = re.compile(rf"\s*([=@].*|[+-]({CALL_OR_LINK}|{ARITHMETIC}))", r
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     """Write a segment table as CSV. Text that looks like a number is escaped, except in column names, paths and IDs."""
     text = io.TextIOWrapper(file, "utf-8", "surrogateescape", newline="")  # file names need not be UTF-8
-    writer = csv.writer(_LineFeedWriter(text), lineterminator="\r\n")
-    writer.writerow(_format_cell(name, is_name=True) for name in header.types)
+    text.write(format_csv_row(_format_cell(name, is_name=True) for name in header.types) + "\n")
     for row in rows:
         # The first three items are the path and the times.
         (_, path), (_, start), (_, end), *cells = header.to_dict(row).items()
@@ -47,21 +46,24 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
         for name, value in cells:
             is_id = name == "id" and not is_missing(value)
             line.append(spellings.get(name) or _format_cell(value, is_name=is_id))
-        writer.writerow(line)
+        text.write(format_csv_row(line) + "\n")
     text.detach()  # flush, and leave `file` open
 
 
-class _LineFeedWriter:
-    """Ends each CSV row with LF instead of CR LF.
+def format_csv_row(cells: Iterable[Any]) -> str:
+    """Return a row of CSV without a line ending.
 
-    Older Python versions quote a cell with a line break only if that character is in the writer's `lineterminator`.
+    If a text has several lines, the first cell is quoted too. Our reader then knows that a line which resembles a row
+    belongs to the text, and was not swallowed by a stray quote.
     """
-
-    def __init__(self, text: IO[str]) -> None:
-        self._text = text
-
-    def write(self, row: str) -> int:
-        return self._text.write(row.removesuffix("\r\n") + "\n")
+    text = io.StringIO()
+    # Older Python versions quote a cell with a line break only if that character is in the `lineterminator`.
+    csv.writer(text, lineterminator="\r\n").writerow(cells)
+    row = text.getvalue().removesuffix("\r\n")
+    if ("\n" in row or "\r" in row) and not row.startswith('"'):
+        first, others = row.split(",", 1)
+        return f'"{first}",{others}'
+    return row
 
 
 def is_escaped(cell: str) -> bool:
