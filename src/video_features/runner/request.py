@@ -403,6 +403,8 @@ def _report_partial_use(
     """
     left_out = [feature for feature in _list_features_with(name, classes) if feature not in owners]
     unset = [feature for feature in left_out if name not in values[feature]]
+    if str(value).lower() != "true":  # such a value cannot turn on a flag that has the name of a model's own setting
+        unset = [feature for feature in unset if getattr(classes[feature], name, None) is not False]
     # Frame rate settings need no warning: they skip a feature only if the user gave that feature its own rate.
     if unset and name not in RATE_SETTINGS:
         hint = Hint("for {} too, give {}", unset[0], Setting(f"{unset[0]}.{name}", value))

@@ -106,7 +106,8 @@ def is_shared(settings: Any, name: str) -> bool:
     base = _find_base(settings, name)
     if base is None:
         return False
-    return _is_listed(REDECLARABLE, base, name) or settings.__dataclass_fields__[name] is _declarations[name][base]
+    field = settings.__dataclass_fields__.get(name)  # a class that was pickled by value lacks later settings
+    return _is_listed(REDECLARABLE, base, name) or field is _declarations[name][base]
 
 
 def get_shared(settings: Any, name: str) -> Any:

@@ -30,6 +30,7 @@ from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
 from ...settings.model_kwargs import ModelKwargs
 from ...settings.parsing import drop_empty_values, get_ordered_fields, get_setting_names, is_model_field
+from ...settings.shared import is_recent, is_shared
 from ...settings.validation import get_type_hints, list_choices, union_members
 from ...settings.visual_settings import has_small_footprint
 from .. import completion
@@ -212,10 +213,11 @@ def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
             owners_by_setting.setdefault(setting, []).append(feature)
     shared = set()  # the settings that all features inherit from the same class
     for setting, owners in owners_by_setting.items():
-        field = fields[owners[0]][setting]
+        owner = min(owners, key=lambda owner: _rank_declaration(classes[owner], fields[owner][setting]))
+        field = fields[owner][setting]
         if all(own_fields.get(setting) is field for own_fields in fields.values()):
             shared.add(setting)
-        yield from _setting_options(classes[owners[0]], field, owners, taken, hidden=setting not in shared)
+        yield from _setting_options(classes[owner], field, owners, taken, hidden=setting not in shared)
     feature_by_prefix = features | {feature: feature for feature in classes}
     for name, feature in feature_by_prefix.items():
         for field in fields[feature].values():
@@ -223,6 +225,15 @@ def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
             yield from _setting_options(
                 classes[feature], field, [feature], fields[feature], prefix=f"{name}.", hidden=hidden
             )
+
+
+def _rank_declaration(cls: type, field: dataclasses.Field[Any]) -> tuple[bool, bool]:
+    """Return a key that is lowest for the feature whose declaration of a setting should define `--SETTING`.
+
+    A feature's own setting precedes a shared setting that was added later, as it does when the value is assigned. Next
+    comes a flag that is on by default, because only that has a `--no-` form.
+    """
+    return is_shared(cls, field.name) and is_recent(cls, field.name), field.default is not True
 
 
 def _setting_options(

@@ -1,0 +1,67 @@
+"""A model's own setting keeps its option if a shared setting has the same name by now. Pickled settings still load."""
+
+import pickle
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from support.media.media_files import write_video
+from support.running import check_line
+from support.warning_lists import get_warnings
+from video_features import load_features
+from video_features.models.registry import family
+from video_features.settings.feature_settings import AddedNormalize
+
+MODEL = """
+from pathlib import Path
+from video_features.models.base import FrameModel
+from video_features.settings import FrameSettings, setting
+from video_features.weights import Weights
+
+class Mine(FrameModel):
+    name, dimension, weights = "mine", 3, Weights(path=Path(__file__))
+
+    class Settings(FrameSettings):
+        {declaration}
+
+    def transform(self, rgb):
+        return rgb[0, 0].astype("float32")
+
+    def build_model(self, checkpoint):
+        from torch import nn
+        return nn.Flatten()
+"""
+
+
+@pytest.mark.usefixtures("installed_families")
+@pytest.mark.parametrize("features", ["colour,mine.py", "mine.py,colour"])
+@pytest.mark.parametrize(
+    ("declaration", "option", "value"),
+    [
+        ("normalize: bool = setting(True, 'Own.')", "--no-normalize", False),
+        ("normalize: str = setting('none', 'Own.')", "--normalize l1", "l1"),
+        ("weights_by_order: int = setting(0, 'Own.')", "--weights-by-order 2", 2),
+    ],
+)
+def test_own_setting_defines_the_option(features, declaration, option, value, tmp_path, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    write_video(Path("a.avi"), np.full((1, 16, 16, 3), (30, 40, 0), np.uint8), codec="rawvideo", pix_fmt="bgr24")
+    Path("mine.py").write_text(MODEL.format(declaration=declaration))
+    check_line(f"extract {features} a.avi -o out {option}")
+    assert load_features("out", feature="mine").record["settings"][declaration.partition(":")[0]] == value
+    assert load_features("out", feature="colour").embeddings[0, :3].tolist() == [30, 40, 0]
+    assert get_warnings(caplog) == []
+
+
+def unpickle_class(module, name):
+    return pickle.loads(f"cvideo_features.{module}\n{name}\n.".encode())
+
+
+@pytest.mark.parametrize("module", ["families.timm", "families.resnet", "families.i3d", "models.r21d", "models.s3d"])
+def test_settings_class_of_a_family_is_found(module):
+    assert unpickle_class(module, "Settings") is family(module.partition(".")[2]).Settings
+
+
+def test_base_of_a_users_settings_is_found():
+    assert unpickle_class("models.custom.added_settings", "_Normalize") is AddedNormalize
