@@ -160,6 +160,22 @@ def test_array_that_resembles_flow_loses_no_video():
         assert sorted(Path(hit.path).name for hit in search("out", like=query)) == ["a.mp4", "b.mp4"]
 
 
+class TwoHands(Poses):
+    """Every video has an array of the shape of flow."""
+
+    def compute(self, model, num_frames):
+        return {"embedding": np.full(4, num_frames, np.float32), "hands": np.ones((2, 21, 3), np.float32)}
+
+
+@pytest.mark.parametrize("key", [None, "embedding"])
+def test_array_beside_one_that_always_resembles_flow(key):
+    outcomes = extract_all("v", TwoHands)
+    for source in ("out", outcomes):
+        assert stack_features(source, key=key).embeddings[:, 0].tolist() == [2, 3]
+        with pytest.raises(OutputError, match="embeddings"):
+            stack_features(source, key="hands")
+
+
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_video_without_time_steps_is_named(format):
     outcomes = extract_all("v", LateFrames, format=format)

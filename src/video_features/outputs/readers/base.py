@@ -15,7 +15,7 @@ import numpy as np
 from ...errors import DamagedError
 from ...results import TEXTS_KEY, Features, LazyArrays, LazyFeatures
 from ...results.selectors import matches_selector
-from ...results.vectors import Vectors, get_vector_dim, has_vector_shapes, to_vectors
+from ...results.vectors import Vectors, get_vector_dim, has_vector_shapes, is_flow, to_vectors
 from ...storage.paths.locations import Location, display_location
 from ..provenance import OutputMetadata
 from .caching.catalog_entry import CatalogEntry
@@ -140,6 +140,12 @@ class SavedOutput(ABC):
     def has_embeddings(self) -> bool:
         """Whether the output has vectors to compare: it is not empty, optical flow, or a feature such as `shots`."""
         return has_vector_shapes(self.metadata.shapes, self.metadata.provenance.settings)
+
+    def has_embeddings_beside_flow(self, key: str | None) -> bool:
+        """Return whether the array `key`, or the default array, has embeddings if flow-shaped arrays are ignored."""
+        settings = self.metadata.provenance.settings
+        shapes = {name: shape for name, shape in self.metadata.shapes.items() if not is_flow(shape, settings)}
+        return has_vector_shapes(shapes, settings) and (key or self.choose_default_key()) in shapes
 
     @property
     def has_predictions(self) -> bool:

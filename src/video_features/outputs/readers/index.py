@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 import math
 import os
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, lru_cache
+from operator import attrgetter
 from os import PathLike, fspath
 from pathlib import Path
 
@@ -272,10 +273,17 @@ class OutputIndex:
         self.warn_about_other_settings(selected)
         return selected
 
-    def select_embeddings(self, feature: str | None = None) -> dict[str, FeatureSet]:
-        """Return the outputs of `feature` that have embeddings, by model. Raises OutputError if there are none."""
+    def select_embeddings(self, feature: str | None = None, key: str | None = None) -> dict[str, FeatureSet]:
+        """Return the outputs of `feature` that have embeddings, by model. Raises OutputError if there are none.
+
+        A model that also has an array of the shape of optical flow is returned only if no other model is. Its array
+        `key`, or else its default array, must have embeddings.
+        """
         selected = self.select(feature)
-        if embeddings := _keep_embeddings(selected):
+        embeddings = _keep_embeddings(selected)
+        if not embeddings:
+            embeddings = _keep_embeddings(selected, lambda output: output.has_embeddings_beside_flow(key))
+        if embeddings:
             return embeddings
         # The rest only chooses the most helpful error message.
         usable_models = name_models(_keep_embeddings(self._feature_sets))
@@ -438,11 +446,13 @@ def _is_same_range(first: Segment | None, second: Segment | None) -> bool:
     return first is second or segment_as_json(first) == segment_as_json(second)  # as they are stored, as floats
 
 
-def _keep_embeddings(feature_sets: dict[str, FeatureSet]) -> dict[str, FeatureSet]:
+def _keep_embeddings(
+    feature_sets: dict[str, FeatureSet], has_embeddings: Callable[[SavedOutput], bool] = attrgetter("has_embeddings")
+) -> dict[str, FeatureSet]:
     kept = {}
     for label, feature_set in feature_sets.items():
         # Decide per model. One video's array may have the shape of flow by chance, like the keypoints of two people.
-        if any(output.has_embeddings for output in feature_set.videos):
+        if any(map(has_embeddings, feature_set.videos)):
             outputs = [output for output in feature_set.videos if output.num_steps]
             kept[label] = replace(feature_set, videos=outputs)
     return kept

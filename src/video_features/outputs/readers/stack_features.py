@@ -120,7 +120,7 @@ def _check_not_consumed(source: object) -> None:
 
 def _stack_folder(index: OutputIndex, feature: str | None, key: str | None) -> StackedFeatures:
     index = index.without_stray_arrays()
-    feature_set = get_single_feature_set(index.select_embeddings(feature))
+    feature_set = get_single_feature_set(index.select_embeddings(feature, key))
     outputs = [output for chosen in feature_set.videos for output in _list_outputs_by_id(index, chosen)]
     index.warn_about_changed()
     stacker = _Stacker(key, expected_rows=sum(output.num_steps for output in outputs))
