@@ -436,6 +436,21 @@ def test_saved_settings_choose_no_code(open_model, settings, caplog):
     assert "foreign" in Path("received").read_text()
 
 
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+@pytest.mark.parametrize("folder", ["out", "out/colors", "out/colors/base"])
+def test_checkpoint_that_came_with_the_outputs_is_not_loaded(open_model, folder, format):
+    extract(open_model, weights="out/foreign.bin", format=format)
+    vf.search(folder, "red", feature=open_model, key="embedding")
+    assert "foreign" not in Path("received").read_text()
+
+
+def test_checkpoint_beside_the_output_folder_is_loaded(open_model):
+    Path("out/foreign.bin").rename("tuned.bin")
+    extract(open_model, weights="tuned.bin")
+    vf.search("out/colors", "red", feature=open_model, key="embedding")
+    assert "tuned.bin" in Path("received").read_text()
+
+
 def test_saved_model_with_code_must_be_the_default(open_model):
     extract(open_model, model_name="foreign")
     assert "may hold code" in check_line("search out red --feature colors.py", 2)

@@ -436,7 +436,7 @@ def _model_settings(saved: FeatureItem, model: QueryModel | None = None) -> dict
     if saved.metadata is None:
         raise SettingsError(f"{saved.title}: the features have no metadata that names their model")
     if model is not None:
-        return model.choose_settings(saved.metadata.provenance)
+        return model.choose_settings(saved.output)
     problem = explain_missing_model(saved)
     if problem is not None:
         raise SettingsError(problem)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass, field
 from os import PathLike
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any
 
 from ..._utils.hints import is_command_running
@@ -16,13 +16,15 @@ from ...models.custom.base import CustomFeature
 from ...models.custom.model_file import is_model_file
 from ...models.registry import family
 from ...outputs.code_versions import CodeVersions, find_differences, get_code_settings, signatures_agree
+from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, get_recorded_settings
+from ...outputs.readers.base import SavedOutput
 from ...results.vectors import SHOTS, SPEECH
 from ...settings.parsing import get_setting_names
 from ...settings.shared import Group, is_shared, list_settings
 from ...settings.validation import get_choices
 from ...storage import open_storage
-from ...storage.paths.locations import Location, parse_location
+from ...storage.paths.locations import Location, absolute_path, parse_location
 from ...weights import Weights
 from ...weights.resolve import resolve_weights
 
@@ -61,8 +63,9 @@ class QueryModel:
     version: object
     loaded: Extractor | None = field(default=None, compare=False)
 
-    def choose_settings(self, saved: Provenance) -> dict[str, Any]:
+    def choose_settings(self, output: SavedOutput) -> dict[str, Any]:
         """Return a loaded extractor's own settings, or else the saved settings that the folder may choose."""
+        saved = output.metadata.provenance
         cls = family(self.feature).Settings
         if self.loaded is not None:
             own = self.loaded.requested_settings or self.loaded.settings
@@ -70,10 +73,10 @@ class QueryModel:
         else:
             values = {name: value for name, value in saved.requested_settings.items() if _is_data(cls, name, value)}
             # Converting a model to another runtime does not pay off for a few queries.
-            values |= {"weights": self._find_weights(saved), "runtime": "torch"}
+            values |= {"weights": self._find_weights(output), "runtime": "torch"}
             if saved.settings.get("model_name") not in (None, "", getattr(cls, "model_name", None)):
                 values["model_name"] = saved.model_name
-                if self._may_hold_code(saved.model_name):
+                if self._may_hold_code(saved.model_name, output):
                     cause = f"the saved model {saved.model_name!r} may hold code, which an output folder cannot choose"
                     raise SettingsError(cause, hints=[f"if you trust it, {_suggest_saved_settings()}"])
         known = get_setting_names(cls)
@@ -84,10 +87,11 @@ class QueryModel:
                 settings[name] = value
         return settings
 
-    def _find_weights(self, saved: Provenance) -> str | None:
+    def _find_weights(self, output: SavedOutput) -> str | None:
         """Return an extraction's local checkpoint if it is unchanged. It may have replaced the declared checkpoint."""
+        saved = output.metadata.provenance
         weights = saved.weights.get(saved.feature)
-        if weights is None or not weights.file.endswith(weights.source) or self._may_hold_code(weights.file):
+        if weights is None or not weights.file.endswith(weights.source) or self._may_hold_code(weights.file, output):
             return None
         try:
             local = resolve_weights(Weights(path=Path(weights.file)), model=saved.feature, allows_folder=True)
@@ -96,12 +100,13 @@ class QueryModel:
             return None
         return weights.file if local.sha256 == weights.sha256 else None
 
-    def _may_hold_code(self, checkpoint: str) -> bool:
+    def _may_hold_code(self, checkpoint: str, output: SavedOutput) -> bool:
         """Return whether a local checkpoint has Python files, or came with the folder: a model may unpickle it."""
         path = Path(checkpoint).expanduser().resolve()
         if not path.exists():
             return False
-        is_in_folder = isinstance(self.root, Path) and path.is_relative_to(self.root.resolve())
+        folders = [self.root, _find_output_root(output)]  # the user may have searched only the model's subfolder
+        is_in_folder = any(isinstance(folder, Path) and path.is_relative_to(folder.resolve()) for folder in folders)
         return is_in_folder or path.suffix == ".py" or any(path.rglob("*.py"))
 
     def warn_if_different(self, saved: Provenance, extractor: Extractor) -> None:
@@ -146,6 +151,18 @@ def open_query_model(feature: FeatureInput | None, folder: str | PathLike[str]) 
     if not isinstance(name, CustomFeature):  # the class of an installed feature
         return name, None
     return str(name), QueryModel(name, root, version=(name.load_family(), name.digest))
+
+
+def _find_output_root(output: SavedOutput) -> Path | None:
+    """Return the local folder that was given to `extract -o`: `out` for `out/FEATURE/MODEL/day1/a.npy`."""
+    file = output.files[0]
+    if not isinstance(file, Path):
+        return None
+    model_folder = PurePosixPath(get_model_folder(output.metadata.provenance)).parts
+    for folder in absolute_path(file).parents:
+        if folder.parts[-len(model_folder) :] == model_folder:
+            return Path(*folder.parts[: -len(model_folder)])
+    return None
 
 
 def _is_data(settings_class: type, name: str, value: object) -> bool:
