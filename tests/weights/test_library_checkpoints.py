@@ -1,6 +1,7 @@
 """Checkpoints and folders of timm and open_clip give the values of these libraries, or are refused with a remedy."""
 
 import json
+import logging
 import pickle
 import random
 from pathlib import Path
@@ -271,7 +272,10 @@ def test_warning_about_the_pooling_of_an_unused_config(caplog):
     assert "config.json has other pooling than test_resnet" in warning
 
 
-def test_warning_about_tensors_that_timm_skips(caplog):
+@pytest.mark.parametrize("level", [logging.WARNING, logging.ERROR])
+def test_warning_about_tensors_that_timm_skips(level, caplog):
+    caplog.set_level(level, "timm")
+    caplog.handler.setLevel(logging.NOTSET)
     name, dims = "convnextv2_atto.fcmae", [8, 8, 8, 8]
     torch.save(timm.create_model(name, dims=dims, depths=[1, 1, 2, 1]).state_dict(), "last.pt")
     load("timm", model=name, weights="last.pt", model_kwargs={"dims": dims, "depths": [1, 1, 1, 1]})

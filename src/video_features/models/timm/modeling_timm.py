@@ -8,7 +8,6 @@ import inspect
 import itertools
 import json
 import logging
-import re
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
@@ -215,24 +214,19 @@ def _warn_about_ignored_config(model: Any, name: str, kwargs: Kwargs, path: Path
 
 
 @contextmanager
-def _collect_unexpected_keys() -> Iterator[list[str]]:
-    """Collect the tensors that timm skips in this thread, which it reports only in its log, and drop that message."""
-    keys: list[str] = []
+def _hide_unexpected_keys() -> Iterator[None]:
+    """Drop timm's message about the tensors that it skips in this thread. `_list_unused_tensors` finds them."""
     thread = threading.get_ident()
 
-    def collect(record: logging.LogRecord) -> bool:
-        match = re.match(r"Unexpected keys \((.*)\) found", record.getMessage())
-        if match is None or record.thread != thread:
-            return True
-        keys.extend(match[1].split(", "))
-        return False
+    def is_shown(record: logging.LogRecord) -> bool:
+        return record.thread != thread or not record.getMessage().startswith("Unexpected keys")
 
     logger = logging.getLogger(timm.models.load_pretrained.__module__)
-    logger.addFilter(collect)
+    logger.addFilter(is_shown)
     try:
-        yield keys
+        yield
     finally:
-        logger.removeFilter(collect)
+        logger.removeFilter(is_shown)
 
 
 class _LoadResult(NamedTuple):
@@ -281,7 +275,7 @@ class _CheckpointLoader:
         if self._is_custom and "num_classes" in kwargs:  # or timm would drop the classifier, and ignore unexpected keys
             overlay["num_classes"] = kwargs["num_classes"]
         create_model = partial(_create_model, self._name, kwargs, pretrained=True, pretrained_cfg_overlay=overlay)
-        with _LoadRecorder() as recorder, _collect_unexpected_keys() as unexpected:
+        with _LoadRecorder() as recorder, _hide_unexpected_keys():
             model = build_without_init(create_model)
         model.pretrained_cfg.pop("state_dict", None)  # do not keep a second copy of the weights alive
         loaded = model.state_dict(keep_vars=True)
@@ -291,7 +285,7 @@ class _CheckpointLoader:
         if missing:
             check_classifier_unused(self._path, classifier, f"missing: {missing[0]}")
         check_finite(model.state_dict(), self._path)
-        unused = tuple(key for key in unexpected if not is_within(key, classifier))
+        unused = tuple(key for key in _list_unused_tensors(model, state, recorder) if not is_within(key, classifier))
         return _LoadResult(model, is_resampled=recorder.has_resampled(state, loaded), unused=unused)
 
     def suggest_kwargs(self, model: Any, kwargs: Kwargs) -> list[Hint]:
@@ -313,11 +307,30 @@ class _CheckpointLoader:
         return suggest_kwargs(kwargs, [{**size, **pooling} for size in sizes], fits)
 
 
+def _apply_checkpoint_filter(model: Any, state: StateDict) -> StateDict:
+    """Convert a checkpoint with the function in the model's source file. Raises AttributeError if it has none."""
+    entrypoint = timm.model_entrypoint(model.pretrained_cfg["architecture"])
+    return sys.modules[entrypoint.__module__].checkpoint_filter_fn(dict(state), model)
+
+
+def _list_unused_tensors(model: Any, state: StateDict, recorder: _LoadRecorder) -> list[str]:
+    """Return the tensors that timm has not loaded, except for those that its conversion merges or drops on purpose."""
+    names = model.state_dict().keys()
+
+    def find_unused(tensors: StateDict) -> list[str]:
+        return [key for key, tensor in tensors.items() if key not in names and not recorder.has_copied(tensor)]
+
+    unused = find_unused(state)
+    if unused:
+        with log_and_ignore(CONVERSION_ERRORS, log, "Judging the checkpoint by its own names"):
+            return find_unused(_apply_checkpoint_filter(model, state))
+    return unused
+
+
 def _convert_names(model: Any, state: StateDict) -> StateDict:
     """Convert a checkpoint in the model's original format with timm's function, if that resizes no tensor."""
     with log_and_ignore(CONVERSION_ERRORS, log, "Keeping the checkpoint's names"), _LoadRecorder() as recorder:
-        entrypoint = timm.model_entrypoint(model.pretrained_cfg["architecture"])
-        converted: StateDict = sys.modules[entrypoint.__module__].checkpoint_filter_fn(dict(state), model)
+        converted = _apply_checkpoint_filter(model, state)
         names = model.state_dict().keys()
         is_closer = len(names ^ converted.keys()) < len(names ^ state.keys())
         if is_closer and not recorder.has_resampled(state, converted):
@@ -359,15 +372,19 @@ def _find_candidates(name: str, kwargs: Kwargs) -> ModelVariants:
 
 
 class _LoadRecorder(TorchFunctionMode):
-    """Records which tensors `load_state_dict` fills in this thread, and whether timm resamples any of them.
+    """Records which tensors `load_state_dict` copies and fills in this thread, and whether timm resamples any of them.
 
-    timm loads some models with `strict=False`, so missing tensors would otherwise go unnoticed.
+    timm loads some models with `strict=False`, so missing and unused tensors would otherwise go unnoticed.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.targets: dict[int, Tensor] = {}  # by id, which stays unique while the tensor is alive
+        self._source_addresses: set[int] = set()  # a reshaped tensor keeps its address
         self._has_interpolated = False
+
+    def has_copied(self, tensor: Tensor) -> bool:
+        return tensor.data_ptr() in self._source_addresses
 
     def has_resampled(self, original: StateDict, converted: StateDict) -> bool:
         # timm resamples some tables of relative positions without `interpolate`.
@@ -379,6 +396,8 @@ class _LoadRecorder(TorchFunctionMode):
     ) -> Any:
         if getattr(function, "__name__", "") in ("copy_", "module_load"):
             self.targets[id(args[0])] = args[0]
+            if len(args) > 1 and isinstance(args[1], Tensor):
+                self._source_addresses.add(args[1].data_ptr())
         result = function(*args, **(kwargs or {}))
         if function is nn.functional.interpolate and result.shape != args[0].shape:
             self._has_interpolated = True
