@@ -80,8 +80,8 @@ def test_models_with_their_own_normalize_keep_their_digests():
     assert compute_class_digests() == released.split()
 
 
-@pytest.mark.slow
-def test_extractors_pickle_normalize_where_they_did(monkeypatch):
+def test_extractors_pickle_the_released_settings_in_their_order(monkeypatch):
+    """Fails if a new shared setting is missing from `PICKLED_ONLY_IF_SET`."""
     monkeypatch.chdir(Path(__file__).parent)
     released = "211a1bb1 eb6a876c e79c4cf6 4f189601 3105dc43 0040e84c 46bab1ad"  # in 5146cb1
     assert compute_pickle_digests() == released.split()

@@ -18,7 +18,8 @@ from open_clip.transform import PreprocessCfg, image_transform_v2, merge_preproc
 from torchvision import transforms
 from torchvision.models import get_model_weights, list_models, video
 
-from video_features.extraction import from_pil
+from video_features import SettingsError
+from video_features.extraction import ImageTransform, from_pil
 from video_features.models import resnet
 from video_features.models._library_transforms import build_image_transform, describe_transform
 from video_features.models.clip import open_clip_catalog as listed
@@ -170,3 +171,9 @@ def test_step_with_unexpected_behavior_is_detected() -> None:
     library.transforms[1] = type(library.transforms[1])()
     library.transforms[0].forward = lambda image: image.rotate(90)
     assert describe_transform(library)["error"]
+
+
+@pytest.mark.parametrize("sizes", [{"resize": 256}, {"crop": 224}, {"crop": (224,)}, {"resize": (3, 224, 224)}])
+def test_size_in_another_form_is_refused_at_once(sizes: dict[str, Any]) -> None:
+    with pytest.raises(SettingsError, match=rf"{next(iter(sizes))} must be \(height, width\)"):
+        ImageTransform(**sizes)

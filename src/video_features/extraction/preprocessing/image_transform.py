@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -21,6 +21,10 @@ from .resizing import ResizeBackend, resize_region
 UINT8_LEVELS = 256
 # The backend for each prefix of the setting `interpolation`. Pillow's filters have no prefix.
 BACKENDS: dict[str, ResizeBackend] = {"torch": "pytorch-float", "torchvision": "pytorch", "opencv": "opencv"}
+
+
+def _has_length(size: object, *lengths: int) -> bool:
+    return isinstance(size, Sized) and len(size) in lengths
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,6 +70,12 @@ class ImageTransform:
     is_enlarged: bool = False
 
     def __post_init__(self) -> None:
+        if self.resize and not _has_length(self.resize, 1, 2):
+            raise SettingsError(
+                f"ImageTransform: resize must be (height, width), or (side,) for the shorter side, got {self.resize!r}"
+            )
+        if self.crop and not _has_length(self.crop, 2):
+            raise SettingsError(f"ImageTransform: crop must be (height, width), got {self.crop!r}")
         if self.crops > 1 and not self.crop:
             cause = Message("{crops}: this model takes full frames and does not crop", crops=self.crops)
             raise SettingsError(cause, hints=[Hint("remove {crops}")])
