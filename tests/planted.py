@@ -86,6 +86,28 @@ FAULTS = [
         "return ConstantRate(self.track.fps, next(",
         "media/test_wrong_headers.py",
     ),
+    # A change of x264's version within a file
+    Fault(
+        "a seek passes over a change of x264's version",
+        "media/seeking/seek.py",
+        "return [pts for pts, is_old in keyframes if is_old not in (None, starts_old)]",
+        "return []",
+        "media/test_stream_start.py",
+    ),
+    Fault(
+        "skipped GOPs hide a change of x264's version",
+        "media/seeking/packet_index.py",
+        " and len(self._x264_workarounds) == 1",
+        "",
+        "media/test_stream_start.py",
+    ),
+    Fault(
+        "a seek point follows a change of x264's version",
+        "media/seeking/seek_points.py",
+        " or is_old_x264 not in (None, scan.is_old_x264)",
+        "",
+        "media/test_stream_start.py",
+    ),
     # Frames
     Fault(
         "color channels are swapped",
@@ -111,8 +133,8 @@ FAULTS = [
     Fault(
         "colors are converted with the wrong matrix",
         "media/rendering/frame_converter.py",
-        "src_colorspace=Colorspace.ITU601",
-        "src_colorspace=Colorspace.ITU709",
+        "format=format, src_colorspace=Colorspace.ITU601",
+        "format=format, src_colorspace=Colorspace.ITU709",
         "media/test_video.py",
     ),
     Fault(

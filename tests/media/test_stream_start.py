@@ -13,9 +13,11 @@ from typing import Any
 
 import av
 import numpy as np
+import numpy.typing as npt
 import pytest
 
 from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import make_reproducible
 from support.running import extract_all
 from video_features import Video, cut, load, open_video
 from video_features.media import Frame, open_source
@@ -67,7 +69,7 @@ def old_then_new_x264(path: Path) -> Path:
     """Join clips whose later one has its parameter sets with each keyframe, and its encoder's version only once."""
     clips = [path.with_name("old.ts"), path.with_name("new.ts")]
     ffmpeg("-i", OLD_X264, "-c copy", clips[0])
-    encode(clips[1], "-c:v libx264 -pix_fmt yuv444p", count=20)
+    encode(clips[1], "-vf noise=alls=30:allf=t -c:v libx264 -pix_fmt yuv444p -crf 30", count=20)
     remux(path.with_name("joined.ts"), *clips)
     ffmpeg("-i", path.with_name("joined.ts"), "-c copy", path)
     return path
@@ -135,17 +137,67 @@ def test_seeking_gives_the_frames_of_a_plain_loop(tmp_path: Path, name: str) -> 
     assert len(expected) == NUM_FRAMES
     for index in (12, 22, 32):
         seconds = Fraction(index, FPS)
-
-        def is_wanted(start: Fraction, end: Fraction, seconds: Fraction = seconds) -> bool:
-            return start <= seconds < end
-
-        for segment, wants in ((Segment(seconds), None), (None, is_wanted)):
-            with open_source(path, segment=segment) as source:
-                frames = {frame.seconds: frame for _, frame in source.samples({source.video}, wants)}
-                assert describe_ours(frames[seconds]) == expected[index]
+        for is_seeking in (True, False):
+            assert read_frame(path, seconds, is_seeking=is_seeking) == expected[index]
         with open_source(path) as source:
             frames = {frame.seconds: frame for frame in FrameReader(source, source.video).read_from(seconds)}
             assert describe_ours(frames[seconds]) == expected[index]
+
+
+def encode_444(path: Path, frames: npt.NDArray[np.uint8]) -> Path:
+    with av.open(path, "w") as output:
+        stream = output.add_stream("libx264", FPS, {"crf": "30", "x264-params": "keyint=5:scenecut=0:bframes=0"})
+        stream.height, stream.width = frames.shape[1:3]
+        stream.pix_fmt = "yuv444p"
+        make_reproducible(stream)
+        for frame in frames:
+            output.mux(stream.encode(av.VideoFrame.from_ndarray(frame, format="rgb24")))
+        output.mux(stream.encode())
+    return path
+
+
+def declare_old_x264(path: Path) -> Path:
+    path.write_bytes(re.sub(rb"x264 - core \d{3}", b"x264 - core 148", path.read_bytes()))
+    return path
+
+
+def read_frame(path: Path, seconds: Fraction, *, is_seeking: bool) -> tuple[bytes, int, int]:
+    """Read one frame, either as the start of a time range or by skipping the GOPs without a wanted frame."""
+    with open_source(path, segment=Segment(seconds) if is_seeking else None) as source:
+        wants = None if is_seeking else lambda start, end: start <= seconds < end
+        frames = {frame.seconds: frame for _, frame in source.samples({source.video}, wants)}
+        return describe_ours(frames[seconds])
+
+
+@pytest.mark.parametrize(
+    ("suffix", "is_seeking"),
+    [
+        pytest.param(".mp4", True, id="seek"),
+        pytest.param(".mp4", False, id="packet_index"),
+        pytest.param(".ts", True, id="seek_points"),
+    ],
+)
+def test_change_of_x264_version_is_not_skipped(tmp_path: Path, suffix: str, is_seeking: bool) -> None:
+    """The clips have equal parameter sets, so only the version shows that the decoder's state changes.
+
+    Gray frames decode alike with and without the workaround for old x264, and coarse noise may not. A wrong frame is
+    often marked as corrupt, which makes a reader decode the whole file. So several clips are tried, and their last
+    frames, which sparse decoding checks, are gray.
+    """
+    gray = np.full((20, 48, 48, 3), 128, np.uint8)
+    old = declare_old_x264(encode_444(tmp_path / "old.mp4", gray))
+    num_sensitive_clips = 0
+    for seed in range(6):
+        noise = np.random.default_rng(seed).integers(100, 160, (15, 16, 16, 3), np.uint8)
+        frames = np.concatenate([noise.repeat(3, axis=1).repeat(3, axis=2), gray[:5]])
+        new = encode_444(tmp_path / f"new{seed}.mp4", frames)
+        path = remux(tmp_path / f"joined{seed}{suffix}", old, new)
+        expected = decode_plainly(old) + decode_plainly(new)
+        assert decode_plainly(path) == expected
+        for index in (29, 34):  # the last frames of two GOPs that do not name their encoder
+            assert read_frame(path, Fraction(index, FPS), is_seeking=is_seeking) == expected[index]
+        num_sensitive_clips += decode_plainly(declare_old_x264(new))[5:] != expected[25:]
+    assert num_sensitive_clips > 0
 
 
 def test_ranges_of_old_x264_equal_ffmpegs_frames() -> None:
@@ -164,7 +216,7 @@ def test_cut_copies_only_what_needs_no_first_frame(tmp_path: Path) -> None:
 
 def test_cut_copies_old_x264_without_the_faulty_transform(tmp_path: Path) -> None:
     path = encode(tmp_path / "screen.mp4", "-c:v libx264 -qp 0 -preset ultrafast")
-    path.write_bytes(re.sub(rb"x264 - core \d{3}", b"x264 - core 148", path.read_bytes()))
+    declare_old_x264(path)
     table = tmp_path / "ranges.csv"
     table.write_text(f"path,start_seconds,end_seconds\n{path},2,3\n")
     (clip,) = cut(table, output=tmp_path / "clips", copy=True)
