@@ -31,8 +31,8 @@ from support.case_samples import mark_cases
 from support.media.x86_colors import convert_as_on_x86
 from support.models import published_forms
 from support.models.light_video_model import Means
-from support.network_guard import sitecustomize as network_guard
 from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE, require
+from support.startup import hidden_gpus, network_guard
 from video_features import Extractor, load
 from video_features._utils import process
 from video_features._utils.log_once import log_once
@@ -54,7 +54,7 @@ from video_features.weights import hub_download
 CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 NETWORK_LOG = Path(tempfile.gettempdir(), f"video_features_network_{os.getpid()}.log")
 PRIVILEGE_NOT_HELD_ERROR = 1314  # of Windows
-GUARD_FOLDER = Path(network_guard.__file__).parent
+STARTUP_FOLDER = Path(network_guard.__file__).parent
 
 # The slowest test files, slowest first. pytest-xdist distributes the tests of these files individually. The I3D tests
 # of test_pipelines.py stay together because they share flow, and those of Ray because they mostly wait: one process
@@ -97,8 +97,9 @@ def pytest_configure() -> None:
     """Prepare what child processes inherit."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(GUARD_FOLDER)]))
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(STARTUP_FOLDER)]))
     os.environ[network_guard.LOG_VARIABLE] = str(NETWORK_LOG)  # for the imports of test modules
+    os.environ[hidden_gpus.HIDE_VARIABLE] = "1"
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # or S3 clients without credentials ask the cloud provider
     os.environ["HF_UPDATE_DOWNLOAD_COUNTS"] = "0"  # or `datasets` reports every load, even of local files
     os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # on any system, keeps Ray on loopback; read on import
@@ -191,6 +192,12 @@ def stays_on_loopback() -> Iterator[None]:
         attempts = NETWORK_LOG.read_text(encoding="utf-8")
         NETWORK_LOG.unlink()
         pytest.fail(f"only tests marked `downloads` may go beyond loopback:\n{attempts}", pytrace=False)
+
+
+@pytest.fixture
+def real_gpus(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a test and its processes see this machine's GPUs. Every other test gets the CPU."""
+    monkeypatch.delenv(hidden_gpus.HIDE_VARIABLE)
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from support.network_guard.sitecustomize import LOG_VARIABLE, find_outside_host
+from support.startup.network_guard import LOG_VARIABLE, find_outside_host
 
 
 @pytest.mark.parametrize(

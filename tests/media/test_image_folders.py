@@ -9,11 +9,10 @@ import numpy as np
 import PIL.Image
 import pytest
 
+from support.platforms import APPLE_DOUBLE
 from video_features import MediaError
 from video_features.media import identify, iter_frames, open_source
 from video_features.storage.paths.locations import is_system_file
-
-APPLE_DOUBLE = bytes.fromhex("0005160700020000") + b"Mac OS X".ljust(16) + bytes(4072)
 
 
 def save(folder: Path, *names: str) -> None:

@@ -80,6 +80,7 @@ def test_gpu_frames_match_cpu_frames(
 
 
 @pytest.mark.skipif(not torch.cuda.is_available(), reason="needs an NVIDIA GPU")
+@pytest.mark.usefixtures("real_gpus")
 @pytest.mark.parametrize("name", ["bikes", "carphone_pristine"])
 def test_a_real_gpu(name: str) -> None:
     found = read(packaged_video(name), gpu=0)

@@ -24,7 +24,7 @@ from torch.nn import Identity
 from plugins import colour
 from support.media.media_files import gray_frames, write_video
 from support.mocks.file_calls import fail_to_read, make_read_only
-from support.platforms import portable
+from support.platforms import is_case_sensitive, portable
 from support.running import extract_colour
 from support.stress import changing_archive
 from support.stress.changing_archive import check_users_outputs, encode, to_content
@@ -547,10 +547,11 @@ def test_every_video_in_a_tree_gets_its_own_outputs() -> None:
         "2023/VID_1.avi",
         "2024/VID_1.AVI",
         "2024/VID_1.mov",
-        "2024/vid_1.avi",
         "x/y/clip.insv",
         "x/raw",
     ]
+    if is_case_sensitive(Path()):
+        videos.append("2024/vid_1.avi")
     for content, name in enumerate(videos):
         write_file(f"v/{name}", encode(content))
     others = {

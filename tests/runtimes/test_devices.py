@@ -148,6 +148,7 @@ def test_pytorch_is_asked_where_there_may_be_a_gpu(
     assert str(error.value) == expected
 
 
+@pytest.mark.usefixtures("real_gpus")
 def test_this_machine_has_the_devices_that_pytorch_finds() -> None:
     theirs = [f"cuda:{index}" for index in range(torch.cuda.device_count())]
     theirs += ["mps"] if torch.backends.mps.is_available() else []

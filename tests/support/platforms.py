@@ -8,8 +8,11 @@ import os
 import platform
 import signal
 import sys
+import tempfile
 from collections.abc import Iterable
+from functools import cache
 from importlib.metadata import version
+from pathlib import Path
 from types import ModuleType
 
 import pytest
@@ -23,6 +26,8 @@ IS_X86 = platform.machine().lower() in ("x86_64", "amd64")
 # Levels by which two builds of FFmpeg may differ in RGB. Their x86 code is the same; ARM's has changed over time.
 RGB_ROUNDING = 0 if IS_X86 else 3
 FORBIDDEN_ON_WINDOWS = set('<>:"|?*')
+# A file `._NAME`, in which macOS keeps the attributes of NAME
+APPLE_DOUBLE = b"\0\5\x16\7\0\2\0\0Mac OS X        \0\2".ljust(4096, b"\0")
 SYMLINKS_NEED_PRIVILEGE = "Windows allows symlinks only in Developer Mode, and Wine 8 has none"
 
 
@@ -37,7 +42,29 @@ def portable(text: object) -> str:
 
 
 def is_allowed_name(name: str) -> bool:
-    return not IS_WINDOWS or FORBIDDEN_ON_WINDOWS.isdisjoint(name)
+    """Whether the file system of `tmp_path` accepts the characters of a name."""
+    if IS_WINDOWS and not FORBIDDEN_ON_WINDOWS.isdisjoint(name):
+        return False
+    is_utf8 = not any("\ud800" <= character <= "\udfff" for character in name)
+    return is_utf8 or _accepts_non_utf8_names()
+
+
+@cache
+def _accepts_non_utf8_names() -> bool:
+    """APFS refuses such names, and so does ZFS with `utf8only`."""
+    with tempfile.TemporaryDirectory() as folder:
+        try:
+            Path(folder, "\udcff").touch()
+        except OSError:
+            return False
+    return True
+
+
+def is_case_sensitive(folder: Path) -> bool:
+    """Whether a folder can hold both `a` and `A`. By default, those of macOS and Windows cannot."""
+    with tempfile.TemporaryDirectory(dir=folder) as probe:
+        Path(probe, "a").touch()
+        return not Path(probe, "A").exists()
 
 
 def is_older(package: str, first: str) -> bool:

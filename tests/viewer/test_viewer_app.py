@@ -34,7 +34,7 @@ from support.outputs.viewer_run import (
     text_encoder,
     write_features,
 )
-from support.platforms import is_older
+from support.platforms import is_allowed_name, is_older
 from video_features import Features, Outcome, OutputError, SettingsError, Video, extract, read_list
 from video_features.analysis.search import queries
 from video_features.outputs.file_names import OutputPaths
@@ -237,14 +237,17 @@ def test_media_type_comes_from_the_content(run: Path, tmp_path: Path) -> None:
 
 
 def test_duplicate_and_non_utf8_names(run: Path, tmp_path: Path) -> None:
-    paths = [tmp_path / name for name in ("a/same.mp4", "b/same.mp4", "b/latin\udcff.mp4")]
+    latin, displayed = "latin\udcff.mp4", "latin\\udcff.mp4"
+    if not is_allowed_name(latin):
+        latin = displayed = "latin.mp4"
+    paths = [tmp_path / name for name in ("a/same.mp4", "b/same.mp4", f"b/{latin}")]
     for number, path in enumerate(paths):
         path.parent.mkdir(exist_ok=True)
         shutil.copy(run.parent / "videos" / "a.mp4", path)
         write_features(tmp_path / "out" / str(number), path, "clip", np.eye(4))
     with serving(tmp_path / "out") as address:
         _, found, _ = fetch(address, "api/run")
-        assert [video["name"] for video in found["videos"]] == ["a/same.mp4", "b/same.mp4", "latin\\udcff.mp4"]
+        assert [video["name"] for video in found["videos"]] == ["a/same.mp4", "b/same.mp4", displayed]
         (tmp_path / "parts.csv").write_bytes(
             fetch(address, "api/spans.csv", b'[{"video": 2, "start": 0, "end": 1}]')[1]
         )

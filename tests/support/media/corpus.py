@@ -20,6 +20,7 @@ import pytest
 from av.stream import Disposition
 
 from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.platforms import is_allowed_name
 
 
 @dataclass(frozen=True)
@@ -162,7 +163,7 @@ def names(folder: Path) -> Items:
     """Write a video of five frames, and a truncated video, under every name."""
     whole = write_video(folder / "whole.mp4", gray_frames(5)).read_bytes()
     items: Items = {}
-    for name in NAMES:
+    for name in filter(is_allowed_name, NAMES):
         (folder / name).write_bytes(whole)
         items[folder / name] = FIVE
         broken = folder / f"broken {name}"

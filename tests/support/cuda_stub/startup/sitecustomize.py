@@ -4,7 +4,7 @@ import importlib
 import os
 import sys
 
-import support.network_guard.sitecustomize  # noqa: F401, as Python imports only the first module of this name
+import support.startup.network_guard  # noqa: F401, as Python imports only the first `sitecustomize`
 
 DRIVER_FILES = {"/proc/driver/nvidia"}
 real_stat, real_uname = os.stat, os.uname

@@ -1,6 +1,6 @@
 """Refuses lookups, connections and listening sockets beyond loopback, and logs them so that the test fails.
 
-conftest.py imports this module, and puts its folder on PYTHONPATH so that child processes do too. The guard is active
+conftest.py imports this module, and child processes import it through sitecustomize.py. The guard is active
 while the environment names a log file. It sees Python's sockets. `make test-offline` also confines native code, such
 as the lookup within `socket.connect`, and children with another PYTHONPATH.
 """
