@@ -174,8 +174,11 @@ $(READY): pyproject.toml constraints.txt | $(BIN)/python
 	$(BIN)/python -c 'import matplotlib.figure, moto.server, open_clip, sklearn.linear_model, transformers.modeling_utils'
 	touch $(DEMO) $@
 
+# The python3 of Apple's developer tools is 3.9.
+OLD_PYTHON = video_features needs Python 3.10 or newer, and $(PYTHON) is %d.%d. Install a newer one \
+	(on macOS: brew install python@3.13), then run: make $(or $(MAKECMDGOALS),demo) PYTHON=python3.13
 $(BIN)/python:
-	$(PYTHON) -c 'import sys; sys.exit("video_features needs Python 3.10 or newer, this is " + sys.version) if sys.version_info < (3, 10) else None'
+	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 10) else "$(OLD_PYTHON)" % sys.version_info[:2])'
 	$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -m pip install --upgrade pip
 
