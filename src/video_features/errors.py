@@ -1,6 +1,7 @@
 """Exception classes, and helpers for error messages. A message names the cause, the place and the next step."""
 
 import errno
+import os
 import re
 import sys
 import unicodedata
@@ -15,6 +16,7 @@ MAX_MESSAGE_CHARACTERS = 300  # the limit for quoting another library's error
 MAX_REPR_CHARACTERS = 100
 # Errors that prove that a path is missing or invalid. After any other error, such as EIO, the file may well exist.
 VERDICT_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EOVERFLOW)
+OPEN_FILES_MESSAGE = "this process has too many open files: close some, or raise the limit with `ulimit -n`"
 
 Fault = Literal["", "video", "storage", "model"]
 
@@ -129,7 +131,27 @@ def one_line_message(error: BaseException) -> str:
     text = redact_urls(" ".join(str(error).split())) or type(error).__name__
     if isinstance(error, VideoFeaturesError):
         return text
+    if is_open_files_error(error):
+        return OPEN_FILES_MESSAGE
     return shorten(text, MAX_MESSAGE_CHARACTERS)
+
+
+def describe_os_error(error: BaseException) -> str:
+    """Return the system's text for an error, such as "Permission denied", without the number and the file name."""
+    if is_open_files_error(error):
+        return OPEN_FILES_MESSAGE
+    return getattr(error, "strerror", None) or one_line_message(error)
+
+
+def is_open_files_error(error: BaseException) -> bool:
+    """Return whether an error, or one of its causes, means that the process has reached its limit of open files."""
+    for cause in iter_causes(error):
+        if isinstance(cause, OSError) and cause.errno is not None:
+            return cause.errno == errno.EMFILE
+        # Native libraries, such as Lance and the dynamic loader, report only the system's text.
+        if not isinstance(cause, VideoFeaturesError) and os.strerror(errno.EMFILE) in str(cause):
+            return True
+    return False
 
 
 def shorten(text: str, length: int) -> str:
@@ -147,6 +169,8 @@ def iter_causes(error: BaseException | None) -> Iterator[BaseException]:
 
 def is_access_error(error: BaseException) -> bool:
     """Return whether an error, such as EACCES, EIO or ESTALE, only blocked access to a file that may be intact."""
+    if is_open_files_error(error):
+        return True
     for cause in iter_causes(error):
         if isinstance(cause, PermissionError):
             return True

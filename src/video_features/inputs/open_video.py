@@ -22,6 +22,7 @@ from ..media.video_spec import Video
 from ..runtimes.memory_budget import default_memory_limit
 from ..settings import RunSettings, VideoModelSettings
 from ..settings.parsing import parse_settings
+from ..storage.paths.locations import is_system_file
 
 
 @names_keywords_as_written
@@ -133,7 +134,7 @@ def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
         return
     try:
         with os.scandir(os.fspath(source)) as entries:
-            suffixes = {PurePath(entry.name).suffix.lower() for entry in entries}
+            suffixes = {PurePath(entry.name).suffix.lower() for entry in entries if not is_system_file(entry.name)}
     except (OSError, ValueError):  # not a folder
         return
     has_images = not suffixes.isdisjoint((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES))

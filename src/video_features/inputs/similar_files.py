@@ -12,7 +12,7 @@ from pathlib import Path
 from ..errors import escape_unprintable
 from ..media.video_spec import TIME_RANGE_PATTERN
 from ..messages import to_message
-from ..storage.paths.locations import is_remote
+from ..storage.paths.locations import is_remote, is_system_file
 
 MAX_LOOKUPS = 10  # per run; if more files are missing, typos are not the cause
 MAX_ENTRIES = 5000  # the number of directory entries to read per folder
@@ -47,7 +47,7 @@ def _find_similar_file(path: Path) -> Path | None:
     """Return the most similarly named file in the same folder. Digits must match: `a2` is not a typo of `a1`."""
     try:
         with os.scandir(path.parent) as entries:
-            names = [entry.name for entry in islice(entries, MAX_ENTRIES)]
+            names = [entry.name for entry in islice(entries, MAX_ENTRIES) if not is_system_file(entry.name)]
     except (OSError, ValueError):
         return None
     digits = re.findall(r"\d+", path.stem)

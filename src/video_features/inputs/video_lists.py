@@ -25,6 +25,7 @@ from ..errors import (
     MissingInputError,
     OutputError,
     SettingsError,
+    describe_os_error,
     escape_unprintable,
     pluralize,
     short_repr,
@@ -298,7 +299,7 @@ def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry
     except FileNotFoundError:
         raise MissingInputError(Message("{}: no such file", where)) from None
     except OSError as error:
-        raise SettingsError(Message("{}: cannot be read ({})", where, error.strerror or error)) from None
+        raise SettingsError(Message("{}: cannot be read ({})", where, describe_os_error(error))) from None
 
 
 def _open(name: str) -> contextlib.AbstractContextManager[Any]:

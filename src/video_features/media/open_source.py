@@ -11,7 +11,7 @@ from typing import IO, cast
 
 import numpy as np
 
-from ..errors import MediaError
+from ..errors import MediaError, describe_os_error
 from ..messages import Message
 from ..storage.paths.locations import is_http_url
 from ..storage.paths.member_paths import find_archive_format
@@ -116,7 +116,7 @@ def _open_packed(packed: PackedVideo, identity: Identity, fps: float | None, seg
     except DamagedArchiveError as error:
         raise MediaError(Message("{}: {}", identity.location, error)) from None
     except OSError as error:
-        raise MediaError(f"{identity.location}: cannot be decompressed ({error.strerror})") from error
+        raise MediaError(f"{identity.location}: cannot be decompressed ({describe_os_error(error)})") from error
     if packed.is_frames:
         from .formats.stills import ImageFolder
 

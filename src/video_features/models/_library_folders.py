@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .._utils.log_once import log_once
-from ..errors import WeightsError
+from ..errors import WeightsError, describe_os_error
 from ..messages import Hint, Message
+from ..storage.paths.locations import glob_user_files
 from ..weights import Weights
 
 log = logging.getLogger(__name__)
@@ -52,14 +53,14 @@ class LibraryFolder:
         try:
             return hashlib.sha256(self.config_path.read_bytes()).hexdigest()
         except OSError as error:
-            raise WeightsError(f"{self.config_path}: cannot be read ({error.strerror})") from error
+            raise WeightsError(f"{self.config_path}: cannot be read ({describe_os_error(error)})") from error
 
     def find_checkpoint(self) -> Path | None:
         """Return the file with the library's standard name, or else the folder's only checkpoint."""
         for name in WEIGHT_FILES[self.feature]:
             if (self.path / name).is_file():
                 return self.path / name
-        files = [file for file in self.path.glob("*") if file.suffix in CHECKPOINT_SUFFIXES]
+        files = [file for file in glob_user_files(self.path, "*") if file.suffix in CHECKPOINT_SUFFIXES]
         return files[0] if len(files) == 1 else None
 
     def locate_weights(self) -> Weights:

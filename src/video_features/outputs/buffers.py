@@ -10,7 +10,7 @@ from typing import IO, Any, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from ..errors import WriteError
+from ..errors import WriteError, describe_os_error
 from ..media import Frame
 from ..results import quantize_int8
 from ..storage.atomic_write import create_file
@@ -83,7 +83,7 @@ class NpyFileBuffer:
                 self._file.close()
 
     def _write_error(self, error: OSError) -> WriteError:
-        return WriteError(f"{self.path.parent}: cannot be written ({error.strerror or error})")
+        return WriteError(f"{self.path.parent}: cannot be written ({describe_os_error(error)})")
 
     def _write_header(self, file: IO[bytes], count: int) -> None:
         # NumPy pads the header to a fixed length, so `finish` can overwrite it in place with the final count.

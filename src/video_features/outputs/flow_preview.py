@@ -13,7 +13,7 @@ import PIL.Image
 from av.container import OutputContainer
 
 from .._utils.logs import log_and_ignore
-from ..errors import WriteError, one_line_message
+from ..errors import WriteError, describe_os_error
 from ..media import RGB, Frame
 from ..media.encoding.video_encoder import VideoEncoder, open_output
 from ..results.flow_image import flow_to_image
@@ -80,5 +80,5 @@ class FlowPreviewWriter:
         return np.pad(np.concatenate([frame, flow_to_image(flow)]), ((0, 0), (0, width % 2), (0, 0)), mode="edge")
 
     def _write_error(self, error: Exception) -> WriteError:
-        reason = getattr(error, "strerror", None) or one_line_message(error)
+        reason = describe_os_error(error)
         return WriteError(f"{self.path.parent}: the preview cannot be written ({reason})")

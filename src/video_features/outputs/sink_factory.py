@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ..errors import OutputError, SettingsError
+from ..errors import OutputError, SettingsError, describe_os_error
 from ..messages import Message
 from ..settings import RunSettings
 from .base import NullSink, Sink
@@ -34,7 +34,7 @@ def create_sink(run: RunSettings, *, cache_listings: bool = False) -> Sink:
             ) from error
         except OSError as error:
             raise OutputError(
-                Message("{output_path}: cannot be written ({})", error.strerror, output_path=run.output_path)
+                Message("{output_path}: cannot be written ({})", describe_os_error(error), output_path=run.output_path)
             ) from error
     if isinstance(format, DatasetFormat):
         return DatasetSink(run.output_path, format, verify=run.verify, cache_listings=cache_listings)

@@ -16,10 +16,11 @@ from typing import IO, Any, Literal, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from ..errors import DamagedError, OutputError, one_line_message
+from ..errors import DamagedError, OutputError, describe_os_error, is_access_error, one_line_message
+from .memory_maps import map_array
 
-# Arrays below this size are copied instead of staying memory-mapped. Each memory map keeps a file open, and a process
-# may have only about 1000 open files.
+# Arrays below this size are copied instead of staying memory-mapped, because Linux allows a process only about 65,000
+# memory maps.
 MIN_MAPPED_BYTES = 1 << 23
 MAX_READ_BYTES = 1 << 18  # for a smaller file, reading it is faster than memory-mapping it
 _NPY_HEADER_LOCK = threading.Lock()  # see `load_npy`
@@ -139,24 +140,32 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
                 raise OutputError(f"{path}: {key} is read from this file, which was changed or replaced; {hint}")
             yield path
         except OSError as error:
-            raise OutputError(f"{path}: {key} cannot be read from this file ({error.strerror}); {hint}") from error
+            cause = describe_os_error(error)
+            if is_access_error(error):  # nothing suggests that the file has changed
+                raise OutputError(f"{path}: {key} cannot be read ({cause})") from error
+            raise OutputError(f"{path}: {key} cannot be read from this file ({cause}); {hint}") from error
 
     def _fetch_array(self, key: str, deferred: DeferredArray) -> npt.NDArray[Any]:
         path = deferred.fetch()
         try:
             view = self._map(path)
         except (OSError, ValueError) as error:
-            raise DamagedError.at(path.name, f"{key} cannot be read ({one_line_message(error)})") from error
+            cause = f"{key} cannot be read ({one_line_message(error)})"
+            if is_access_error(error):
+                raise OutputError(f"{path.name}: {cause}") from error
+            raise DamagedError.at(path.name, cause) from error
         if view.shape != deferred.shape:
             raise DamagedError.at(path.name, f"{key} has shape {view.shape}, expected {deferred.shape}")
         return view
 
     def _map(self, path: Path) -> npt.NDArray[Any]:
         mode: Literal["r", "c"] = "r" if self._convert is None else "c"
-        return np.memmap(path, mode=mode, **self._get_layout(path))
+        layout = self._get_layout(path)
+        with path.open("rb", buffering=0) as file:
+            return map_array(file, mode=mode, **layout)
 
     def _get_layout(self, path: Path) -> dict[str, Any]:
-        """Return the arguments of `np.memmap`. Raises ValueError if the file is damaged."""
+        """Return the arguments of `map_array`. Raises ValueError if the file is damaged."""
         if path not in self._layouts:
             with path.open("rb", buffering=0) as file:
                 try:

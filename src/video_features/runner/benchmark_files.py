@@ -18,7 +18,7 @@ from typing import IO, Any
 import numpy as np
 import numpy.typing as npt
 
-from ..errors import DamagedError, OutputError, SettingsError, WriteError, missing_extra_message
+from ..errors import DamagedError, OutputError, SettingsError, WriteError, describe_os_error, missing_extra_message
 from ..extraction import Extractor
 from ..messages import Hint, Message
 from ..models.registry import names
@@ -250,7 +250,7 @@ class _VideoFile:
             try:
                 path.unlink(missing_ok=True)
             except OSError as error:
-                raise WriteError(f"{path}: cannot be removed ({error.strerror or error})") from error
+                raise WriteError(f"{path}: cannot be removed ({describe_os_error(error)})") from error
         if not keep:
             written.pop(self.name, None)
 

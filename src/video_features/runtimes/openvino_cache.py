@@ -17,6 +17,7 @@ from ..errors import one_line_message
 from ..storage.atomic_write import atomic_write, remove_temporary, short_hash
 from ..storage.caches.disk_cache import cache_folder
 from ..storage.locks.file_lock import file_lock
+from ..storage.paths.locations import glob_user_files
 from ..weights.digests import get_file_crc32
 from .cache_limit import OPENVINO_CACHE_FOLDER, cache_entry_path, evict_cache_entries, mark_used, remove_cache_entry
 from .conversion_status import MAX_CONVERSION_SECONDS
@@ -119,7 +120,7 @@ class OpenVinoCache:
             with _saving_alone(), atomic_write(folder) as temporary:
                 temporary.mkdir()
                 _write_model(model, temporary / MODEL_XML)
-                checksums = {file.name: get_file_crc32(file) for file in temporary.iterdir()}
+                checksums = {file.name: get_file_crc32(file) for file in glob_user_files(temporary, "*")}
                 (temporary / MANIFEST).write_text(json.dumps({"shape": shape, "crc32": checksums}), encoding="utf-8")
         except (OSError, RuntimeError) as error:
             if not folder.is_dir():  # otherwise another process wrote it first

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Literal, Protocol
 
-from ..errors import WriteError
+from ..errors import WriteError, describe_os_error
 
 log = logging.getLogger(__name__)
 
@@ -143,7 +143,7 @@ def translate_write_errors(path: Path) -> Iterator[None]:
         hint = "; is it open in another program?" if _is_in_use(error) else ""
         if error.errno in (errno.ESPIPE, errno.ENOTSUP, errno.EPERM):
             hint = "; if this is a cloud drive, mount it with a write cache, or use its URL, such as s3://bucket/folder"
-        raise WriteError(f"{where}: cannot be written ({error.strerror or error}){hint}") from error
+        raise WriteError(f"{where}: cannot be written ({describe_os_error(error)}){hint}") from error
 
 
 def fsync_path(path: Path, *, is_folder: bool | None = None) -> None:

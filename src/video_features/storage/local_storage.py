@@ -14,7 +14,7 @@ from datetime import datetime, timezone
 from pathlib import Path, PurePosixPath
 from typing import IO
 
-from ..errors import OutputError, is_access_error
+from ..errors import OutputError, describe_os_error, is_access_error
 from .atomic_write import atomic_replace, fsync_path, remove_file, temporary_path, translate_write_errors
 from .base import SMALL_BUFFER_BYTES, FileStat, Storage
 from .file_versions import is_racy
@@ -104,7 +104,7 @@ class LocalStorage(Storage):
             return os.stat(self._join(name))  # noqa: PTH116
         except OSError as error:
             if is_access_error(error):
-                raise OutputError(f"{self.location(name)}: cannot be read ({error.strerror})") from error
+                raise OutputError(f"{self.location(name)}: cannot be read ({describe_os_error(error)})") from error
             return None
 
     def read(self, name: str, end: int | None = None) -> bytes:
@@ -159,7 +159,7 @@ class LocalStorage(Storage):
         except FileNotFoundError:
             return b""
         except OSError as error:
-            raise OutputError(f"{self.location(name)}.jsonl: cannot be read ({error.strerror})") from error
+            raise OutputError(f"{self.location(name)}.jsonl: cannot be read ({describe_os_error(error)})") from error
 
     def add_suffix(self, name: str, suffix: str) -> None:
         with _leaving_for_next_run():
@@ -198,7 +198,7 @@ def _leaving_for_next_run() -> Iterator[None]:
 def _raise_unless_missing(error: OSError) -> None:
     """Convert a listing error to OutputError, unless the folder is merely missing."""
     if not isinstance(error, (FileNotFoundError, NotADirectoryError)):
-        raise OutputError(f"{error.filename}: cannot be listed ({error.strerror})") from error
+        raise OutputError(f"{error.filename}: cannot be listed ({describe_os_error(error)})") from error
 
 
 def _stat(path: Path | str) -> FileStat:

@@ -21,7 +21,7 @@ from typing import IO, Any
 from ..errors import OutputError, VideoFeaturesError, WriteError
 from .base import FileStat, Storage
 from .filesystems import OBJECT_STORAGE_CONCURRENCY, describe_url_error, open_filesystem
-from .paths.locations import display_location
+from .paths.locations import display_location, is_system_file
 from .temporary_download import create_temporary_folder
 
 log = logging.getLogger(__name__)
@@ -150,7 +150,9 @@ class ObjectStorage(Storage):
                 return self.read(name)
             return b""
 
-        return b"".join(self.map(read, sorted(self.stat_files(name, recursive=False))))
+        files = self.stat_files(name, recursive=False)
+        parts = [file for file in files if not is_system_file(posixpath.basename(file))]
+        return b"".join(self.map(read, sorted(parts)))
 
     def add_suffix(self, name: str, suffix: str) -> None:
         path = self._address(name)

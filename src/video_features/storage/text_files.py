@@ -7,7 +7,7 @@ import io
 from pathlib import Path
 from typing import TextIO
 
-from ..errors import MissingInputError, SettingsError
+from ..errors import MissingInputError, SettingsError, describe_os_error
 from .paths.locations import NOT_UTF8, why_not_a_file
 
 # UTF-32 comes first, because its byte order mark starts with the UTF-16 mark.
@@ -53,5 +53,5 @@ def read_text_file(file: str, where: str) -> str:
     except UnicodeError:
         raise SettingsError(f"{where}: {NOT_TEXT_MESSAGE}") from None
     except (OSError, RuntimeError) as error:  # RuntimeError: an unknown `~user`
-        raise SettingsError(f"{where}: cannot be read ({getattr(error, 'strerror', None) or error})") from None
+        raise SettingsError(f"{where}: cannot be read ({describe_os_error(error)})") from None
     return text

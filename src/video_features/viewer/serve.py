@@ -13,7 +13,7 @@ from os import PathLike
 from typing import TYPE_CHECKING
 
 from .._utils.signals import POLL_SECONDS, raise_on_interrupt
-from ..errors import SettingsError, missing_extra_message
+from ..errors import SettingsError, describe_os_error, missing_extra_message
 from ..messages import Hint
 from .folder_contents import FolderContents
 from .payloads import ViewerApi
@@ -109,7 +109,7 @@ def _listen(host: str, port: int | None) -> socket.socket:
             return listener
         except OSError as error:
             listener.close()
-            cause = error.strerror or error
+            cause = describe_os_error(error)
     raise SettingsError(
         f"cannot listen on {host}:{candidate} ({cause})", hints=[Hint("choose another port with {port}")]
     )

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from ..errors import WeightsError
+from ..errors import WeightsError, describe_os_error
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 
@@ -73,7 +73,7 @@ def hash_folder(folder: Path, *, reread: bool) -> str:
             name = file.relative_to(folder).as_posix()
             digests[name] = get_file_digests(file, with_git_blob=False, reread=reread).sha256
     except OSError as error:
-        raise WeightsError(f"{error.filename or folder}: cannot be read ({error.strerror or error})") from error
+        raise WeightsError(f"{error.filename or folder}: cannot be read ({describe_os_error(error)})") from error
     if not digests:
         raise WeightsError(f"{folder}: the weights folder is empty")
     listing = "".join(f"{sha256}  {name}\n" for name, sha256 in sorted(digests.items()))

@@ -29,6 +29,7 @@ from ..storage.http.retries import (
     with_pip_certificates,
 )
 from ..storage.locks.file_lock import file_lock
+from ..storage.paths.locations import glob_user_files
 from .connectivity import check_reachable
 
 log = logging.getLogger(__name__)
@@ -168,7 +169,7 @@ def _is_hub_responding(repository: str, snapshot: Path, is_optional: bool) -> bo
     from huggingface_hub import constants, get_hf_file_metadata, hf_hub_url
 
     endpoint = constants.ENDPOINT
-    cached_filename = next((file.name for file in snapshot.iterdir() if file.is_file()), "")
+    cached_filename = next((file.name for file in glob_user_files(snapshot, "*") if file.is_file()), "")
     if constants.HF_HUB_OFFLINE or time.monotonic() < _unreachable_until.get((endpoint, is_optional), 0.0):
         return False
     try:
@@ -229,7 +230,7 @@ def _locking_download(repository: str, filename: str) -> Iterator[None]:
             if error.errno == errno.EDEADLK:  # `file_lock` gave up, because the lock's holder is unresponsive
                 raise
             log.debug("Downloading without a lock: %s", error)  # a read-only cache may have the file
-        for lock in folder.glob("*.soft"):  # without `flock`, the library's lock outlives a killed process
+        for lock in glob_user_files(folder, "*.soft"):  # without `flock`, the library's lock outlives a killed process
             log.warning("%s: may block this download; remove it if no other job is downloading", lock)
         yield
 

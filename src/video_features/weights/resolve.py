@@ -11,12 +11,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from .._utils.legacy_names import legacy_fields
-from ..errors import WeightsError, one_line_message
+from ..errors import WeightsError, describe_os_error, one_line_message
 from ..messages import Hint, Message, Setting, either, shell_quote
 from ..model_info.model_catalog import find_short_name
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import torch_hub_folder
-from ..storage.paths.locations import NOT_UTF8, display_location, why_not_a_file
+from ..storage.paths.locations import NOT_UTF8, display_location, glob_user_files, why_not_a_file
 from .adapters import check_not_adapter
 from .connectivity import check_reachable
 from .digests import get_file_digests, hash_folder
@@ -197,7 +197,7 @@ def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND)
             try:
                 delete_with_links(file)
             except OSError as error:
-                raise WeightsError(f"{file}: cannot be replaced ({error.strerror})") from error
+                raise WeightsError(f"{file}: cannot be replaced ({describe_os_error(error)})") from error
     local = resolve_weights(weights, model=model, setting=None, command=command, reread=True)
     download_companions(weights.repository, weights.companions, local.path.parent, command)
     if weights.labels is not None:
@@ -224,7 +224,7 @@ def check_weights_path(weights: Weights, *, model: str, allows_folder: bool = Fa
     if _is_absent(weights.path) and not NOT_UTF8.search(str(weights.path)):
         raise WeightsError(f"{model}: no such weights file: {weights.path}")
     hints = []
-    if os.path.isdir(weights.path) and any(weights.path.glob("*config.json")):  # noqa: PTH112
+    if os.path.isdir(weights.path) and glob_user_files(weights.path, "*config.json"):  # noqa: PTH112
         hints.append("a folder that timm, open_clip or transformers has saved goes in place of the feature")
     raise WeightsError(
         f"{model}: weights file {weights.path}: {reason}; give the path of a checkpoint file", hints=hints
@@ -273,7 +273,7 @@ def verify_weights(path: Path, weights: Weights, *, reread: bool = False, comman
         try:
             digests[file], difference = _hash_and_compare(file, published, reread=reread)
         except OSError as error:
-            raise WeightsError(f"{file}: cannot be read ({error.strerror or error})") from error
+            raise WeightsError(f"{file}: cannot be read ({describe_os_error(error)})") from error
         check(file, difference)
     if not is_checkpoint_index(path):  # a single file, and not the index of a sharded checkpoint
         return digests[path]

@@ -15,9 +15,9 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from ..errors import WeightsError, one_line_message, pluralize
+from ..errors import WeightsError, describe_os_error, is_access_error, one_line_message, pluralize
 from ..storage.atomic_write import short_hash
-from ..storage.paths.locations import why_not_a_file
+from ..storage.paths.locations import glob_user_files, why_not_a_file
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder
 from .hub_download import download_first_available, download_hub_file
 
@@ -37,7 +37,7 @@ def find_checkpoint_index(path: Path) -> Path | None:
     if not path.is_dir() and not SHARD_NAME.search(path.name):
         return None
     folder = path if path.is_dir() else path.parent
-    return next(folder.glob(f"*{INDEX_SUFFIX}"), None)
+    return next(iter(glob_user_files(folder, f"*{INDEX_SUFFIX}")), None)
 
 
 def checkpoint_names(filenames: tuple[str, ...]) -> tuple[str, ...]:
@@ -55,7 +55,9 @@ def tensors_by_shard(index: Path) -> dict[Path, set[str]]:
         weight_map = json.loads(index.read_text(encoding="utf-8"))["weight_map"]
         names = sorted(set(weight_map.values()))
         is_valid = bool(names) and all(isinstance(name, str) for name in names)
-    except (OSError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except (OSError, ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+        if is_access_error(error):
+            raise WeightsError(f"{index}: cannot be read ({describe_os_error(error)})") from error
         is_valid = False
     if not is_valid:
         raise WeightsError(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from ..._utils.text_tables import format_table
-from ...errors import VideoFeaturesError
+from ...errors import VideoFeaturesError, describe_os_error
 from ...runtimes.cache_limit import CACHE_LIMIT_VARIABLE, disk_usage, get_cache_limit, remove_cache_entry
 from ...runtimes.memory_budget import format_gigabytes
 from ...storage.caches.disk_cache import cache_folder
@@ -52,7 +52,6 @@ def clear() -> None:
         for path in list(cache_folder().glob("*")):
             remove_cache_entry(path)
     except OSError as error:
-        raise VideoFeaturesError(
-            f"cannot remove {error.filename} ({error.strerror}); stop the runs that use the cache and try again"
-        ) from error
+        cause = f"cannot remove {error.filename} ({describe_os_error(error)})"
+        raise VideoFeaturesError(f"{cause}; stop the runs that use the cache and try again") from error
     click.echo(f"Removed {format_gigabytes(size)} from {cache_folder()}")

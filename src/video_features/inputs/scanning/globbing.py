@@ -13,7 +13,7 @@ from itertools import takewhile
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
-from ...errors import SettingsError, escape_unprintable
+from ...errors import SettingsError, describe_os_error, escape_unprintable
 from ...media.sources.image_folders import is_series_path
 from ...media.sources.image_series import compile_template
 from ...media.sources.source_paths import stat_source
@@ -171,7 +171,7 @@ class FolderWalk:
         except (FileNotFoundError, NotADirectoryError):  # just removed, or the pattern names a missing folder
             return []
         except OSError as error:
-            self._warn_unreadable(folder, error.strerror)
+            self._warn_unreadable(folder, describe_os_error(error))
             self.errors.append(error)
             return []
 

@@ -7,7 +7,7 @@ from fractions import Fraction
 
 import av.error
 
-from ...errors import MediaError
+from ...errors import OPEN_FILES_MESSAGE, MediaError, is_open_files_error
 
 FFMPEG_ERRORS = (av.error.FFmpegError, OSError)
 # For inputs other than local paths, FFmpeg must not open further files or URLs by itself.
@@ -25,4 +25,6 @@ def ffmpeg_error_text(error: Exception) -> str:
     # Some decoders return codes that have no text, or EPERM, whose text ("Operation not permitted") is misleading.
     if isinstance(error, av.error.UndefinedError) or getattr(error, "errno", None) == errno.EPERM:
         return "FFmpeg rejected the data"
+    if is_open_files_error(error):
+        return OPEN_FILES_MESSAGE
     return getattr(error, "strerror", None) or str(error)

@@ -21,6 +21,7 @@ from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...settings import FeatureSettings
 from ...settings.views import read_raw, read_shared
+from ...storage.paths.locations import glob_user_files
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -173,7 +174,7 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
                 log_once(f"{folder}: using {filename} as it is, without applying the PEFT adapter beside it")
             return Weights(path=folder / filename)
     check_not_adapter(folder)
-    has_shards = any(folder.glob("*-of-*"))  # such as model-00001-of-00002.safetensors
+    has_shards = bool(glob_user_files(folder, "*-of-*"))  # such as model-00001-of-00002.safetensors
     hint = f"; shards need their index, such as {WEIGHT_FILES[0]}.index.json" if has_shards else ""
     raise SettingsError(f"{folder}: expected a checkpoint in {' or '.join(WEIGHT_FILES)}, found neither{hint}")
 

@@ -19,7 +19,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING
 
 from ..._utils.signals import signals_blocked
-from ...errors import SettingsError, format_exception
+from ...errors import SettingsError, describe_os_error, format_exception
 from ...messages import shell_quote, to_message
 from ...storage.atomic_write import short_hash
 from .base import CustomFeature, ModelIdentity
@@ -66,7 +66,7 @@ def open_model_file(argument: str) -> CustomFeature:
     try:
         source = path.read_bytes()
     except OSError as error:
-        raise SettingsError(f"{match['path']}: the model file cannot be read ({error.strerror})") from error
+        raise SettingsError(f"{match['path']}: the model file cannot be read ({describe_os_error(error)})") from error
     module, folders = _run_file(path, source)
     class_name = _choose_class(module, match["path"], match["class_name"])
     import_digests = _hash_imports(path, source, folders)

@@ -39,7 +39,9 @@ log = logging.getLogger(__name__)
 
 UNPACKED_FOLDER = "unpacked"
 
-SHARD_NAME_PATTERN = re.compile(r".+-(\d{5,})-[0-9a-f]{8}\.\w+")  # clip-00000-1f3a9c2e.parquet
+# Such as clip-00000-1f3a9c2e.parquet, but not the file `._NAME` in which macOS keeps a shard's attributes
+SHARD_NAME_PATTERN = re.compile(r"(?!\._).+-(\d{5,})-[0-9a-f]{8}\.\w+")
+APPLE_DOUBLE_MAGIC = b"\0\5\x16\7"  # the start of such a file
 DAMAGED_SUFFIX = ".damaged"  # appended to the name of a damaged shard, which is then ignored
 # Several shards stay open, because search hits alternate between shards, and reopening a shard parses its index.
 MAX_OPEN_SHARDS = 4
@@ -166,7 +168,18 @@ class ShardedDataset:
 
     def list_unpacked(self) -> dict[str, FileStat]:
         stats = self.storage.stat_files(self.unpacked_folder)
-        return {file: stat for file, stat in stats.items() if file.endswith(UNPACKED_FORMAT.suffix)}
+        files = [file for file in stats if file.endswith(UNPACKED_FORMAT.suffix)]
+        return {file: stats[file] for file in files if not self._is_apple_double(file)}
+
+    def _is_apple_double(self, file: str) -> bool:
+        """Return whether macOS wrote this file. The name is not proof, because a video's ID may start with `._`."""
+        if not basename(file).startswith("._"):
+            return False
+        try:
+            return self.storage.read(file, len(APPLE_DOUBLE_MAGIC)) == APPLE_DOUBLE_MAGIC
+        except OSError as error:  # reading its index reports the error, or finds that it was just packed
+            log.debug("Taking %s for an output: %s", file, error)
+            return False
 
     def read_entries(self, files: Iterable[str]) -> Iterator[ShardEntry | None]:
         """Yield the entry of each unpacked file, or None if the file is damaged or was just packed."""

@@ -13,7 +13,7 @@ import yaml
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
-from ...storage.paths.locations import parse_location
+from ...storage.paths.locations import glob_user_files, parse_location
 from ..provenance import OutputMetadata
 from ..readers.index import OutputIndex, load_index
 from ..readers.videos.saved_videos import SavedVideo
@@ -136,5 +136,5 @@ def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]
 def _iter_lance_metadata_files(groups: Iterable[FeatureGroup], folder: Path) -> Iterator[str]:
     """Yield the manifests and search indexes that Lance keeps next to the shards."""
     for dataset in list_lance_datasets(groups):
-        paths = (folder / dataset).glob("_*/**/*")
+        paths = glob_user_files(folder / dataset, "_*/**/*")
         yield from (path.relative_to(folder).as_posix() for path in paths if path.is_file())

@@ -95,10 +95,13 @@ def commit(files: Sequence[str]) -> None:
                 attach_hint(error, f"if this pylance cannot mix versions of Lance's format, {upgrade}")
             raise
     # Tag the new version, because Lance keeps the files of a tagged version even if a user compacts the dataset.
-    tags = dataset.tags.list()
-    if VERSION_TAG not in tags:
+    try:
+        tagged_version = dataset.tags.get_version(VERSION_TAG)  # `tags.list` fails on the `._NAME` files of macOS
+    except ValueError:  # no such tag
+        tagged_version = None
+    if tagged_version is None:
         dataset.tags.create(VERSION_TAG, dataset.version)
-    elif tags[VERSION_TAG]["version"] != dataset.version:
+    elif tagged_version != dataset.version:
         dataset.tags.update(VERSION_TAG, dataset.version)
 
 

@@ -17,6 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...results import TEXTS_KEY
+from ...results.memory_maps import map_array
 from ._base import DatasetFormat, ShardReader, VideoArrays
 
 # See "Format" at https://github.com/huggingface/safetensors.
@@ -113,7 +114,7 @@ class SafetensorsReader(ShardReader):
         start = self._data_offset + data_offsets[0]
         size = data_offsets[1] - data_offsets[0]
         if size >= MIN_MAPPED_BYTES and isinstance(self._file, io.BufferedReader):
-            return np.memmap(self._file, DTYPES[dtype], "r", start, tuple(shape))
+            return map_array(self._file, dtype=DTYPES[dtype], offset=start, shape=tuple(shape))
         self._file.seek(start)
         return np.frombuffer(self._file.read(size), DTYPES[dtype]).reshape(shape)
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import cache, cached_property
 from pathlib import Path
 
-from ...errors import MediaError, escape_unprintable, pluralize
+from ...errors import MediaError, describe_os_error, escape_unprintable, pluralize
 from ...inputs.scanning.globbing import FolderWalk, Glob, get_scan_coverage
 from ...inputs.scanning.selection import is_plain_table, may_hold_videos
 from ...media.archives.archive import open_archive
@@ -139,7 +139,7 @@ class PruneScope:
                             by_size[size].append(member)
         except OSError as error:
             text = "nothing is pruned, because %s cannot be read (%s); prune again once it can be read"
-            log.warning(text, escape_unprintable(str(error.filename)), error.strerror)
+            log.warning(text, escape_unprintable(str(error.filename)), describe_os_error(error))
             return None
         return by_size
 

@@ -42,7 +42,15 @@ from functools import cached_property
 from pathlib import PurePath
 from typing import Any, cast
 
-from ...errors import DamagedError, MediaError, OutputError, VideoFeaturesError, escape_unprintable, is_access_error
+from ...errors import (
+    DamagedError,
+    MediaError,
+    OutputError,
+    VideoFeaturesError,
+    describe_os_error,
+    escape_unprintable,
+    is_access_error,
+)
 from ...extraction import Extractor
 from ...inputs.row_columns import FILE_CELLS, add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
@@ -520,7 +528,8 @@ def _explain_unreadable(video: Fingerprint) -> Exception:
     assert video.error is not None
     if not isinstance(video.error, OSError):
         return video.error
-    error = MediaError(f"{video.identity.location}: cannot be compared with its outputs ({video.error.strerror})")
+    cause = describe_os_error(video.error)
+    error = MediaError(f"{video.identity.location}: cannot be compared with its outputs ({cause})")
     error.__cause__ = video.error
     return error
 

@@ -21,7 +21,7 @@ from ..._utils.plugins import warn_shadowed_builtin
 from ..._utils.text_tables import fit_paragraphs
 from ...errors import SettingsError, one_line_message, short_repr
 from ...messages import Hint, Message
-from ...storage.paths.locations import absolute_path
+from ...storage.paths.locations import absolute_path, glob_user_files
 from ..config_files import FEATURE_KEY, YAML_SUFFIXES, normalize_setting_name, read_config, split_setting_name
 from ..validation import unknown_name_message
 from .benchmark_spec import BenchmarkFile
@@ -125,7 +125,7 @@ def to_absolute_recipe(recipe: str | PathLike[str]) -> str:
 @cache
 def _recipe_paths() -> dict[str, Path]:
     """Return each recipe's YAML file by name. A plug-in's recipe lies next to the module of its entry point."""
-    paths = {path.stem: path for path in BUILTIN_RECIPES_FOLDER.glob("*.yaml")}
+    paths = {path.stem: path for path in glob_user_files(BUILTIN_RECIPES_FOLDER, "*.yaml")}
     for point in importlib.metadata.entry_points(group=ENTRY_POINT_GROUP):
         try:
             spec = importlib.util.find_spec(point.module)

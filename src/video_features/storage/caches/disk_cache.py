@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 from ..._utils.signals import signals_blocked
 from ...errors import WriteError, missing_dependency_error
 from ..atomic_write import short_hash, write_file_atomically
+from ..paths.locations import glob_user_files
 
 log = logging.getLogger(__name__)
 
@@ -173,7 +174,7 @@ def code_files(module: str) -> list[Path]:
     package, dot, _ = module.partition(".")
     init = getattr(sys.modules.get(package), "__file__", None) if dot else None
     if init is not None:
-        files.update(Path(init).parent.rglob("*.py"))
+        files.update(glob_user_files(Path(init).parent, "**/*.py"))
     return sorted(files)
 
 

@@ -27,9 +27,10 @@ from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 
 from ..._utils.logs import log_and_ignore
-from ...errors import SettingsError, WriteError
+from ...errors import SettingsError, WriteError, describe_os_error
 from ...messages import Message
 from ..atomic_write import remove_file, remove_stale_temporaries, short_hash, translate_write_errors
+from ..paths.locations import is_system_file
 from .leases import Lease, LeaseHolder, Wait, is_removed, read_lease
 
 log = logging.getLogger(__name__)
@@ -93,7 +94,7 @@ class ClaimManager:
         known = list(self._holders.items())[1:]
         self._holders = {name: lease for name, lease in known if lease and name in names}
         for name in names - self._holders.keys():
-            if name.endswith(".claim") and self._folder / name not in self._held:
+            if name.endswith(".claim") and not is_system_file(name) and self._folder / name not in self._held:
                 self._holders[name] = _read_claim(self._folder / name)
 
     def _check_next_lease(self, names: set[str]) -> set[str]:
@@ -208,7 +209,7 @@ class ClaimManager:
             remove_file(path)
         except OSError as error:
             if error.errno != errno.ESTALE:
-                raise self._explain_failed_takeover(path, error.strerror) from error
+                raise self._explain_failed_takeover(path, describe_os_error(error)) from error
 
     def _explain_failed_takeover(self, path: Path, cause: str | None) -> WriteError:
         return WriteError(

@@ -10,7 +10,7 @@ import urllib.parse
 from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePath, PurePosixPath
 
-from ...errors import one_line_message, redact_location
+from ...errors import describe_os_error, redact_location
 
 Location = Path | str  # a local path, or a remote URL
 URL_PREFIX = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://")
@@ -169,12 +169,21 @@ def is_system_file(path: str | PurePath) -> bool:
     return in_system_folder or name.startswith("._") or name.lower() in SYSTEM_FILES
 
 
+def glob_user_files(folder: Path, pattern: str) -> list[Path]:
+    """Return the sorted matches of a pattern, without OS metadata.
+
+    On exFAT disks, network shares and in archives, macOS keeps the attributes of `NAME` in a file `._NAME`, which has
+    the same suffix.
+    """
+    return sorted(path for path in folder.glob(pattern) if not is_system_file(path.name))
+
+
 def describe_stat_error(path: Path, error: Exception, noun: str = "file") -> str:
     if isinstance(error, FileNotFoundError):
         if NOT_UTF8.search(str(path)):
             return f"no such {noun}: {WRONG_ENCODING_MESSAGE}"
         return "a broken symlink" if path.is_symlink() else f"no such {noun}"
-    return getattr(error, "strerror", None) or one_line_message(error)
+    return describe_os_error(error)
 
 
 def relative_parent(root: Location, location: str) -> str | None:

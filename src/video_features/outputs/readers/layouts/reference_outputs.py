@@ -10,8 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from ...._utils.logs import log_and_ignore
-from ....errors import OutputError, format_exception
+from ....errors import DamagedError, OutputError, format_exception
 from ....results import SCALE_SUFFIX, TEXTS_KEY, Features, LazyArrays
 from ....storage import Storage
 from ....storage.paths.locations import Location, display_location, join_location
@@ -20,7 +19,7 @@ from ...formats import BundleFormat, Format, list_array_formats
 from ...provenance import Provenance
 from ..base import SavedOutput
 from ..caching.cached_folder import CachedFolder
-from .array_files import get_lazy_array, read_array, read_bundle
+from .array_files import get_lazy_array, read_array, read_bundle, translate_read_errors
 
 log = logging.getLogger(__name__)
 
@@ -144,8 +143,11 @@ def _find_bare_bundle(
     if storage.size(name) is None:
         return None
     keys = [paths.feature]  # assumed if the file cannot be read
-    with log_and_ignore(Exception, log, "%s is damaged, or from another program", name):
-        keys = list(read_bundle(storage, name, format))
+    try:
+        with translate_read_errors(storage, name):
+            keys = list(read_bundle(storage, name, format))
+    except DamagedError as error:
+        log.debug("%s is damaged, or from another program: %s", name, error)
     is_native = not set(keys).isdisjoint(NATIVE_ONLY_KEYS)  # only this package writes these keys
     feature_keys = [key for key in keys if key not in (*NATIVE_ONLY_KEYS, TEXTS_KEY) and not key.endswith(SCALE_SUFFIX)]
     files_by_key = dict.fromkeys(feature_keys if is_native else [paths.feature], posixpath.basename(name))
