@@ -21,6 +21,7 @@ from support.chromium import (
     playwright,
     wait_for,
 )
+from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import write_audio
 from support.media.transcripts import dictation
 from support.outputs.viewer_run import HOSTILE, address, run, serving, text_encoder, write_features
@@ -331,10 +332,79 @@ def test_a_video_that_browsers_do_not_play_gets_a_preview(open_page: Any) -> Non
     page.locator(".similarity canvas").click()
     playwright.expect(page.locator("#message")).to_have_text("There is no video to play yet.")
     page.unroute("**/preview")
-    playwright.expect(page.locator(".stage p")).to_contain_text("a transcoded preview, because browsers cannot")
+    playwright.expect(page.locator(".stage p")).to_contain_text("a transcoded preview, because this browser cannot")
     page.locator("video[src]").wait_for()
     page.locator(".similarity canvas").click()
     page.locator(".similarity video[src]").wait_for()
+
+
+def write_av1(path: Path, *, has_audio: bool) -> Path:
+    audio = "-f lavfi -i sine=d=4 -c:a aac" if has_audio else ""
+    ffmpeg("-f lavfi -i testsrc2=s=64x64:r=5:d=4", audio, "-c:v libaom-av1 -cpu-used 8 -pix_fmt yuv420p", path)
+    return path
+
+
+def hide_codec(content: bytes) -> bytes:
+    """Return an AV1 file as a browser without that decoder sees it: a valid MP4 file with an unknown codec."""
+    return content.replace(b"av01", b"none").replace(b"av1C", b"nonC")
+
+
+def serve_without_codec(route: Any) -> None:
+    response = route.fetch()
+    route.fulfill(response=response, body=hide_codec(response.body()))
+
+
+def wait_for_frames(page: Any, video: Any) -> None:
+    wait_for(page, partial(video.evaluate, "video => video.videoWidth && video.readyState >= video.HAVE_CURRENT_DATA"))
+
+
+@pytest.mark.parametrize("has_audio", [False, True])  # with audio, the browser reports no error
+def test_original_that_this_browser_cannot_play_gets_a_preview(has_audio: bool, open_page: Any, tmp_path: Path) -> None:
+    path = write_av1(tmp_path / "a.mp4", has_audio=has_audio)
+    write_features(tmp_path / "out", path, "net", np.eye(8, dtype=np.float32))
+    with serving(tmp_path / "out") as other:
+        page = open_page(f"{other}#/videos/a.mp4?t=2")
+        video = page.locator("video")
+        wait_for_frames(page, video)
+        assert video.get_attribute("src") == "media/0" and page.locator(".stage p").count() == 0
+        page.close()
+
+        page = open_page(other)
+        page.route("**/media/*", serve_without_codec)
+        page.goto(f"{other}#/videos/a.mp4?t=2")
+        playwright.expect(page.locator(".stage p")).to_contain_text("This is a transcoded preview")
+        video = page.locator("video")
+        wait_for_frames(page, video)
+        assert video.evaluate("video => video.currentTime") >= 2
+        assert page.locator("#message").inner_text() == ""
+        page.close()
+
+
+@pytest.mark.sweep
+def test_duplicates_that_this_browser_cannot_play_get_previews(open_page: Any, tmp_path: Path) -> None:
+    for name, has_audio in (("a.mp4", False), ("b.mp4", True)):
+        path = write_av1(tmp_path / name, has_audio=has_audio)
+        write_features(tmp_path / "out", path, "net", np.eye(8, dtype=np.float32))
+    with serving(tmp_path / "out") as other:
+        page = open_page(other)
+        page.route("**/media/*", serve_without_codec)
+        page.get_by_role("link", name="Duplicates", exact=True).click()
+        playwright.expect(page.locator("video[src^=previews]")).to_have_count(2)
+        for video in page.locator("video").all():
+            wait_for_frames(page, video)
+        page.close()
+
+
+@pytest.mark.sweep
+def test_static_export_has_a_preview_of_av1(open_page: Any, tmp_path: Path) -> None:
+    path = write_av1(tmp_path / "a.mp4", has_audio=True)
+    write_features(tmp_path / "out", path, "net", np.eye(8, dtype=np.float32))
+    for _ in range(2):  # the second export recognizes the files of the first
+        exported = export_viewer(tmp_path / "out", tmp_path / "page")
+    assert exported.with_name("video.mp4").read_bytes() == path.read_bytes()
+    exported.with_name("video.mp4").write_bytes(hide_codec(path.read_bytes()))
+    page = open_page(f"{exported.as_uri()}#/videos/a.mp4?t=2")
+    wait_for_frames(page, page.locator("video[src='preview.mp4']"))
 
 
 @pytest.mark.sweep

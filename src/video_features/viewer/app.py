@@ -90,7 +90,11 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
             media_type = get_browser_media_type(video.path)
             if media_type:
                 return FileResponse(video.path, media_type=media_type)
-        job = previews.get_or_start(video.location)
+        return preview_file(request, id)
+
+    def preview_file(request: Request, id: int) -> Response:
+        """Serve the transcoded preview, which a browser also requests if it cannot play the original after all."""
+        job = previews.get_or_start(api.contents.get_video(id).location)
         if not job.is_ready:
             raise MediaError(job.error or "the preview is not ready yet")
         return FileResponse(job.path, media_type="video/mp4")
@@ -131,6 +135,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/api/spans.{format}", spans, methods=["POST"]),
         _route("/api/clips.zip", clips, methods=["POST"]),
         _route("/media/{id:int}", media),
+        _route("/previews/{id:int}", preview_file),
         _route("/frames/{id:int}.jpg", lambda request, id: _jpeg(frame(id, round(_get_seconds(request), 3)))),
         _route("/strips/{id:int}.jpg", lambda request, id: _jpeg(filmstrip(id))),
         _route("/flow/{id:int}.jpg", lambda request, id: _jpeg(render_flow(api.flow_at(id, _get_seconds(request))))),

@@ -18,12 +18,12 @@ from ..messages import Hint, Message
 from ..outputs.readers.guard_inputs import folder_inputs
 from ..results.vectors import SPEECH
 from ..storage import Storage
-from ..storage.paths.locations import display_location
+from ..storage.paths.locations import display_location, is_system_file
 from ..storage.write_guard import GuardedFolder, WriteGuard
 from .folder_contents import FolderContents
 from .payloads import ViewerApi, lanes_payload, video_summary
 from .thumbnails import render_filmstrip
-from .transcoding import get_browser_media_type, write_preview
+from .transcoding import get_browser_media_type, has_universal_codec, write_preview
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +32,8 @@ RESPONSES_FILE = "saved.js"  # the response to every request that the viewer can
 RESPONSES_PREFIX = "window.savedAnswers = "
 RESPONSES_TAG = f'<script src="{RESPONSES_FILE}"></script>'
 PAGE_FILE, STRIP_FILE = "index.html", "strip.jpg"
-MEDIA_FILES = ("video.mp4", "video.webm", STRIP_FILE)
+PREVIEW_FILE = "preview.mp4"  # for the browsers that cannot play the copied original
+MEDIA_FILES = ("video.mp4", "video.webm", PREVIEW_FILE, STRIP_FILE)
 EXPORT_LANE_BINS = 20_000  # high, because there is no server to fetch details from when zooming in
 
 
@@ -54,9 +55,13 @@ def export_viewer(
     video = _find_video(api.contents, name)
     media_type = get_browser_media_type(video.path) if video.path else None  # None unless browsers can play it
     video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"
-    assets = [f"static/{path.name}" for path in sorted(STATIC.iterdir()) if path.is_file() and path.name != PAGE_FILE]
+    needs_fallback = video.path is not None and media_type is not None and not has_universal_codec(video.path)
+    static_files = [path for path in sorted(STATIC.iterdir()) if path.is_file() and not is_system_file(path.name)]
+    assets = [f"static/{path.name}" for path in static_files if path.name != PAGE_FILE]
     target = GuardedFolder(output, "view --output", WriteGuard(folder_inputs(folder), *segments), _is_exported)
     target.check(video_file, STRIP_FILE, PAGE_FILE, RESPONSES_FILE, *assets)
+    if needs_fallback:
+        target.check(PREVIEW_FILE)
 
     details = {**api.video(video.id), "location": escape_unprintable(video.name), "folder": ""}  # hide local paths
     responses = _collect_responses(api, video, details)
@@ -69,6 +74,9 @@ def export_viewer(
     if details["playing"] and _write_video(video, target, video_file, can_copy=media_type is not None):
         responses[f"media/{video.id}"] = video_file
         details["playing"] = "original"
+        if needs_fallback and _write_video(video, target, PREVIEW_FILE, can_copy=False):
+            responses[f"previews/{video.id}"] = PREVIEW_FILE
+            responses[f"api/videos/{video.id}/preview"] = {"share": 1.0, "is_ready": True, "problem": ""}
     else:
         details.update(playing="", problem="The video is not included in this export.")
     for file in MEDIA_FILES:  # files left by an earlier export may show another video
@@ -127,7 +135,7 @@ def _write_video(video: VideoItem, target: GuardedFolder, name: str, *, can_copy
     except OutputError:  # a write error fails the export, unlike an unreadable video
         raise
     except VideoFeaturesError as error:
-        log.warning("The viewer is exported without its video: %s", error)
+        log.warning("The viewer is exported without its %s: %s", "preview" if name == PREVIEW_FILE else "video", error)
         return False
     return True
 
@@ -142,7 +150,7 @@ def _is_exported(storage: Storage, name: str) -> bool:
     if not _is_exported(storage, RESPONSES_FILE):
         return False
     if name in MEDIA_FILES:
-        pattern = rf'"(media/\d+|strips/\d+\.jpg)": "{re.escape(name)}"'  # an entry "URL": "file name"
+        pattern = rf'"(media/\d+|previews/\d+|strips/\d+\.jpg)": "{re.escape(name)}"'  # an entry "URL": "file name"
         return re.search(pattern.encode(), storage.read(RESPONSES_FILE)) is not None
     page = storage.read(PAGE_FILE)
     return RESPONSES_TAG.encode() in page and (name == PAGE_FILE or f'"{name}"'.encode() in page)

@@ -37,7 +37,7 @@ SHUTDOWN_SECONDS = 5  # how long to wait for each thread on exit
 
 
 def get_browser_media_type(path: Path) -> str | None:
-    """Return `video/mp4` or `video/webm` if all common browsers can play the file, or else None.
+    """Return `video/mp4` or `video/webm` if most browsers can play the file, or else None.
 
     The type comes from the content, not the name: serving a video named `a.html` as HTML would run scripts in it.
     """
@@ -58,6 +58,15 @@ def get_browser_media_type(path: Path) -> str | None:
             return f"video/{format}" if is_playable else None
     except (av.FFmpegError, OSError):  # an image folder or a damaged file, which can perhaps still be transcoded
         return None
+
+
+def has_universal_codec(path: Path) -> bool:
+    """Return whether a playable file is H.264. Other codecs may be missing, as AV1 is in Safari on M1 and M2."""
+    try:
+        with av.open(f"file:{path}") as container:
+            return container.streams.video[0].codec.canonical_name == "h264"
+    except (av.FFmpegError, OSError):  # transcoding the file reports the cause
+        return False
 
 
 def write_preview(location: str, path: Path, progress: Callable[[float], object] = lambda fraction: None) -> None:

@@ -56,29 +56,41 @@ class PlayingPair {
     const player = h("video", { controls: true, playsinline: true, preload: "metadata", "aria-label": name, ontimeupdate: () => this.repeat() });
     player.muted = true;
     const caption = h("figcaption", { class: "faint" }, `${role}: `, h("a", { href: videoUrl(name, start) }, name), h("br"), formatRange(start, end));
-    return { id, start, end, player, element: h("figure", {}, player, caption) };
+    const side = { id, start, end, player, isPreview: false, url: null, element: h("figure", {}, player, caption) };
+    onUnplayable(player, () => this.fallBackToPreview(side));
+    return side;
+  }
+
+  /** Replace an original that this browser cannot play, and start both sides again. */
+  fallBackToPreview(side) {
+    if (side.isPreview) return;
+    Object.assign(side, { isPreview: true, url: null });
+    this.show(this.isVisible);
   }
 
   async show(isVisible) {
     this.isVisible = isVisible;
     if (isVisible) await Promise.all(this.sides.map((side) => this.prepare(side).catch((error) => side.player.replaceWith(h("p", { class: "empty" }, error.message)))));
-    for (const { id, start, player } of this.sides) {
-      if (this.isVisible && player.isConnected) player.src = `media/${id}#t=${start}`;
+    for (const { start, player, url } of this.sides) {
+      if (this.isVisible && player.isConnected && url) player.src = `${url}#t=${start}`;
       else player.removeAttribute("src"); // free one of the browser's few connections
       player.autoplay = !matchMedia("(prefers-reduced-motion: reduce)").matches;
       player.load();
     }
   }
 
-  /** Wait until the video is playable. Throws an Error if it never will be. */
-  async prepare({ id }) {
+  /** Wait until the video is playable, and set the side's `url`. Throws an Error if it never will be playable. */
+  async prepare(side) {
+    const { id } = side;
     let found = await fetchJson(`api/videos/${id}`);
-    const needsPreview = found.playing === "preview";
+    const needsPreview = side.isPreview || found.playing === "preview";
     while (needsPreview && this.isVisible && !found.is_ready && !found.problem) {
       await sleep(300);
       found = await fetchJson(`api/videos/${id}/preview`);
     }
     if (found.problem) throw new Error(found.problem);
+    if (!needsPreview) side.url = `media/${id}`;
+    else if (found.is_ready) side.url = `previews/${id}`;
   }
 
   /** The segment that ends first waits for the other. */
