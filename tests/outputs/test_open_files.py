@@ -1,4 +1,4 @@
-"""The limit of open files: collected arrays use none of it, and reaching it is never blamed on a file."""
+"""The limit of open files: reaching it is never blamed on a file."""
 
 from __future__ import annotations
 
@@ -72,6 +72,17 @@ def collect_by_index(names: list[str]) -> list[Any]:
 
 
 @needs_limit
+@pytest.mark.skipif(sys.version_info >= (3, 13), reason="a memory map keeps no file open")
+@pytest.mark.parametrize("format", ["numpy", "safetensors"])
+def test_collecting_too_many_arrays_names_the_limit(format: str) -> None:
+    extract_videos(NUM_VIDEOS, format=format)
+    with allowing_open_files(ENOUGH_FILES), pytest.raises(OutputError, match="`ulimit -n`") as raised:
+        [features.embeddings for features in iter_features("out")]
+    assert not isinstance(raised.value, DamagedError)
+
+
+@needs_limit
+@pytest.mark.skipif(sys.version_info < (3, 13), reason="each memory map keeps a file open")
 @pytest.mark.sample(quick=["numpy", "safetensors"], ci=8)
 @pytest.mark.parametrize("format", FORMATS)
 def test_collects_more_arrays_than_files_may_be_open(format: str) -> None:

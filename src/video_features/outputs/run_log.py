@@ -18,7 +18,7 @@ from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..errors import OutputError, WriteError, format_exception, redact_urls
+from ..errors import OutputError, WriteError, describe_os_error, format_exception, redact_urls
 from ..media.video_spec import Video, create_listed_video
 from ..messages import Message, to_message
 from ..results import Outcome
@@ -205,7 +205,9 @@ class RunLog:
                 log.debug("Leaving out the run %s: %s", name, error.strerror)
                 return None
             except OSError as error:
-                raise OutputError(f"{self._storage.location(name)}: cannot be read ({error.strerror})") from error
+                raise OutputError(
+                    f"{self._storage.location(name)}: cannot be read ({describe_os_error(error)})"
+                ) from error
 
         runs = [run for run in self._storage.map(read, stats) if run is not None]
         runs.sort(key=attrgetter("started_at"), reverse=True)
@@ -223,7 +225,7 @@ class RunLog:
             self._storage.write(probe, bytes(PROBE_BYTES))
             self._storage.remove([probe])
         except WriteError as error:
-            cause = getattr(error.__cause__, "strerror", None) or format_exception(error.__cause__ or error)
+            cause = describe_os_error(error.__cause__ or error)
             raise WriteError(
                 f"{display_location(self._storage.root)}: nothing can be written there any more ({cause}), so the run "
                 "stops; finished outputs are kept, and the same command continues with the rest"

@@ -19,8 +19,8 @@ import numpy.typing as npt
 from ..errors import DamagedError, OutputError, describe_os_error, is_access_error, one_line_message
 from .memory_maps import map_array
 
-# Arrays below this size are copied instead of staying memory-mapped, because Linux allows a process only about 65,000
-# memory maps.
+# Arrays below this size are copied instead of staying memory-mapped, because a process may have only so many memory
+# maps: about 65,000 on Linux, and before Python 3.13 no more than its open files.
 MIN_MAPPED_BYTES = 1 << 23
 MAX_READ_BYTES = 1 << 18  # for a smaller file, reading it is faster than memory-mapping it
 _NPY_HEADER_LOCK = threading.Lock()  # see `load_npy`

@@ -1,25 +1,20 @@
-"""Memory-maps arrays without keeping their files open.
+"""Memory-maps arrays without keeping their files open, which Python allows since 3.13.
 
-A mapping needs no open file, but Python's `mmap` keeps one for each mapping, and so does `np.memmap`. A terminal on
-macOS allows only 256 open files, which is fewer than the videos of most datasets.
+`np.memmap` keeps a file open for each array. A terminal on macOS allows only 256 open files, which is fewer than the
+videos of most datasets.
 """
 
 from __future__ import annotations
 
-import ctypes
 import math
 import mmap
 import os
 import sys
-from collections.abc import Callable
-from functools import cache
 from pathlib import Path
 from typing import IO, Any, Literal
 
 import numpy as np
 import numpy.typing as npt
-
-MAP_FIXED = 0x10  # the same on Linux, macOS and the BSDs; Python does not export it
 
 
 def map_array(
@@ -49,24 +44,6 @@ def map_array(
 def _map_file(descriptor: int, start: int, length: int, *, is_writable: bool) -> mmap.mmap:
     """Map a range of a file. A writable mapping is copy-on-write."""
     access = mmap.ACCESS_COPY if is_writable else mmap.ACCESS_READ
-    if sys.platform == "win32":  # keeps a handle, of which a process may have millions
-        return mmap.mmap(descriptor, length, access=access, offset=start)
-    if sys.version_info >= (3, 13):
+    if sys.version_info >= (3, 13) and sys.platform != "win32":  # Windows allows millions of handles
         return mmap.mmap(descriptor, length, access=access, offset=start, trackfd=False)
-    # Reserve addresses with an anonymous mapping, and map the file over them. Python unmaps them as usual.
-    protection = mmap.PROT_READ | mmap.PROT_WRITE if is_writable else mmap.PROT_READ
-    mapping = mmap.mmap(-1, length, flags=mmap.MAP_PRIVATE, prot=protection)
-    address = np.frombuffer(mapping, np.uint8).ctypes.data
-    sharing = mmap.MAP_PRIVATE if is_writable else mmap.MAP_SHARED
-    if _load_system_mmap()(address, length, protection, sharing | MAP_FIXED, descriptor, start) != address:
-        code = ctypes.get_errno()
-        raise OSError(code, os.strerror(code))
-    return mapping
-
-
-@cache
-def _load_system_mmap() -> Callable[..., int]:
-    function = ctypes.CDLL(None, use_errno=True).mmap
-    function.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_int64]
-    function.restype = ctypes.c_void_p
-    return function
+    return mmap.mmap(descriptor, length, access=access, offset=start)

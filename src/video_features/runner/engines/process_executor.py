@@ -20,7 +20,14 @@ from typing import Any, NamedTuple
 from ..._utils.logs import is_verbose
 from ..._utils.process import available_cpus
 from ..._utils.signals import signals_blocked
-from ...errors import SettingsError, VideoFeaturesError, escape_unprintable, format_exception
+from ...errors import (
+    OPEN_FILES_MESSAGE,
+    SettingsError,
+    VideoFeaturesError,
+    escape_unprintable,
+    format_exception,
+    is_open_files_error,
+)
 from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
@@ -70,6 +77,8 @@ def prepare_worker_processes(config: WorkerConfig) -> None:
     try:
         start_forkserver(on_cpu=config.run.device == "cpu", features=config.features)
     except OSError as error:
+        if is_open_files_error(error):
+            raise SettingsError(f"worker processes cannot be started: {OPEN_FILES_MESSAGE}") from error
         raise SettingsError(
             f"worker processes cannot be started ({error.strerror or error}): the path of the temporary directory "
             "may be too long for a socket, so set TMPDIR to a shorter one"
