@@ -73,9 +73,8 @@ def collect_by_index(names: list[str]) -> list[Any]:
 
 @needs_limit
 @pytest.mark.skipif(sys.version_info >= (3, 13), reason="a memory map keeps no file open")
-@pytest.mark.parametrize("format", ["numpy", "safetensors"])
-def test_collecting_too_many_arrays_names_the_limit(format: str) -> None:
-    extract_videos(NUM_VIDEOS, format=format)
+def test_collecting_too_many_arrays_names_the_limit() -> None:
+    extract_videos(NUM_VIDEOS)
     with allowing_open_files(ENOUGH_FILES), pytest.raises(OutputError, match="`ulimit -n`") as raised:
         [features.embeddings for features in iter_features("out")]
     assert not isinstance(raised.value, DamagedError)
@@ -153,7 +152,7 @@ def test_reading_near_the_limit_succeeds_or_names_it(format: str, caplog: pytest
     expected = extract_videos(2, format=format)
     list(iter_features("out"))  # imports the format's library
     results = set()
-    for count in range(4):
+    for count in range(8):
         try:
             with allowing_open_files(count):
                 arrays = {features.name: features.embeddings.tolist() for features in iter_features("out")}

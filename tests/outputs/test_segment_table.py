@@ -73,6 +73,27 @@ def test_stray_quote_is_refused(second_row, tmp_path):
         read_segment_table(tmp_path / "table.csv")
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        'path,label\n"a.mp4","12 inch\nb.mp4,x\nc.mp4,tv 5"\n',
+        'path,start_seconds,end_seconds,label\n"a, b.mp4",0,1,"\nb.mp4,2,3,"\n',
+        'path,start_seconds,end_seconds,label,note\na.mp4,0,1,x,"open\nb.mp4,0,1,x\nc.mp4,0,1,5 inch"\n',
+        'path,label,note\na.mp4,x,"open\nb.mp4,5 inch"\n',
+    ],
+)
+def test_stray_quote_is_refused_beside_quoted_paths_and_short_rows(text, tmp_path):
+    (tmp_path / "table.csv").write_text(text)
+    with pytest.raises(SettingsError, match="a cell continues"):
+        read_segment_table(tmp_path / "table.csv")
+
+
+def test_column_name_of_several_lines_reads_back(tmp_path):
+    table = SegmentTable([SegmentRow("/a.mp4", 0, 1, {'a "b"\nc': "x", "d": 2})])
+    table.save(tmp_path / "table.csv")
+    assert read_segment_table(tmp_path / "table.csv") == table
+
+
 def test_metadata_of_clips_reads_back(tmp_path):
     video = write_video(tmp_path / "a.mp4", gray_frames(10))
     text = "Playlist\nb.mp4,0,1,c.mp4,0,1,2,3,Bye"

@@ -13,6 +13,24 @@ from video_features import Video, status
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
+MODEL = """
+from video_features.models.base import VideoModel
+from video_features.settings import VideoModelSettings, setting
+
+class Mine(VideoModel):
+    name = "mine"
+
+    class Settings(VideoModelSettings):
+        top: int | None = setting(5, "A limit, or null.")
+        center: bool = setting(True, "A flag that is on by default.")
+
+    def read(self, video):
+        return None
+
+    def compute(self, model, inputs):
+        return [1.0]
+"""
+
 
 @pytest.fixture(autouse=True)
 def video(tmp_path, monkeypatch):
@@ -70,15 +88,20 @@ def test_status_that_was_pickled_without_the_names_is_printed():
         ("colour --box 0,0,8,8", "colour", "set --box 0,0,8,8"),
         ("colour --every 0.5s", "colour", "set --every 0.5s"),
         ("colour --per video", "colour", "set --per video"),
+        ("colour,channel", "colour,channel --fps 2", "remove --fps"),
+        ("colour", "colour --normalize", "remove --normalize"),
+        ("mine.py --top null --no-center", "mine.py", "set --no-center and set --top null"),
+        ("mine.py", "mine.py --top 3", "remove --top"),
         ("colour,channel --colour.fps 2", "colour,channel", "set --colour.fps 2"),
     ],
 )
 def test_conflict_first_offers_the_settings_that_resume(first, second, advice):
+    Path("mine.py").write_text(MODEL)
     check_line(f"extract {first} v -o out")
     assert f"); {advice} to resume, or " in check_line(f"extract {second} v -o out", 1)
     for step in advice.split(" and "):
         verb, option = step.split(" ", 1)
-        second = f"{second} {option}" if verb == "set" else re.sub(rf"{option} \S+", "", second)
+        second = f"{second} {option}" if verb == "set" else re.sub(rf"{option}( \d+)?", "", second)
     assert check_line(f"extract {second} v -o out").count("skipped: ") >= 1
 
 

@@ -13,6 +13,7 @@ import open_clip
 import pytest
 import timm
 import torch
+import torchvision
 from huggingface_hub.errors import LocalEntryNotFoundError
 from open_clip.push_to_hf_hub import save_for_hf as save_open_clip_folder
 from timm.models._hub import save_for_hf as save_timm_folder
@@ -281,6 +282,12 @@ def test_warning_about_tensors_that_timm_skips(level, caplog):
     load("timm", model=name, weights="last.pt", model_kwargs={"dims": dims, "depths": [1, 1, 1, 1]})
     (warning,) = list_warnings(caplog)
     assert "does not use 10 of its tensors, such as stages.2.blocks.1." in warning
+
+
+def test_tensors_that_timm_renames_are_not_reported(caplog):
+    torch.save(torchvision.models.regnet_y_400mf().state_dict(), "last.pt")
+    load("timm", model="regnety_004.tv2_in1k", weights="last.pt")
+    assert list_warnings(caplog) == []
 
 
 def test_argument_that_older_timm_ignores():

@@ -444,6 +444,15 @@ def test_checkpoint_that_came_with_the_outputs_is_not_loaded(open_model, folder,
     assert "foreign" not in Path("received").read_text()
 
 
+def test_checkpoint_is_not_loaded_through_a_renamed_or_linked_subfolder(open_model):
+    extract(open_model, weights="out/foreign.bin")
+    Path("out/colors").rename("out/renamed")
+    Path("link").symlink_to("out/renamed", target_is_directory=True)
+    for folder in ("out/renamed", "link"):
+        vf.search(folder, "red", feature=open_model, key="embedding")
+        assert "foreign" not in Path("received").read_text()
+
+
 def test_checkpoint_beside_the_output_folder_is_loaded(open_model):
     Path("out/foreign.bin").rename("tuned.bin")
     extract(open_model, weights="tuned.bin")

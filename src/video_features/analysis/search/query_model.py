@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import os
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path, PurePosixPath
@@ -19,6 +21,7 @@ from ...outputs.code_versions import CodeVersions, find_differences, get_code_se
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, get_recorded_settings
 from ...outputs.readers.base import SavedOutput
+from ...outputs.run_log import RUNS_FOLDER
 from ...results.vectors import SHOTS, SPEECH
 from ...settings.parsing import get_setting_names
 from ...settings.shared import Group, is_shared, list_settings
@@ -105,7 +108,7 @@ class QueryModel:
         path = Path(checkpoint).expanduser().resolve()
         if not path.exists():
             return False
-        folders = [self.root, _find_output_root(output)]  # the user may have searched only the model's subfolder
+        folders = [self.root, *_iter_output_roots(output)]  # the user may have searched only the model's subfolder
         is_in_folder = any(isinstance(folder, Path) and path.is_relative_to(folder.resolve()) for folder in folders)
         return is_in_folder or path.suffix == ".py" or any(path.rglob("*.py"))
 
@@ -153,16 +156,17 @@ def open_query_model(feature: FeatureInput | None, folder: str | PathLike[str]) 
     return str(name), QueryModel(name, root, version=(name.load_family(), name.digest))
 
 
-def _find_output_root(output: SavedOutput) -> Path | None:
-    """Return the local folder that was given to `extract -o`: `out` for `out/FEATURE/MODEL/day1/a.npy`."""
+def _iter_output_roots(output: SavedOutput) -> Iterator[Path]:
+    """Yield the local folder that was given to `extract -o`, as found by its log and by the names of its subfolders."""
     file = output.files[0]
     if not isinstance(file, Path):
-        return None
+        return
     model_folder = PurePosixPath(get_model_folder(output.metadata.provenance)).parts
-    for folder in absolute_path(file).parents:
-        if folder.parts[-len(model_folder) :] == model_folder:
-            return Path(*folder.parts[: -len(model_folder)])
-    return None
+    depth = len(model_folder)
+    for folder in (absolute_path(file.parent), file.parent.resolve()):
+        folders = [folder, *folder.parents]  # only the nearest match counts
+        yield from [parent for parent in folders if os.path.isdir(parent / RUNS_FOLDER)][:1]  # noqa: PTH112
+        yield from [Path(*parent.parts[:-depth]) for parent in folders if parent.parts[-depth:] == model_folder][:1]
 
 
 def _is_data(settings_class: type, name: str, value: object) -> bool:

@@ -20,7 +20,8 @@ from ..._utils.csv_parser import MAX_CELL_CHARACTERS, load_csv_parser
 from ..._utils.logs import log_and_ignore
 from ...errors import MAX_REPR_CHARACTERS, SettingsError, missing_extra_message, one_line_message, short_repr, shorten
 from ...messages import Message
-from ...outputs.segments.csv import is_escaped
+from ...outputs.segments import SEGMENT_COLUMNS
+from ...outputs.segments.csv import QUOTED_RANGE, is_escaped
 from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
 from ...storage.text_files import read_text_file
 from .cells import (
@@ -28,6 +29,7 @@ from .cells import (
     TableRow,
     TextCell,
     cell_text,
+    cell_value,
     has_media_suffix,
     looks_like_path,
     path_exists,
@@ -257,6 +259,8 @@ class _TextFormatDetector:
         if text.startswith("#") and not looks_like_path(text):
             self._remember_comment(number, line)
             return None
+        if text.startswith('"path","start_seconds","end_seconds",'):  # our writers' header, if a name has several lines
+            line = _complete_record(line, following)
         header = self._find_header(line.strip(" \r\n"))  # a leading tab marks an unnamed column
         if header is None:
             return self._try_first_row(number, line, following)
@@ -326,6 +330,17 @@ class _TextFormatDetector:
 
     def _read_as_list(self, lines: NumberedLines) -> Iterator[TableRow]:
         return _read_list_rows(chain(self._preamble, lines), self._is_name)
+
+
+def _complete_record(line: str, following: NumberedLines) -> str:
+    """Append the next lines to a line of CSV, until its quotes are closed."""
+    lines = [line]
+    num_quotes = line.count('"')
+    while num_quotes % 2 == 1 and len(lines) < MAX_PREAMBLE_LINES:
+        _, text = next(following, (0, ""))
+        lines.append(text)
+        num_quotes += text.count('"')
+    return "".join(lines)
 
 
 def _check_is_text(line: str) -> None:
@@ -508,7 +523,7 @@ def _read_csv_rows(
         if _is_comment(record.cells, is_first_column_text) and not is_name(record.cells[0]):
             continue
         # In a row that is still as our writer left it, a CR belongs to the text.
-        is_as_written = record.starts_with_quote and record.ends_with_bare_lf
+        is_as_written = record.has_quoted_range and record.ends_with_bare_lf
         if record.last_line > record.first_line and not is_as_written:
             record = record._replace(cells=_normalize_line_breaks(record.cells, names))
         _check_record(record, names, separator, strict=strict)
@@ -565,7 +580,7 @@ class _CsvRecord(NamedTuple):
     cells: list[str]
     first_line: int
     last_line: int  # a quoted cell may span several lines
-    starts_with_quote: bool
+    has_quoted_range: bool  # as our writers mark a row that has a text of several lines
     ends_with_bare_lf: bool  # as opposed to CR LF, CR, or the end of the file
 
 
@@ -574,14 +589,14 @@ def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *
     parser = load_csv_parser()
     number = first_number
     num_characters = 0  # of the current record
-    starts_with_quote = False
+    has_quoted_range = False
     latest_text = ""
 
     def iter_lines() -> Iterator[str]:
-        nonlocal num_characters, starts_with_quote, latest_text
+        nonlocal num_characters, has_quoted_range, latest_text
         for text in texts:
             if not num_characters:
-                starts_with_quote = text.startswith('"')
+                has_quoted_range = QUOTED_RANGE.match(text) is not None
             num_characters += len(text)
             if num_characters > MAX_CELL_CHARACTERS:
                 raise SettingsError(
@@ -598,7 +613,7 @@ def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *
             next_number = first_number + reader.line_num
             if "".join(cells).strip():
                 ends_with_bare_lf = latest_text.endswith("\n") and not latest_text.endswith("\r\n")
-                yield _CsvRecord(cells, number, next_number - 1, starts_with_quote, ends_with_bare_lf)
+                yield _CsvRecord(cells, number, next_number - 1, has_quoted_range, ends_with_bare_lf)
             number = next_number
     except parser.Error as error:
         raise SettingsError(f"line {number}: invalid CSV ({error}); double any quotes inside cells") from None
@@ -619,14 +634,12 @@ def _check_record(record: _CsvRecord, names: list[str], separator: str, *, stric
     cells, first_line, last_line = record.cells, record.first_line, record.last_line
     for position, (cell, name) in enumerate(zip(cells, chain(names, repeat("")), strict=False)):
         has_line_break = "\n" in cell or "\r" in cell
-        # A program that quotes the row's first cell, as our writers do, also doubles the quotes inside a text.
-        is_trusted = record.starts_with_quote and position > 0
-        if not has_line_break or not cell.strip() or is_trusted:
+        if not has_line_break or not cell.strip() or record.has_quoted_range:
             continue
-        # If the record has all its cells, a swallowed row has reached this column. A shorter line is part of a text.
-        is_text = column_role(name) not in PATH_ROLES and len(cells) == len(names)
-        min_cells = position + 1 if is_text else 1
-        if _contains_rows(cell, separator, min_cells) and not _is_one_path(cell, name, names, separator):
+        is_text = column_role(name) not in PATH_ROLES and position > 0 and len(cells) == len(names)
+        if is_text and not any(_resembles_row(line, names, separator) for line in cell.splitlines()[1:]):
+            continue
+        if _contains_rows(cell, separator) and not _is_one_path(cell, name, names, separator):
             problem = f"line {first_line}: a cell continues to line {last_line}; double any quotes inside cells"
             if strict:
                 raise SettingsError(problem)
@@ -656,13 +669,21 @@ def _is_one_path(cell: str, column: str, names: list[str], separator: str) -> bo
     return not (has_several_names or may_have_rows) or path_exists(cell)
 
 
-def _contains_rows(cell: str, separator: str, min_cells: int) -> bool:
-    """Return whether a stray quote has made the following rows, of at least `min_cells` cells, part of a cell."""
-    continued = re.sub(r"\r\n?", "\n", cell).partition("\n")[2]
-    if separator == "\t" and separator in continued:
+def _resembles_row(line: str, names: list[str], separator: str) -> bool:
+    """Return whether a line has several cells. In a segment table, a row also has a time or an empty cell."""
+    cells = line.split(separator)
+    if len(cells) < 2:
+        return False
+    if tuple(names[: len(SEGMENT_COLUMNS)]) != SEGMENT_COLUMNS:
         return True
-    rows = [line.split(separator) for line in continued.split("\n")]
-    return any(len(row) >= min_cells for row in rows) and any(map(has_media_suffix, chain.from_iterable(rows)))
+    return any(not cell_value(cell) or try_parse_time(cell) is not None for cell in cells[1:])
+
+
+def _contains_rows(cell: str, separator: str) -> bool:
+    """Return whether a stray quote has made the following rows part of a cell."""
+    continued = re.sub(r"\r\n?", "\n", cell).partition("\n")[2]
+    cells = re.split(f"[{separator}\n]", continued)
+    return (separator == "\t" and separator in continued) or any(map(has_media_suffix, cells))
 
 
 def _read_json_rows(lines: NumberedLines, path_column: str | None) -> Iterator[TableRow]:

@@ -277,7 +277,8 @@ class _CheckpointLoader:
         create_model = partial(_create_model, self._name, kwargs, pretrained=True, pretrained_cfg_overlay=overlay)
         with _LoadRecorder() as recorder, _hide_unexpected_keys():
             model = build_without_init(create_model)
-        model.pretrained_cfg.pop("state_dict", None)  # do not keep a second copy of the weights alive
+        # timm has loaded its own copy of `state`. Do not keep that copy alive.
+        timm_state = model.pretrained_cfg.pop("state_dict", state)
         loaded = model.state_dict(keep_vars=True)
         missing = [key for key, tensor in loaded.items() if id(tensor) not in recorder.targets]
         if not all(is_within(key, classifier) for key in missing):
@@ -285,7 +286,9 @@ class _CheckpointLoader:
         if missing:
             check_classifier_unused(self._path, classifier, f"missing: {missing[0]}")
         check_finite(model.state_dict(), self._path)
-        unused = tuple(key for key in _list_unused_tensors(model, state, recorder) if not is_within(key, classifier))
+        unused = tuple(
+            key for key in _list_unused_tensors(model, timm_state, recorder) if not is_within(key, classifier)
+        )
         return _LoadResult(model, is_resampled=recorder.has_resampled(state, loaded), unused=unused)
 
     def suggest_kwargs(self, model: Any, kwargs: Kwargs) -> list[Hint]:

@@ -13,13 +13,14 @@ import io
 import json
 import math
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import IO, Any
 
-from ._row import Header, SegmentRow, is_missing, parse_cell
+from ._row import SEGMENT_COLUMNS, Header, SegmentRow, is_missing, parse_cell
 
 # Up to this frame rate, a frame's timestamp still identifies the frame after it is rounded down to milliseconds.
 MAX_MILLISECOND_FPS = 250
+QUOTED_RANGE = re.compile(r'("(?:[^"]|"")*",){3}')  # see `format_csv_row`
 FORMULA = re.compile(r"'*[=+\-@\s].*", re.DOTALL)  # leading whitespace may be trimmed
 NUMERIC = r"[$€£(.]*\d[\d\s.,:/%)-]*(e[+-]?\d+|[ap]m)?"
 MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
@@ -36,7 +37,7 @@ ACTIVE_FORMULA = re.compile(rf"\s*([=@].*|[+-]({CALL_OR_LINK}|{ARITHMETIC}))", r
 def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     """Write a segment table as CSV. Text that looks like a number is escaped, except in column names, paths and IDs."""
     text = io.TextIOWrapper(file, "utf-8", "surrogateescape", newline="")  # file names need not be UTF-8
-    text.write(format_csv_row(_format_cell(name, is_name=True) for name in header.types) + "\n")
+    text.write(format_csv_row([_format_cell(name, is_name=True) for name in header.types]) + "\n")
     for row in rows:
         # The first three items are the path and the times.
         (_, path), (_, start), (_, end), *cells = header.to_dict(row).items()
@@ -50,20 +51,23 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     text.detach()  # flush, and leave `file` open
 
 
-def format_csv_row(cells: Iterable[Any]) -> str:
-    """Return a row of CSV without a line ending.
+def format_csv_row(cells: Sequence[Any]) -> str:
+    """Return a row that starts with a path and two times as CSV, without a line ending.
 
-    If a text has several lines, the first cell is quoted too. Our reader then knows that a line which resembles a row
-    belongs to the text, and was not swallowed by a stray quote.
+    If a text has several lines, the path and the times are quoted too, which nobody does by hand. Our reader then knows
+    that a line which resembles a row belongs to the text, and was not swallowed by a stray quote.
     """
+    head, others = cells[: len(SEGMENT_COLUMNS)], cells[len(SEGMENT_COLUMNS) :]
+    if any(isinstance(cell, str) and ("\n" in cell or "\r" in cell) for cell in others):
+        return f"{_join_cells(head, quotes_all=True)},{_join_cells(others)}"
+    return _join_cells(cells)
+
+
+def _join_cells(cells: Sequence[Any], *, quotes_all: bool = False) -> str:
     text = io.StringIO()
     # Older Python versions quote a cell with a line break only if that character is in the `lineterminator`.
-    csv.writer(text, lineterminator="\r\n").writerow(cells)
-    row = text.getvalue().removesuffix("\r\n")
-    if ("\n" in row or "\r" in row) and not row.startswith('"'):
-        first, others = row.split(",", 1)
-        return f'"{first}",{others}'
-    return row
+    csv.writer(text, lineterminator="\r\n", quoting=csv.QUOTE_ALL if quotes_all else csv.QUOTE_MINIMAL).writerow(cells)
+    return text.getvalue().removesuffix("\r\n")
 
 
 def is_escaped(cell: str) -> bool:

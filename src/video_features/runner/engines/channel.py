@@ -23,6 +23,7 @@ from typing import Any
 
 from ..._utils.logs import PACKAGE, get_record_message, route_hub_logs
 from ..._utils.message_queue import MessageQueue
+from ..._utils.process import on_fork
 from ...messages import LOGGED_BY_PARENT
 
 LOG_HISTORY_SIZE = 1000  # how many recent log messages are checked for repeats
@@ -156,6 +157,7 @@ class WorkerChannel(_Sender):
     def forward_logs(self) -> None:
         """Send this process's log messages to the parent."""
         logging.getLogger().handlers = [LogForwarder(self.send)]
+        on_fork(in_child=logging.getLogger().handlers.clear)  # a forked child has no channel, and prints its warnings
         route_hub_logs()
 
     def receive(self, timeout: float | None = None) -> Any:

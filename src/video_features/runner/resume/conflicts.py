@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import re
+from dataclasses import fields
 from datetime import datetime, timezone
 from enum import Enum, auto
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from ...errors import redact_location
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
@@ -17,6 +18,7 @@ from ...outputs.code_versions import get_code_settings, is_same_code, list_equiv
 from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
+from ...settings import FeatureSettings
 from ...settings.column_map import NO_ID_HINT
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.spellings import StoredSpellings, fold_name
@@ -32,6 +34,13 @@ ASSUME_UNCHANGED_HINT = Hint(
 CONFLICT_HINTS = either("choose another output folder", OVERWRITE_HINT)
 SEED_HINT = "if a layer has random weights, such as an unused head, call torch.manual_seed before building the model"
 RECOMPUTE_HINT = Hint("in any case, recompute once, in another output folder or with {overwrite}", overwrite=True)
+
+
+class RequestedSettings(NamedTuple):
+    """The settings that the user asked for. `prefix` is "clip." in a run of several features, and otherwise ""."""
+
+    settings: FeatureSettings
+    prefix: str
 
 
 class SourceMatch(Enum):
@@ -134,11 +143,11 @@ def describe_settings_conflict(
     source: SourceMetadata,
     *,
     overwrite: bool = False,
-    option_prefix: str | None = None,
+    requested: RequestedSettings | None = None,
 ) -> str | None:
     """Return an error message if an output has other settings or weights than a run.
 
-    With an `option_prefix`, which is "" or "clip." in a run of several features, it suggests the saved settings.
+    With `requested`, the message says how to change these settings in order to resume.
     """
     old, new = _align_settings(stored.provenance, provenance, overwrite=overwrite)
     if source.fps is not None:  # set only for sources without their own frame rate, such as images
@@ -178,8 +187,8 @@ def describe_settings_conflict(
         return Message("was extracted with {} ({})", OTHER_WEIGHTS, changed_model_parts, hints=hints)
     if changed_model_parts:
         changes.append(changed_model_parts)
-    elif option_prefix is not None:
-        resume_hint = _suggest_saved_settings(old, new, option_prefix)
+    elif requested is not None:
+        resume_hint = _suggest_saved_settings(old, new, requested)
         if resume_hint is not None:
             hints[0] = either(resume_hint, *CONFLICT_HINTS)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
@@ -272,21 +281,29 @@ def _list_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list[str
     return changed
 
 
-def _suggest_saved_settings(old: dict[str, Any], new: dict[str, Any], prefix: str) -> Hint | None:
+def _suggest_saved_settings(old: dict[str, Any], new: dict[str, Any], requested: RequestedSettings) -> Hint | None:
     """Return `set --fps 2 to resume`, or None if the metadata does not say what to type, as for other weights."""
-    steps = []
+    declared = {field.name: field for field in fields(requested.settings)}
+    to_set: list[Setting] = []
+    to_remove: list[Setting] = []
     for key in _list_changed_settings(old, new):
         value = old.get(key)
-        if key in ("weights", "configuration") or not key.isidentifier() or not _can_be_typed(value):
+        if key == "source_fps" and value is not None:  # a setting of the run
+            to_set.append(Setting(key, value))
+            continue
+        if key == "weights" or key not in declared or not _can_be_typed(value):
             return None
-        name = key if key == "source_fps" else prefix + key  # a setting of the run
-        if value is None:
-            steps.append(Message("remove {}", Setting(name)))
-        elif value is False:  # only a flag that is on by default has a `--no-` form
-            steps.append(Message("turn off {}", Setting(name)))
-        else:
-            steps.append(Message("set {}", Setting(name, value)))
-    return Hint("{} to resume", join_messages(" and ", steps))
+        field = declared[key]
+        if value is None and not field.metadata["is_recorded_by_default"]:
+            value = field.default
+        is_given = getattr(requested.settings, key) != field.default  # otherwise another setting may imply it
+        if value != field.default:
+            to_set.append(Setting(requested.prefix + key, "null" if value is None else value))
+        elif is_given:
+            to_remove.append(Setting(key))
+    steps = [Message("set {}", setting) for setting in to_set]
+    steps += [Message("remove {}", setting) for setting in to_remove]
+    return Hint("{} to resume", join_messages(" and ", steps)) if steps else None
 
 
 def _can_be_typed(value: Any) -> bool:

@@ -79,6 +79,7 @@ from ..run_context import RunContext
 from .bare_arrays import find_array_mismatch, find_unverifiable_setting
 from .conflicts import (
     CONFLICT_HINTS,
+    RequestedSettings,
     SourceMatch,
     compare_sources,
     describe_settings_conflict,
@@ -222,13 +223,13 @@ class UpdateDecider:
                 fingerprints=self.fingerprints,
                 cells=add_file_cells(task.video.columns, task.fingerprint.identity),
                 has_id=task.video.id is not None and not task.video.is_in_memory,
-                option_prefix=self._get_option_prefix(extractor),
+                requested=self._get_requested(extractor),
             )
         return Decision(task, actions)
 
-    def _get_option_prefix(self, extractor: Extractor) -> str:
-        """Return the prefix with which a setting applies to this extractor, and to no other of the run."""
-        return f"{extractor.name}." if len(self.context.extractors) > 1 else ""
+    def _get_requested(self, extractor: Extractor) -> RequestedSettings:
+        prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
+        return RequestedSettings(extractor.requested_settings or extractor.settings, prefix)
 
     def avoid_taken_name(self, decision: Decision) -> Decision:
         """The second step of `decide`: if the output name belongs to another video, try the task's other names."""
@@ -278,8 +279,8 @@ class UpdateDecider:
                 stored = self.verifying_sink.find(name, provenance, extractor.extras)
                 if stored is None or not self._is_same_input(stored.metadata.source, task):
                     continue
-                prefix = self._get_option_prefix(extractor)
-                conflict = describe_settings_conflict(stored.metadata, provenance, current, option_prefix=prefix)
+                requested = self._get_requested(extractor)
+                conflict = describe_settings_conflict(stored.metadata, provenance, current, requested=requested)
                 if conflict:
                     # Renaming a video must not hide a settings conflict that it would have had under its old name.
                     if task.former_paths and not self.context.run.overwrite:
@@ -375,7 +376,7 @@ def decide_by_name(
     fingerprints: LegacyFingerprints | None = None,
     cells: Mapping[str, Any] | None = None,
     has_id: bool = False,
-    option_prefix: str | None = None,
+    requested: RequestedSettings | None = None,
 ) -> Action:
     """Choose an action by comparing the output saved under `name` with what a run would write there.
 
@@ -393,7 +394,7 @@ def decide_by_name(
         cells: The values in the video's table row, from `add_file_cells`. By default, `source.columns` is compared, if
             it is set.
         has_id: Whether `name` is the video's ID, which changes the hints of a conflict.
-        option_prefix: See `describe_settings_conflict`.
+        requested: See `describe_settings_conflict`.
     """
     wanted = _WantedOutput(
         sink=sink,
@@ -407,7 +408,7 @@ def decide_by_name(
         fingerprints=fingerprints,
         cells=cells,
         has_id=has_id,
-        option_prefix=option_prefix,
+        requested=requested,
     )
     try:
         return _update_if_unlinked(wanted.decide(), provenance)
@@ -430,7 +431,7 @@ class _WantedOutput:
     fingerprints: LegacyFingerprints | None
     cells: Mapping[str, Any] | None
     has_id: bool
-    option_prefix: str | None
+    requested: RequestedSettings | None
 
     def decide(self) -> Action:
         """Look up what is stored under the output's name. Raises OutputError if the sink cannot be read."""
@@ -474,7 +475,7 @@ class _WantedOutput:
                 self.provenance,
                 self.source,
                 overwrite=self.overwrite,
-                option_prefix=self.option_prefix,
+                requested=self.requested,
             )
         if conflict is None:
             conflict = _describe_column_conflict(saved, self.source, self.cells)
