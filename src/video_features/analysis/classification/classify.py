@@ -15,6 +15,7 @@ import numpy as np
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...messages import Hint, Message, either, to_message
+from ...outputs.comparability import check_same_embedding_space
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
@@ -25,7 +26,6 @@ from ...settings import unknown_name_message
 from ...settings.validation import check_number
 from ...storage.paths.locations import display_location
 from ...storage.write_guard import WriteGuard
-from ..duplicates.comparability import check_same_embedding_space
 from ..progress import with_progress_bar
 from .base import Method
 from .classification import (
@@ -288,9 +288,12 @@ def _train(
             "only held-out videos have features",
             hints=[either("extract those in train/CLASS", Hint("give {classifier}"))],
         )
+    warnings = list(labels.split_warnings)
+    for feature_set in feature_sets.values():
+        warnings += check_same_embedding_space(feature_set.videos, labels.index.name)
     all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
     usable = _select_usable(all_samples, labels.warnings)
-    warnings = [*labels.split_warnings, *_iter_sample_caveats(all_samples, usable)]
+    warnings += _iter_sample_caveats(all_samples, usable)
 
     test_samples: dict[str, Samples] = {}
     group_folds: dict[str, int] = {}
@@ -407,7 +410,6 @@ def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Ite
         valid_keys = list(dict.fromkeys(chain(*keys.values(), *layers.values())))
         _check_choice("key", key, valid_keys)
     for name, feature_set in feature_sets.items():
-        check_same_embedding_space(feature_set)
         if key is not None and key in layers[name]:
             yield f"{name} {key}", feature_set, key
         for array_key in keys[name]:

@@ -17,6 +17,7 @@ from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
 from ...messages import Message, Setting
+from ...outputs.comparability import check_same_embedding_space
 from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key, get_single_feature_set
@@ -28,7 +29,7 @@ from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
 from ...storage.paths.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from ...storage.write_guard import WriteGuard
-from .comparability import check_comparable_sets, check_same_embedding_space
+from .comparability import check_comparable_sets
 from .duplicate_pairs import REPORT_FORMATS, Duplicates, Pair, Sample, open_report_folder, write_report
 from .embedding_store import StoredVideo, compute_blank_embeddings, split_into_shots, store_embeddings
 from .matching import CrossSetMatcher, DuplicateMatcher, Match
@@ -136,11 +137,12 @@ def find_duplicates_in(
     progress: bool = False,
 ) -> Duplicates:
     """Like `find_duplicates`, for outputs that are already listed. The warnings are returned, but not logged."""
-    check_same_embedding_space(feature_set)
+    warnings = check_same_embedding_space(feature_set.videos, display_location(feature_set.root))
     is_default_key = key is None
     key = feature_set.resolve_key(key)
     against_videos = against.videos if against else ()
-    warnings = check_comparable_sets(feature_set, against, key) if against else []
+    if against:
+        warnings += check_comparable_sets(feature_set, against, key)
     if is_default_key:
         warnings += describe_default_key(feature_set.videos[0].metadata.shapes, key)
     ranks = _rank_by_folder(feature_set.videos, prefer)  # decides which of two copies is kept

@@ -11,6 +11,7 @@ from statistics import median
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, either
 from ...outputs.code_versions import find_differences
+from ...outputs.comparability import changes_embedding_space
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key
@@ -151,6 +152,8 @@ def _select_comparable_settings(first: Provenance, other: Provenance, all_names:
         return ["feature"]
     if first.weights and other.weights:
         return all_names
+    if first.code and other.code:  # a user's model without weights; `_iter_remarks` says what is not compared
+        return ["key", *filter(changes_embedding_space, all_names)]
     # An output has no metadata, so only its file and folder names are known.
     paths_differ = OutputPaths.for_video("", first) != OutputPaths.for_video("", other)
     if first.model_name and other.model_name and paths_differ:

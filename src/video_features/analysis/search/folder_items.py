@@ -14,6 +14,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import OutputError
 from ...media.sources.source_paths import source_exists
 from ...media.timeline.segments import Segment
+from ...outputs.comparability import changes_embedding_space
 from ...outputs.provenance import OutputMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
@@ -23,7 +24,6 @@ from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title, name_model
 from ...results.time_ranges import starts_with_frame
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
-from ...settings.shared import Group, list_settings
 from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import is_remote
 from ..classification.layer_keys import get_array_key, list_layers, select_array
@@ -52,15 +52,13 @@ class EmbeddingSpace:
         metadata = output.metadata
         provenance = metadata.provenance
         dim = get_vector_dim(metadata.shapes[get_array_key(output, searched_key)])
-        settings = [provenance.settings.get(name) for name in ("model_name", *list_settings(Group.LAYERS))]
-        if "model_kwargs" in provenance.settings:
-            settings.append(provenance.settings["model_kwargs"])
-        weight_hashes = provenance.get_compared_weights()
+        compared = provenance.get_compared_settings()
+        settings = {name: value for name, value in compared.items() if changes_embedding_space(name)}
         shapes: list[object] = [shape[1:] for shape in metadata.shapes.values()]
         if metadata.is_from_own_model:  # the other axes may differ between videos, and are averaged
             shapes = [searched_key, dim]
         # Embeddings can be compared only if their spaces have the same key.
-        space_key = json.dumps([provenance.feature, settings, weight_hashes, shapes], sort_keys=True)
+        space_key = json.dumps([provenance.feature, settings, shapes], sort_keys=True)
         is_searchable = dim > 0 and has_vector_shapes(metadata.shapes, provenance.settings)
         is_first_array = searched_key == next(iter(metadata.shapes))
         return cls(space_key, dim, is_searchable, "" if is_first_array else searched_key)
@@ -337,6 +335,10 @@ class SpaceItems:
     @property
     def first(self) -> FeatureItem:
         return self.items.get(self.positions[0])
+
+    @property
+    def outputs(self) -> list[SavedOutput]:
+        return [self.items.index.listing.outputs[position] for position in self.positions]
 
 
 def list_keys(output: SavedOutput) -> list[str]:

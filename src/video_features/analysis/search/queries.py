@@ -43,6 +43,8 @@ from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, shell_quote, to_message
 from ...models.registry import family, names
+from ...outputs.code_versions import find_differences
+from ...outputs.comparability import check_same_embedding_space
 from ...outputs.readers.feature_set import VARYING_SHAPES_HINT, describe_default_key, report_averaged_layers
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
@@ -161,6 +163,8 @@ def select_embeddings(
         usable_groups = [group for group in usable_groups if not _uses_embed_texts(group.first)] or usable_groups
     if len(usable_groups) == 1:
         items.index.warn_about_other_settings([usable_groups[0].first.model])
+        for warning in check_same_embedding_space(usable_groups[0].outputs, items.index.name):
+            log.warning("%s", warning)
         _report_searched_array(usable_groups[0].first, is_default=items.key is None)
         return usable_groups[0]
     if not usable_groups:
@@ -221,7 +225,10 @@ def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems], model: 
         shapes = " and ".join(f"{item.output.metadata.shapes} for {item.output.name}" for item in (first, second))
         return SettingsError(f"{folder}: the shapes of {models[0]} differ, {shapes}", hints=[VARYING_SHAPES_HINT])
     folders = " or ".join(display_location(split_location(space.first.output.files[0])[0]) for space in spaces)
-    return SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
+    differences = find_differences(first.output.metadata.provenance, second.output.metadata.provenance)
+    details = ", ".join(f"{name}: {one} and {other}" for name, (one, other) in differences.items())
+    cause = f"{folder} has {models[0]} with different weights or settings ({details})"
+    return SettingsError(cause, hints=[f"search one of {folders}"])
 
 
 @lru_cache(maxsize=256)

@@ -14,10 +14,10 @@ from ...messages import Hint, to_message
 from ...results import Features, Outcome
 from ...results.selectors import matches_selector, name_model, name_models
 from ...results.stacked_features import StackBuilder, StackedFeatures, StackedVideo
-from ...results.vectors import SHOTS, SPEECH, has_vector_shapes
+from ...results.vectors import has_vector_shapes
 from ...settings import unknown_name_message
-from ...settings.shared import Group, get_group
 from ..code_versions import find_differences
+from ..comparability import may_change_embedding_space
 from ..provenance import Provenance
 from .base import SavedOutput, choose_vector_key
 from .feature_set import describe_default_key, get_single_feature_set
@@ -27,8 +27,6 @@ from .videos.name_origins import find_given_id
 log = logging.getLogger(__name__)
 
 MAX_NAMED_FAILURES = 3  # in the warning
-# Except for `normalize`, the other shared settings only choose and decode the model's inputs, or round its outputs.
-MODEL_GROUPS = (Group.WEIGHTS, Group.LAYERS)
 NO_TIME_STEPS = "its output has no time steps"
 RESEMBLES_FLOW = "its array has the shape of optical flow, (N, 2, H, W)"
 
@@ -225,7 +223,7 @@ class _Stacker:
         first_path = self._builder.videos[0].path
         for name, (first_value, value) in find_differences(first, other).items():
             difference = f"{name} is {first_value} for {first_path}, but {value} for {path}"
-            if _changes_model_output(name):
+            if may_change_embedding_space(name) or name == "normalize":
                 hint = "extract all videos with the same model and settings, into a new folder"
                 raise OutputError(f"cannot stack {name_model(first.model_label)}: {difference}", hints=[hint])
             if name not in self._warned_settings:
@@ -238,13 +236,6 @@ class _Stacker:
             videos = sorted(videos, key=_get_sort_key)
             _warn_about_repeats(videos)
         return self._builder.finish(videos, dict(sorted(failed.items())))
-
-
-def _changes_model_output(name: str) -> bool:
-    """Return whether a difference in this setting, or in these weights, makes embeddings incomparable."""
-    if name.startswith((f"{SHOTS}.", f"{SPEECH}.")):  # only chooses the segments
-        return False
-    return name == "normalize" or get_group(name) in (None, *MODEL_GROUPS)
 
 
 def _get_sort_key(video: StackedVideo) -> tuple[str, float, list[tuple[int, str]], str]:
