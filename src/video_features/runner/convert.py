@@ -89,6 +89,7 @@ def convert(
             f"{display_location(target)}: give a folder outside of {display_location(source)}, which is never modified"
         )
     index = open_index(source)
+    index.warn_about_unfinished()
     index.warn_about_missing()
     if is_export:
         outcomes = export_segments(

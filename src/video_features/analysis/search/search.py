@@ -15,6 +15,7 @@ from typing import TypeVar
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
 from ...messages import Hint, Message, Setting, either, to_message
+from ...outputs.readers.feature_set import describe_empty
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, load_index
 from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs, save_segments
@@ -201,23 +202,29 @@ def _warn_about_unmatched(queries: Sequence[Query], rows: dict[Query, list[Hit]]
 
 
 def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[Hit]]:
-    """Return the hits of each query. Warns about missing videos, and about hits in videos that have changed."""
+    """Return the hits of each query. Warns about failed and missing videos, and about hits in changed videos."""
     check_outputs(items)
     index = items.index
     hits_by_query: dict[Query, list[Hit]] = {}
     spoken = [query for query in queries if isinstance(query, SpokenQuery)]
     embedded = [query for query in queries if not isinstance(query, SpokenQuery)]
+    searched_models = set[str]()
     with closing(IndexCache(index.root)) as cache:
         if spoken:
             transcripts = select_transcripts(items, options.feature)
             if not embedded and not transcripts[0].output.matches(options.feature):
                 searched = " and ".join(dict.fromkeys(saved.model for saved in transcripts))
                 log.warning("%s has no texts from %r, so searching %s", index.name, options.feature, searched)
+            searched_models.update(saved.model for saved in transcripts)
             hits_by_query.update(_search_transcripts(index, transcripts, spoken, cache, options))
         if embedded:
             selected = select_embeddings(items, embedded, options.feature, options.query_model)
+            searched_models.add(selected.first.model)
+            for warning in describe_empty(selected.empty):
+                log.warning("%s", warning)
             hits_by_query.update(_search_embeddings(index, selected, embedded, cache, options))
     hit_paths = {hit.path for hits in hits_by_query.values() for hit in hits}
+    index.warn_about_unfinished(searched_models)
     index.warn_about_missing()
     features_with_hits = (saved for saved in items.features if saved.is_chosen and saved.video.location in hit_paths)
     index.warn_about_changed([index.get_video(saved.output) for saved in features_with_hits])

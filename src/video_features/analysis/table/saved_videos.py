@@ -106,12 +106,3 @@ class SavedRun:
         if missing:
             videos = pluralize(len(self.index.videos), "video")
             log.warning("no %s for %d of %s: %s", name_model(label), missing, videos, consequence)
-
-    def warn_about_unfinished(self) -> None:
-        """Warn about videos that have no rows because their extraction failed or has not finished."""
-        label = max(self.by_label, key=lambda label: len(self.by_label[label]))
-        if len(self.by_label[label]) != len(self.index.videos):
-            return
-        if count := self.index.count_unfinished(label):
-            message = "no rows for %s that failed or did not finish; see `video-features status %s`"
-            log.warning(message, pluralize(count, "video"), shell_quote(self.name))

@@ -149,7 +149,7 @@ class TableBuilder:
 
     def iter_rows(self, progress: bool) -> Iterator[SegmentRow]:
         """Yield one row per given segment, per video, or per time step of the feature `_rows_label`."""
-        self._run.warn_about_unfinished()
+        self._run.index.warn_about_unfinished()
         self._run.index.warn_about_missing()
         self._run.index.warn_about_changed()
         if self._segments is not None:

@@ -62,6 +62,7 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     groups = _group_by_provenance(index, root)
     if not groups:
         raise OutputError(f"{root}: has no finished outputs to upload")
+    index.warn_about_unfinished()
     index.warn_about_missing()
     if index.former_outputs:
         log.warning(

@@ -16,7 +16,7 @@ from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
-from ...messages import Setting, to_message
+from ...messages import Setting, shell_quote, to_message
 from ...results import NOT_APPLICABLE, Features
 from ...results.selectors import name_model, name_models, suggest_selector
 from ...settings.parsing import check_not_empty
@@ -316,12 +316,12 @@ class OutputIndex:
 
     def count_unfinished(self, label: str) -> int:
         """Return how many videos of the logged runs have no output of a model, because they failed or are pending."""
-        return len({video.key() for video, _ in self._iter_unfinished(label)})
+        return len({video.key() for video, _ in self._iter_unfinished([label])})
 
     def find_unfinished(self, label: str) -> dict[str, str]:
         """Return the videos that `count_unfinished` counts, as `{location: why it has no output}`."""
         reasons: dict[str, str] = {}
-        for video, group in self._iter_unfinished(label):
+        for video, group in self._iter_unfinished([label]):
             outcome = group.get_latest_outcome(video)
             if outcome is not None and outcome.status in ("failed", NOT_APPLICABLE):
                 reasons.setdefault(video.location, str(outcome.reason))
@@ -329,11 +329,33 @@ class OutputIndex:
                 reasons.setdefault(video.location, "not extracted yet, or its output was removed")
         return reasons
 
-    def _iter_unfinished(self, label: str) -> Iterator[tuple[Video, RunGroup]]:
+    def list_unfinished_paths(self, labels: Collection[str]) -> list[str]:
+        """Return the paths of the videos that `count_unfinished` counts for any of these models."""
+        return sorted({display_location(video.path) for video, _ in self._iter_unfinished(labels)})
+
+    def describe_unfinished(self, labels: Collection[str]) -> list[str]:
+        """Return one warning if a result lacks videos of the logged runs, because they have no output of a model."""
+        unfinished = list(self._iter_unfinished(labels))
+        if not unfinished:
+            return []
+        count = pluralize(len({video.key() for video, _ in unfinished}), "video")
+        models = " or ".join(name_models(sorted({group.provenance.model_label for _, group in unfinished})))
+        example = min(video.location for video, _ in unfinished)
+        cause = f"no features for {count} whose extraction with {models} failed or is pending, such as {example}"
+        return [escape_unprintable(f"{cause}; see `video-features status {shell_quote(self.name)}`")]
+
+    def warn_about_unfinished(self, labels: Collection[str] | None = None) -> None:
+        """Log the warning of `describe_unfinished`. By default, it covers all models that have outputs."""
+        if labels is None:
+            labels = {output.model_label for output in self.listing.outputs}
+        for warning in self.describe_unfinished(labels):
+            log.warning("%s", warning)
+
+    def _iter_unfinished(self, labels: Collection[str]) -> Iterator[tuple[Video, RunGroup]]:
         with suppress(OutputError):  # no run is logged
             for group in list_run_groups(RunLog(self.root)):
-                if group.provenance.model_label == label:
-                    yield from ((expected.video, group) for expected in group.iter_videos(self) if not expected.outputs)
+                if group.provenance.model_label in labels:
+                    yield from ((video, group) for video in group.iter_unfinished(self))
 
     def get_video(self, output: SavedOutput) -> SavedVideo:
         """Return the video that an output of this index belongs to."""
@@ -444,7 +466,8 @@ def _keep_embeddings(feature_sets: dict[str, FeatureSet]) -> dict[str, FeatureSe
         # Decide per model. One video's array may have the shape of flow by chance, like the keypoints of two people.
         if any(output.has_embeddings for output in feature_set.videos):
             outputs = [output for output in feature_set.videos if output.num_steps]
-            kept[label] = replace(feature_set, videos=outputs)
+            empty = [output for output in feature_set.videos if not output.num_steps]
+            kept[label] = replace(feature_set, videos=outputs, empty=empty)
     return kept
 
 

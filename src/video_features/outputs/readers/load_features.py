@@ -264,7 +264,7 @@ def iter_features(
     """Iterate over all finished outputs in a folder, sorted by subfolder and name.
 
     A video that was renamed and extracted again is yielded once, under its new name. Logs a warning if the folder has
-    no outputs.
+    no outputs, or if videos of its runs have failed or are not extracted yet.
 
     `name`, `source`, `feature`, `model_name`, `record` and `shapes` come from the metadata alone. The arrays are read
     on first access, which raises OutputError if they are damaged.
@@ -300,6 +300,7 @@ def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Itera
     if listed and not wanted:
         available = ", ".join(sorted({suggest_selector(output.feature, output.model_name) for output in listed}))
         raise OutputError(f"{display_location(folder)}: no outputs of {feature!r}, only of {available}")
+    index.warn_about_unfinished({listed[position].model_label for position in wanted})
     outputs = index.listing.iter_current_outputs(wanted)
     for output in _warn_about_mixed_outputs(outputs, folder, feature):
         features = LazyFeatures(partial(_load_as, output, to), output.metadata_json, reads_predictions=True)

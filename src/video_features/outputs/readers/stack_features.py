@@ -126,9 +126,8 @@ def _stack_folder(index: OutputIndex, feature: str | None, key: str | None) -> S
         stacker.add(output.load().with_name(output.name), index.get_video(output).path)
     label = outputs[0].model_label
     failed = index.find_unfinished(label)
-    for output in index.select(feature)[label].videos:
-        if not output.num_steps:
-            failed[index.get_video(output).path] = NO_TIME_STEPS
+    for output in feature_set.empty:
+        failed[index.get_video(output).path] = NO_TIME_STEPS
     return stacker.finish(failed, by_path=True)
 
 

@@ -103,6 +103,13 @@ class RunGroup:
                 yielded_keys[video.id].update(keys)
                 yield expected
 
+    def iter_unfinished(self, index: VideoIndex) -> Iterator[Video]:
+        """Yield the input videos that have no output of this model."""
+        label = self.provenance.model_label
+        for expected in self.iter_videos(index, is_finished=lambda output, run: output.model_label == label):
+            if not expected.outputs:
+                yield expected.video
+
     def _iter_distinct_inputs(self) -> Iterator[tuple[Video, RunMetadata, LocalAddresses]]:
         """Yield each input video once, with the latest run that had it.
 
