@@ -78,7 +78,7 @@ def read_segment_table(
     entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names, precut, column_map))
     is_untyped = any(row.separator for _, row in entries)  # CSV or .xlsx
     records = [row.cells for _, row in entries]
-    spellings = _type_columns(records, is_untyped=is_untyped)
+    spellings = type_columns(records, is_untyped=is_untyped)
     has_ids = not parse_column_map(column_map).excludes("id")
     return SegmentTable(
         SegmentRow(
@@ -88,7 +88,7 @@ def read_segment_table(
     )
 
 
-def _type_columns(records: list[dict[str, Any]], *, is_untyped: bool) -> list[dict[str, str]]:
+def type_columns(records: list[dict[str, Any]], *, is_untyped: bool) -> list[dict[str, str]]:
     """Convert the cells of all rows to typed values, in place.
 
     Returns:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, eq=False)
 class StackedFeatures:
-    """The embeddings of many videos, with one row per time step. The result of `stack_features`.
+    """The embeddings of many videos, with one row per time step or per video. The result of `stack_features`.
 
     `len(stacked)` is the number of rows, N, and `np.asarray(stacked)` is `embeddings`.
 

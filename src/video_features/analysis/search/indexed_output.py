@@ -25,6 +25,7 @@ from ...outputs.readers.base import SavedOutput
 from ...results import Features, Prediction
 from ...results.lanes import compute_step_edges
 from ...results.vectors import Vectors, l2_normalize, to_vectors
+from ...results.video_means import MIN_STEP_SECONDS
 from ...storage.caches.index_cache import ChunkWriter, IndexCache
 from ..classification.layer_keys import select_array
 from .folder_items import FeatureItem, FolderItems, get_index_key
@@ -33,7 +34,6 @@ CHUNK_ROWS = 256  # small enough to fit into the CPU cache as float32
 BLOCK_ROWS = 1024  # chunks are scanned together, in blocks of about this many embeddings
 CLASSES_CHUNK = -1  # the chunk number under which an output's class statistics are stored
 ROUNDING_ERROR = 1e-5  # of a float32 dot product of unit vectors
-MIN_STEP_SECONDS = 1e-6  # the weight of a time step without duration
 
 Seconds = npt.NDArray[np.float64]
 
@@ -178,13 +178,15 @@ class ListedOutput(IndexedOutput):
     def output(self) -> SavedOutput:
         return self._items.index.listing.outputs[self._position]
 
-    def write_chunks(self, writer: ChunkWriter) -> None:
-        """Add the output to the cache. Raises OutputError, or ValueError if the output has no times."""
+    def load_searched(self) -> Features:
+        """Load the features, whose first array is the searched array or layer."""
         output = self.output.copy()
         features = output.load()
-        if self._array_key:
-            features = select_array(output, features, self._array_key)
-        for number, content in _encode(features):
+        return select_array(output, features, self._array_key) if self._array_key else features
+
+    def write_chunks(self, writer: ChunkWriter) -> None:
+        """Add the output to the cache. Raises OutputError, or ValueError if the output has no times."""
+        for number, content in _encode(self.load_searched()):
             writer.put(self.version, number, content)
 
 

@@ -19,7 +19,8 @@ import numpy.typing as npt
 
 from ...results import Features
 from ...results.vectors import Vectors
-from .indexed_output import MIN_STEP_SECONDS, Seconds, get_step_times, iter_unit_vectors
+from ...results.video_means import MIN_STEP_SECONDS
+from .indexed_output import Seconds, get_step_times, iter_unit_vectors
 
 CUT_SIMILARITY = 0.8  # neighboring embeddings with a lower cosine are in different scenes
 MAX_GAP_SECONDS = 1.0  # time steps that are further apart are in different scenes

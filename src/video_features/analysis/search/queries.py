@@ -51,6 +51,7 @@ from ...results import Features
 from ...results.selectors import name_models
 from ...results.time_ranges import TimeRanges, find_steps
 from ...results.vectors import SPEECH, Vectors, l2_normalize, to_vectors
+from ...results.video_means import average_video
 from ...settings import RunSettings, unknown_name_message
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
 from ...settings.shared import Group, list_settings
@@ -277,9 +278,17 @@ def has_classifier(saved: FeatureItem) -> bool:
 
 
 def compute_query_vectors(
-    index: OutputIndex, saved: FeatureItem, queries: Sequence[Query], model: QueryModel | None = None
+    index: OutputIndex,
+    saved: FeatureItem,
+    queries: Sequence[Query],
+    model: QueryModel | None = None,
+    *,
+    per_video: bool = False,
 ) -> Vectors:
-    """Return one vector per query, (Q, D), in the embedding space of an output."""
+    """Return one vector per query, (Q, D), in the embedding space of an output.
+
+    With `per_video`, an example video is averaged in the same way as the videos that are ranked.
+    """
     vectors: dict[Query, Vectors] = {}
     texts = [query for query in queries if isinstance(query, TextQuery)]
     if texts:
@@ -291,7 +300,7 @@ def compute_query_vectors(
                 for warning in warnings:
                     log.warning("%s: %s", escape_unprintable(query.label), warning)
             elif isinstance(query, MomentQuery):
-                vectors[query] = _embed_moment(index, saved, query.video, model)
+                vectors[query] = _embed_moment(index, saved, query.video, model, per_video=per_video)
             check_query_vector(saved, vectors[query])
         except SettingsError as error:
             raise SettingsError(Message("{}: {}", escape_unprintable(query.label), error)) from error
@@ -408,7 +417,9 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
     return l2_normalize(total)
 
 
-def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video, model: QueryModel | None) -> Vectors:
+def _embed_moment(
+    index: OutputIndex, saved: FeatureItem, video: Video, model: QueryModel | None, *, per_video: bool
+) -> Vectors:
     """Embed a time range of a video with the model of `saved`. The video's saved embeddings are used if it has any."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
@@ -420,6 +431,8 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video, model: Q
         outputs = [match.outputs[model_label] for match in extracted_matches]
         key = saved.searched_key
         saved_features = (select_array(output, output.load(), key) for output in outputs if key in list_keys(output))
+        if per_video and (start, end) == (0, math.inf):
+            return _embed_video_mean(saved_features)
         return embed_span_query(saved_features, start, end)
     # If the video has only features of other models, the folder still provides its full path.
     if matches and matches[0].sources and not is_remote(matches[0].path):
@@ -432,7 +445,13 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video, model: Q
     # The video has no saved embeddings, so run the model on the time range, and average all resulting embeddings.
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved, model))
     _warn_if_model_changed(saved, model)
-    return embed_span_query([_select_query_array(saved, extractor.extract(video))], 0, math.inf)
+    features = _select_query_array(saved, extractor.extract(video))
+    return _embed_video_mean([features]) if per_video else embed_span_query([features], 0, math.inf)
+
+
+def _embed_video_mean(parts: Iterable[Features]) -> Vectors:
+    means = [average_video(features, next(iter(features.values))) for features in parts if len(features)]
+    return embed_span_query(means, 0, math.inf)
 
 
 def _get_feature(saved: FeatureItem, model: QueryModel | None) -> str:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from os import PathLike, fspath
 from typing import Any
 
@@ -14,6 +15,7 @@ import numpy.typing as npt
 from PIL import Image
 
 from ...errors import SettingsError, short_repr
+from ...inputs.segment_tables import parse_names, type_columns
 from ...inputs.tables.cells import TableRow, has_media_suffix, parse_time_pair, try_parse_time
 from ...inputs.tables.column_mapping import format_columns
 from ...inputs.tables.table_readers import read_text_table
@@ -32,11 +34,16 @@ QUERY_FILE_SUFFIXES = (".txt", *TABLE_SUFFIXES)
 INSTANT_SECONDS = 0.001  # the length of a moment that is given as a single time
 # The keys or columns of a file of queries, and the argument of `search` that each stands for.
 FILE_KEYS = {"query": "text", "text": "text", "image": "image", "like": "like", "said": "said"}
+UNNAMED_COLUMN = re.compile(r"(column \d+)?")  # as `read_text_table` calls it
 
 
 @dataclass(frozen=True, eq=False)
 class Query:
+    """`columns` and `written_as` hold the further cells of a row of queries, which are added to its hits."""
+
     label: str  # in the results
+    columns: Mapping[str, Any] = field(default_factory=dict, kw_only=True)
+    written_as: Mapping[str, str] = field(default_factory=dict, kw_only=True)
 
 
 class TextQuery(Query):
@@ -75,7 +82,8 @@ def read_queries(file: str | PathLike[str]) -> list[Query]:
     """Read one text per line, or a table with one of the `FILE_KEYS` in each row."""
     name = fspath(file)
     queries = []
-    for number, row in enumerate(_iter_rows(name), start=1):
+    rows = list(_iter_rows(name))
+    for number, row in enumerate(rows, start=1):
         kinds_and_values = [(FILE_KEYS[key], value) for key, value in row.cells.items() if key in FILE_KEYS and value]
         try:
             if len(kinds_and_values) != 1:
@@ -88,7 +96,39 @@ def read_queries(file: str | PathLike[str]) -> list[Query]:
             raise SettingsError(Message("{}, {}: {}", name, row.place, error)) from None
     if not queries:
         raise SettingsError(f"{name}: no queries; write one per line")
-    return queries
+    records, spellings = _read_further_cells(rows)
+    return [
+        replace(query, columns=_add_prefix(record), written_as=_add_prefix(written_as))
+        for query, record, written_as in zip(queries, records, spellings, strict=True)
+    ]
+
+
+def _read_further_cells(rows: Sequence[TableRow]) -> tuple[list[dict[str, Any]], list[dict[str, str]]]:
+    """Return each row's other cells, typed as in a segment table, and their original spellings.
+
+    Every format must be able to save the hits, so dates and columns of mixed types become text.
+    """
+    all_names = dict.fromkeys(name for row in rows for name in row.cells)
+    names = [name for name in all_names if name not in FILE_KEYS and not UNNAMED_COLUMN.fullmatch(name)]
+    records = [{name: row.cells.get(name) for name in names} for row in rows]
+    is_untyped = bool(rows[0].separator)  # CSV or .xlsx
+    if not is_untyped:
+        records = json.loads(json.dumps(records, default=str))
+    spellings = type_columns(records, is_untyped=is_untyped)
+    for name in names:
+        cells = [record[name] for record in records]
+        types = {type(cell) for cell in cells if cell is not None}
+        if name == "id" and is_untyped:  # `type_columns` leaves it as text
+            cells = parse_names(cells)
+        elif len(types) > 1 and types != {int, float}:
+            cells = [cell if isinstance(cell, str | None) else json.dumps(cell) for cell in cells]
+        for record, cell in zip(records, cells, strict=True):
+            record[name] = cell
+    return records, spellings
+
+
+def _add_prefix(cells: Mapping[str, Any]) -> dict[str, Any]:
+    return {f"query_{name}": cell for name, cell in cells.items()}
 
 
 def _iter_rows(file: str) -> Iterator[TableRow]:

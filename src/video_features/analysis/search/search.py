@@ -6,11 +6,11 @@ import logging
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, islice, takewhile
 from os import PathLike, fspath
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
@@ -19,6 +19,8 @@ from ...outputs.readers.feature_set import describe_empty
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, load_index
 from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs, save_segments
+from ...results.vectors import Vectors
+from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
 from ...storage import open_storage
@@ -52,6 +54,7 @@ from .query_parsing import (
 )
 from .ranking import SearchHit, rank_hits
 from .spoken_words import TEXT_CHUNK, compile_phrase, find_phrase_in_all, load_folded_text
+from .video_ranking import MEAN_CHUNK, cache_mean, rank_videos
 
 log = logging.getLogger(__name__)
 
@@ -69,6 +72,7 @@ class _Options:
     query_model: QueryModel | None
     min_score: float
     min_probability: float | None
+    per_video: bool
     merge: bool
     pad_seconds: float
     progress: bool
@@ -88,6 +92,7 @@ def search(
     key: str | None = None,
     min_score: float | None = None,
     min_probability: float | None = None,
+    per: Literal["video"] | None = None,
     merge: bool = True,
     pad_seconds: float = 0,
     contact_sheet: str | PathLike[str] | None = None,
@@ -113,7 +118,8 @@ def search(
             the folder is embedded first.
         said: A word or a phrase to find, regardless of case, accents and punctuation. It is searched in the saved
             texts of `feature`, or else in the outputs of `speech`, or else in all saved texts.
-        queries: A file with one text per line, or JSON Lines or CSV with `query`, `image`, `like` or `said`.
+        queries: A file with one text per line, or JSON Lines or CSV with `query`, `image`, `like` or `said`. A
+            table's further columns end each of the query's hits, with the prefix `query_`.
         top: The maximum number of hits per query. By default, 10; `said` queries return all their hits.
         feature: Which feature to search, if several in the folder support the queries: a feature name, a model name, or
             a well-known name such as "siglip". To embed queries with your own model, pass its file, its class or an
@@ -123,6 +129,8 @@ def search(
         min_probability: For text queries, omit hits with a lower match probability. This needs a calibrated model such
             as SigLIP. By default all hits are kept, with a warning if even the best hit is below 0.1%. Pass 0 to
             silence the warning.
+        per: With "video", rank whole videos by their mean embeddings, as if they had been extracted with `per="video"`.
+            Each video, or each time range that was extracted by itself, is then one hit. By default, hits are moments.
         merge: Merge neighboring time steps into one hit. Otherwise each time step is a hit.
         pad_seconds: Widen each hit by this much on both sides, within its video.
         contact_sheet: Path or URL of a JPEG or PNG file to write, with one frame per hit.
@@ -150,17 +158,19 @@ def search(
     all_queries = parse_queries(text=text, image=image, like=like, said=said)
     if queries is not None:
         all_queries += read_queries(queries)
-    _check_queries(all_queries, min_probability)
+    _check_queries(all_queries, min_probability, per)
     # Refuse to overwrite any input with the results.
     guard = WriteGuard(folder_inputs(folder), queries, *_list_query_inputs(all_queries))
     guard.check(output, contact_sheet)
     lowest = -math.inf if min_score is None else min_score
     selector, query_model = open_query_model(feature, folder)
     items = FolderItems(load_index(folder), is_lazy=True, key=key)
-    options = _Options(top, selector, query_model, lowest, min_probability, merge, pad_seconds, progress)
+    options = _Options(
+        top, selector, query_model, lowest, min_probability, per == "video", merge, pad_seconds, progress
+    )
     hits_by_query = _search_folder(items, all_queries, options)
     _warn_about_unmatched(all_queries, hits_by_query)
-    table = HitTable(chain.from_iterable(hits_by_query[query] for query in all_queries), COLUMNS)
+    table = _build_table(all_queries, hits_by_query)
     if output is not None:
         save_segments(table, output, table.columns, guard)
     if contact_sheet is not None:
@@ -178,13 +188,31 @@ def _check_numbers(top: int | None, min_score: float | None, min_probability: fl
     check_number("pad_seconds", pad_seconds, minimum=0, maximum=MAX_PAD_SECONDS)
 
 
-def _check_queries(queries: Sequence[Query], min_probability: float | None) -> None:
+def _check_queries(queries: Sequence[Query], min_probability: float | None, per: str | None) -> None:
+    if per not in (None, "video"):
+        raise SettingsError(unknown_name_message("per", per, ["video"]))
+    if per and any(isinstance(query, SpokenQuery) for query in queries):
+        raise SettingsError(
+            Message("{per} ranks mean embeddings, which {said} does not use", per="video"),
+            hints=["search for the words separately"],
+        )
     if not queries:
         raise SettingsError(
             "nothing to search for", hints=[either("give a text", Hint("{image}, {like}, {said} or {queries}"))]
         )
     if min_probability and not any(isinstance(query, TextQuery) for query in queries):
         raise SettingsError(Message("{min_probability} applies only to texts"), hints=[Hint("use {min_score}")])
+
+
+def _build_table(queries: Sequence[Query], hits_by_query: dict[Query, list[Hit]]) -> HitTable:
+    """Return the hits of all queries in order. The further columns of the queries come last."""
+    own_columns = dict.fromkeys(COLUMNS)
+    rows = []
+    for query in queries:
+        for hit in hits_by_query[query]:
+            own_columns |= dict.fromkeys(hit.columns)
+            rows.append(replace(hit, columns={**hit.columns, **query.columns}, written_as=query.written_as))
+    return HitTable(rows, chain(own_columns, *(query.columns for query in queries)))
 
 
 def _list_query_inputs(queries: Sequence[Query]) -> list[object]:
@@ -259,7 +287,7 @@ def _search_embeddings(
 ) -> Iterator[tuple[Query, list[Hit]]]:
     """Yield each query with its best hits among the outputs of one embedding space. Indexes new outputs first."""
     # Embed the queries first, to report a faulty query before indexing.
-    vectors = compute_query_vectors(index, space.first, queries, options.query_model)
+    vectors = compute_query_vectors(index, space.first, queries, options.query_model, per_video=options.per_video)
     has_text = any(isinstance(query, TextQuery) for query in queries)
     to_probability = load_probability_function(space.first, options.query_model) if has_text else None
     if options.min_probability and to_probability is None:
@@ -267,29 +295,38 @@ def _search_embeddings(
             Message("{min_probability} needs a calibrated model such as SigLIP"), hints=[Hint("use {min_score}")]
         )
     outputs = [ListedOutput(space.items, position, cache) for position in space.positions]
-    # An output counts as indexed once the cache has its chunk `CLASSES_CHUNK`, which is written last.
-    uncached = _list_uncached(index, outputs, cache, CLASSES_CHUNK)
+    for query, ranked in zip(queries, _rank(index, outputs, vectors, cache, options), strict=True):
+        good_enough = takewhile(lambda hit: hit.score >= options.min_score, ranked)
+        hits = islice(good_enough, options.top or DEFAULT_TOP)
+        if isinstance(query, TextQuery) and to_probability is not None:
+            yield query, _to_probable_rows(query, hits, to_probability, options)
+        else:
+            rows = [
+                _to_row(query, rank, hit, options, **_describe_step(space.first, hit, options))
+                for rank, hit in enumerate(hits, 1)
+            ]
+            yield query, rows
+
+
+def _rank(
+    index: OutputIndex, outputs: Sequence[ListedOutput], vectors: Vectors, cache: IndexCache, options: _Options
+) -> Iterator[Iterator[SearchHit]]:
+    """Index the new outputs, and then yield the ranked moments or videos for each query embedding."""
+    # An output counts as indexed once the cache has the chunk that is written last.
+    uncached = _list_uncached(index, outputs, cache, MEAN_CHUNK if options.per_video else CLASSES_CHUNK)
     with closing(ChunkWriter(cache)) as writer:
-        add_to_cache = partial(ListedOutput.write_chunks, writer=writer)
+        add_to_cache = partial(cache_mean if options.per_video else ListedOutput.write_chunks, writer=writer)
         indexed = _index_readable(index.root, outputs, uncached, add_to_cache, options.progress)
-    for first in range(0, len(queries), QUERIES_PER_SCAN):
-        batch = slice(first, first + QUERIES_PER_SCAN)
-        for query, ranked in zip(queries[batch], rank_hits(indexed, vectors[batch], merge=options.merge), strict=True):
-            good_enough = takewhile(lambda hit: hit.score >= options.min_score, ranked)
-            hits = islice(good_enough, options.top or DEFAULT_TOP)
-            if isinstance(query, TextQuery) and to_probability is not None:
-                yield query, _to_probable_rows(query, hits, to_probability, options)
-            else:
-                rows = [
-                    _to_row(query, rank, hit, options, **_describe_step(space.first, hit, options))
-                    for rank, hit in enumerate(hits, 1)
-                ]
-                yield query, rows
+    if options.per_video:
+        yield from rank_videos(indexed, vectors)
+        return
+    for first in range(0, len(vectors), QUERIES_PER_SCAN):
+        yield from rank_hits(indexed, vectors[first : first + QUERIES_PER_SCAN], merge=options.merge)
 
 
 def _describe_step(saved: FeatureItem, hit: SearchHit, options: _Options) -> dict[str, object]:
     """Return the columns that identify a hit's best step. The steps of a `VideoModel`, such as boxes, share times."""
-    if options.query_model is None or not saved.output.metadata.is_from_video_model:
+    if options.per_video or options.query_model is None or not saved.output.metadata.is_from_video_model:
         return {}
     return {"step": hit.step, "text": hit.text} if saved.output.has_texts else {"step": hit.step}
 

@@ -38,7 +38,12 @@ CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` re
     "--queries",
     metavar="FILE",
     help="Read queries from a text file with one query per line, or from a table with a field named "
-    "query, image, like or said.",
+    "query, image, like or said. The hits keep a table's further columns, with the prefix query_.",
+)
+@click.option(
+    "--per",
+    type=click.Choice(["video"]),
+    help="Rank whole videos by their mean embeddings, so that each video is one hit.  [default: rank moments]",
 )
 @click.option("--top", type=int, metavar="N", help="Maximum number of hits per query.  [default: 10; with --said, all]")
 @click.option(

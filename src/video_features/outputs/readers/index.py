@@ -341,8 +341,9 @@ class OutputIndex:
         count = pluralize(len({video.key() for video, _ in unfinished}), "video")
         models = " or ".join(name_models(sorted({group.provenance.model_label for _, group in unfinished})))
         example = min(video.location for video, _ in unfinished)
-        cause = f"no features for {count} whose extraction with {models} failed or is pending, such as {example}"
-        return [escape_unprintable(f"{cause}; see `video-features status {shell_quote(self.name)}`")]
+        cause = f"no features for {count} whose extraction with {models} failed, does not apply or is pending"
+        status = f"`video-features status {shell_quote(self.name)}`"
+        return [escape_unprintable(f"{cause}, such as {example}; see {status}")]
 
     def warn_about_unfinished(self, labels: Collection[str] | None = None) -> None:
         """Log the warning of `describe_unfinished`. By default, it covers all models that have outputs."""

@@ -6,7 +6,7 @@ import logging
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from os import PathLike
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Literal, Protocol, get_args, runtime_checkable
 
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.sources.image_folders import to_natural_key
@@ -15,6 +15,7 @@ from ...results import Features, Outcome
 from ...results.selectors import matches_selector, name_model, name_models
 from ...results.stacked_features import StackBuilder, StackedFeatures, StackedVideo
 from ...results.vectors import has_vector_shapes
+from ...results.video_means import average_video
 from ...settings import unknown_name_message
 from ..code_versions import find_differences
 from ..comparability import may_change_embedding_space
@@ -25,6 +26,8 @@ from .index import OutputIndex, load_index
 from .videos.name_origins import find_given_id
 
 log = logging.getLogger(__name__)
+
+Per = Literal["step", "video"]
 
 MAX_NAMED_FAILURES = 3  # in the warning
 NO_TIME_STEPS = "its output has no time steps"
@@ -60,8 +63,9 @@ def stack_features(
     feature: str | None = None,
     *,
     key: str | None = None,
+    per: Per = "step",
 ) -> StackedFeatures:
-    """Collect the embeddings of many videos in one matrix, with one row per time step.
+    """Collect the embeddings of many videos in one matrix, with one row per time step or per video.
 
     The videos of a folder or a run are sorted by path, so the order depends neither on the format nor on the workers.
     Videos in memory are sorted by name, so unnamed ones keep their order. So do features that you pass yourself. Videos
@@ -82,24 +86,27 @@ def stack_features(
         feature: The feature, model or well-known name, as in `load_features`. Not needed if only one has embeddings.
         key: The array to stack if the feature has several, such as "flow" of I3D. By default, the first array of
             embeddings, with a warning.
+        per: With "video", each video has one float32 row: the mean that `extract` saves with `per="video"`.
 
     Raises:
         SettingsError: Several models match, or there is no such array.
         OutputError: There are no embeddings, an output is damaged, the run was already iterated, or the videos differ
             in their weights, in settings that change the model's output, or in the shape of a time step.
     """
+    if per not in get_args(Per):
+        raise SettingsError(unknown_name_message("per", per, get_args(Per)))
     _check_not_consumed(source)
     if isinstance(source, str | PathLike):
         source = load_index(source)
     if isinstance(source, OutputIndex):
-        stacked = _stack_folder(source, feature, key)
+        stacked = _stack_folder(source, feature, key, per)
     elif isinstance(source, FinishedRun):
         items = [*source.failures, *source.not_applicable_outcomes, *source.features]
-        stacked = _stack_items(items, feature, key, is_run=True)
+        stacked = _stack_items(items, feature, key, per, is_run=True)
     elif isinstance(source, Features | Outcome):
-        stacked = _stack_items([source], feature, key)
+        stacked = _stack_items([source], feature, key, per)
     elif isinstance(source, Iterable):
-        stacked = _stack_items(source, feature, key)
+        stacked = _stack_items(source, feature, key, per)
     else:
         raise SettingsError(f"stack_features takes an output folder, a run or features, got {short_repr(source)}")
     if stacked.failed:
@@ -116,12 +123,13 @@ def _check_not_consumed(source: object) -> None:
         raise OutputError("a run's summary lacks the features that were saved, or iterated before .run()", hints=hints)
 
 
-def _stack_folder(index: OutputIndex, feature: str | None, key: str | None) -> StackedFeatures:
+def _stack_folder(index: OutputIndex, feature: str | None, key: str | None, per: Per) -> StackedFeatures:
     index = index.without_stray_arrays()
     feature_set = get_single_feature_set(index.select_embeddings(feature))
     outputs = [output for chosen in feature_set.videos for output in _list_outputs_by_id(index, chosen)]
     index.warn_about_changed()
-    stacker = _Stacker(key, expected_rows=sum(output.num_steps for output in outputs))
+    expected_rows = len(outputs) if per == "video" else sum(output.num_steps for output in outputs)
+    stacker = _Stacker(key, per, expected_rows)
     for output in outputs:  # in file order, which reads each shard once
         stacker.add(output.load().with_name(output.name), index.get_video(output).path)
     label = outputs[0].model_label
@@ -144,9 +152,9 @@ def _list_outputs_by_id(index: OutputIndex, chosen: SavedOutput) -> list[SavedOu
 
 
 def _stack_items(
-    items: Iterable[object], feature: str | None, key: str | None, *, is_run: bool = False
+    items: Iterable[object], feature: str | None, key: str | None, per: Per, *, is_run: bool = False
 ) -> StackedFeatures:
-    stacker = _Stacker(key)
+    stacker = _Stacker(key, per)
     failures: list[Outcome] = []
     stacked_names = set[str]()  # the names that were given to `extract`
     unused_labels = set[str]()
@@ -192,7 +200,8 @@ def _has_embeddings(features: Features[Any], key: str | None) -> bool:
 class _Stacker:
     """Stacks one array of videos, and checks that all of them come from the first video's model."""
 
-    def __init__(self, key: str | None, expected_rows: int = 0) -> None:
+    def __init__(self, key: str | None, per: Per, expected_rows: int = 0) -> None:
+        self._per = per
         self._key = key
         self._builder = StackBuilder(expected_rows)
         self._provenance: Provenance | None = None
@@ -210,6 +219,8 @@ class _Stacker:
                 log.warning(message)
         if self._key not in features.shapes:
             raise SettingsError(f"{path}: {unknown_name_message('key', self._key, list(features.shapes))}")
+        if self._per == "video":
+            features = average_video(features, self._key)
         self._builder.add(features, self._key, path)
 
     def _check_same_model(self, first: Provenance, other: Provenance, path: str) -> None:
