@@ -2,7 +2,6 @@
 
 import csv
 import json
-import re
 import sys
 from fractions import Fraction
 from itertools import islice
@@ -456,9 +455,12 @@ def test_training_on_validation_rows_is_reported_with_working_advice():
     (warning,) = classify("out", "labels.csv").warnings
     assert "training includes 2 rows marked Test or val" in warning
 
+    assert 'split_column="split"' in warning and "test_labels" in warning
+    result = classify("out", "labels.csv", split_column="split")
+    assert result.num_held_out == 1
+    assert_warnings(result.warnings, "ignored 1 row whose split is not train or test, but 'val'")
+
     Path("labels.csv").write_text(header + train)
     Path("held_out.csv").write_text(header + held_out)
-    saving, *evaluating = re.findall(r'(\w+)="(.*?)"', warning)
-    assert not classify("out", "labels.csv", **dict([saving])).warnings
-    result = classify("out", **dict(evaluating))
+    result = classify("out", "labels.csv", test_labels="held_out.csv")
     assert result.num_held_out == 2 and not result.warnings

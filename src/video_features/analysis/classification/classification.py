@@ -18,14 +18,16 @@ import numpy.typing as npt
 
 from ..._utils.hints import make_plain, render
 from ..._utils.text_tables import format_full_table, shorten_rows
-from ...errors import SettingsError, escape_unprintable, missing_extra_message, pluralize
-from ...outputs.segments import SegmentTable, protect_inputs
+from ...errors import SettingsError, escape_unprintable, missing_extra_message, pluralize, shorten
+from ...inputs.segment_tables import parse_names
+from ...messages import Message
+from ...outputs.segments import SegmentRow, SegmentTable, protect_inputs
 from ...results.selectors import name_model, name_models
 from ...storage.paths.locations import display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .base import Method, Parameters
-from .classifier import Classifier
+from .classifier import Classifier, round_seconds
 from .labels import Samples
 
 if TYPE_CHECKING:
@@ -38,6 +40,7 @@ MAX_MATRIX_CLASSES = 12
 MAX_PRINTED_PREDICTIONS = 10
 MAX_ANNOTATED_CLASSES = 20
 MAX_NAMED_CLASSES = 120
+MAX_SOURCES_LENGTH = 200  # characters; there may be one label file per video
 
 
 @dataclass(frozen=True)
@@ -55,6 +58,7 @@ class Evaluation:
         f1: The F1 score of each class.
         support: The number of samples of each class.
         confusion_matrix: Sample counts, with a row per true class and a column per predicted class, ordered like `f1`.
+        fold_accuracies: The accuracy in each fold. None without cross-validation.
     """
 
     feature: str
@@ -64,6 +68,33 @@ class Evaluation:
     f1: dict[str, float]
     support: dict[str, int]
     confusion_matrix: list[list[int]]
+    fold_accuracies: list[float] | None = None
+
+
+@dataclass(frozen=True)
+class EvaluatedSamples:
+    """The predictions that an `Evaluation` counts, with one item per sample. `folds` is None for held-out videos."""
+
+    samples: Samples
+    predicted: npt.NDArray[np.str_]
+    confidences: npt.NDArray[np.float64]
+    folds: npt.NDArray[np.int64] | None = None
+
+    def to_table(self) -> SegmentTable:
+        """Return one row per sample, without smoothing or merging, and including the background class."""
+        samples = self.samples
+        classes = np.union1d(samples.labels, self.predicted).tolist()
+        cells = dict(zip(classes, parse_names(classes), strict=True))  # a class such as "3" is reported as a number
+        rows = []
+        for number, (start, end) in enumerate(samples.times.clip(0)):
+            columns = {
+                "label": cells[self.predicted[number]],
+                "confidence": round(float(self.confidences[number]), 4),
+                "true_label": cells[samples.labels[number]],
+                "fold": None if self.folds is None else int(self.folds[number]),
+            }
+            rows.append(SegmentRow(samples.paths[number], round_seconds(start), round_seconds(end), columns))
+        return SegmentTable(rows)
 
 
 @dataclass(frozen=True)
@@ -74,13 +105,16 @@ class Classification:
         feature: The feature that made the predictions.
         evaluations: One per feature, by descending balanced accuracy. Empty if nothing could be evaluated.
         folds: The fold in which each video or group was tested. Empty without cross-validation.
-        predictions: Time ranges with the columns `label` and `confidence`, the label's mean probability.
+        predictions: Time ranges with the columns `label` and `confidence`, the label's mean probability. With
+            `predict="evaluated"`, each evaluated sample is a row, which also has `true_label` and `fold`.
         num_predicted: The number of videos that were predicted. A video that is classified entirely as background has
             no row in `predictions`.
         warnings: Caveats about the labels and the result, which were also logged.
         num_held_out: The number of held-out videos that were evaluated in place of a cross-validation, or 0.
         group: The column, such as the subject, by which samples were assigned to folds. None if they were assigned by
             video.
+        held_out: Where the held-out labels come from, such as `test.csv`. Empty if none were set apart.
+        num_missing: The number of labeled videos that were left out, because they have no embeddings of `feature`.
     """
 
     feature: str
@@ -93,6 +127,8 @@ class Classification:
     _guard: WriteGuard = field(default_factory=WriteGuard, repr=False, compare=False)
     num_held_out: int = 0
     group: str | None = None
+    held_out: tuple[str, ...] = ()
+    num_missing: int = 0
 
     def __post_init__(self) -> None:
         make_plain(self, "warnings")
@@ -118,6 +154,9 @@ class Classification:
             "features": features,
             "folds": self.folds,
             "held_out_videos": self.num_held_out,
+            "missing_videos": self.num_missing,
+            "group": self.group,
+            "protocol": list(_iter_protocol(self)),
             "predictions": self.predictions.to_dicts(),
             "warnings": list(map(render, self.warnings)),
         }
@@ -187,7 +226,9 @@ def assign_folds(all_samples: Sequence[Samples], folds: int) -> dict[str, int]:
     return group_folds
 
 
-def cross_validate(samples: Samples, method: Method, folds: Mapping[str, int], progress: bool) -> Evaluation | None:
+def cross_validate(
+    samples: Samples, method: Method, folds: Mapping[str, int], progress: bool
+) -> EvaluatedSamples | None:
     """Predict each fold with a classifier that was trained on the other folds.
 
     Returns None if the samples cover fewer than two folds.
@@ -197,23 +238,21 @@ def cross_validate(samples: Samples, method: Method, folds: Mapping[str, int], p
     if len(present) < 2:
         return None
     classes, targets = np.unique(samples.labels, return_inverse=True)
-    confusion = np.zeros((len(classes), len(classes)), np.int64)
+    predicted, confidences = np.zeros_like(targets), np.zeros(len(targets))
     for fold in with_progress_bar(present, f"evaluating {samples.name}", progress):
         is_test = sample_folds == fold
         parameters = method.fit(samples.vectors[~is_test], targets[~is_test], len(classes))
-        predicted = method.predict(parameters, samples.vectors[is_test], len(classes)).argmax(axis=1)
-        np.add.at(confusion, (targets[is_test], predicted), 1)
-    return _summarize(samples.name, classes.tolist(), confusion)
+        probabilities = method.predict(parameters, samples.vectors[is_test], len(classes))
+        predicted[is_test], confidences[is_test] = probabilities.argmax(axis=1), probabilities.max(axis=1)
+    return EvaluatedSamples(samples, classes[predicted], confidences, sample_folds)
 
 
-def evaluate_held_out(samples: Samples, method: Method, parameters: Parameters, classes: Sequence[str]) -> Evaluation:
-    """Evaluate a trained classifier on held-out samples. The report covers every class that occurs or is predicted."""
-    best = method.predict(parameters, samples.vectors, len(classes)).argmax(axis=1)
-    names, indices = np.unique(np.concatenate([samples.labels, np.array(classes)[best]]), return_inverse=True)
-    truth, predicted = np.split(indices, 2)
-    confusion = np.zeros((len(names), len(names)), np.int64)
-    np.add.at(confusion, (truth, predicted), 1)
-    return _summarize(samples.name, names.tolist(), confusion)
+def evaluate_held_out(
+    samples: Samples, method: Method, parameters: Parameters, classes: Sequence[str]
+) -> EvaluatedSamples:
+    """Predict held-out samples with a trained classifier."""
+    probabilities = method.predict(parameters, samples.vectors, len(classes))
+    return EvaluatedSamples(samples, np.array(classes)[probabilities.argmax(axis=1)], probabilities.max(axis=1))
 
 
 def find_untestable_classes(samples: Samples) -> list[str]:
@@ -223,20 +262,30 @@ def find_untestable_classes(samples: Samples) -> list[str]:
     return sorted(label for label, count in groups_per_class.items() if count == 1)
 
 
-def _summarize(feature: str, classes: Sequence[str], confusion: npt.NDArray[np.int64]) -> Evaluation:
-    """Compute the metrics of a confusion matrix with a row per true class."""
+def summarize(evaluated: EvaluatedSamples) -> Evaluation:
+    """Compute the metrics, for every class that occurs or is predicted."""
+    names, indices = np.unique(np.concatenate([evaluated.samples.labels, evaluated.predicted]), return_inverse=True)
+    classes = names.tolist()
+    truth, predicted = np.split(indices, 2)
+    confusion = np.zeros((len(classes), len(classes)), np.int64)  # a row per true class
+    np.add.at(confusion, (truth, predicted), 1)
+    fold_accuracies = None
+    if evaluated.folds is not None:
+        is_right = truth == predicted
+        fold_accuracies = [float(is_right[evaluated.folds == fold].mean()) for fold in np.unique(evaluated.folds)]
     correct = confusion.diagonal()
     support = confusion.sum(axis=1)
     recalls = correct[support > 0] / support[support > 0]
     f1 = 2 * correct / (support + confusion.sum(axis=0))
     return Evaluation(
-        feature=feature,
+        feature=evaluated.samples.name,
         accuracy=float(correct.sum() / support.sum()),
         balanced_accuracy=float(recalls.mean()),
         majority_baseline=float(support.max() / support.sum()),
         f1=dict(zip(classes, f1.tolist(), strict=True)),
         support=dict(zip(classes, support.tolist(), strict=True)),
         confusion_matrix=confusion.tolist(),
+        fold_accuracies=fold_accuracies,
     )
 
 
@@ -245,6 +294,7 @@ def _iter_paragraphs(result: Classification, where_all: str, shortens: bool) -> 
         unit = "whole videos or their extracted segments" if result.classifier.per == "video" else "each time step"
         yield f"{_describe_evaluation(result, result.group)}, classifying {unit}:"
         yield _format_ranking(result.evaluations)
+        yield "\n".join(_iter_protocol(result))
         yield _format_classes(result.evaluations[0], shortens)
     if result.num_predicted:
         ranges = pluralize(len(result.predictions), "time range")
@@ -262,6 +312,30 @@ def _describe_evaluation(result: Classification, group: str | None) -> str:
     else:
         groups = f"{len(result.folds)} values of {escape_unprintable(group)}"
     return f"{len(set(result.folds.values()))}-fold cross-validation over {groups}"
+
+
+def _iter_protocol(result: Classification) -> Iterator[str]:
+    """Yield the lines that say what the figures were measured on."""
+    if not result.evaluations:
+        return
+    group = escape_unprintable(result.group or "video")
+    accuracies = result.evaluations[0].fold_accuracies
+    if accuracies:
+        yield f"Held out: each fold in turn. No {group} is in two folds."
+        yield (
+            f"Accuracy of {name_model(result.feature)} by fold: {min(accuracies):.1%} to {max(accuracies):.1%}, "
+            f"mean {np.mean(accuracies):.1%}, standard deviation {np.std(accuracies):.1%}."
+        )
+    else:
+        checked = f" Each {group} was checked for being on both sides." if result.group else ""
+        sources = escape_unprintable(shorten(", ".join(result.held_out), MAX_SOURCES_LENGTH))
+        yield f"Held out: {sources or 'all labeled videos'}.{checked}"
+    if result.group is None and accuracies:
+        yield render(Message("No groups: clips of one recording or subject need {group}, or the accuracy is too high."))
+    elif result.group is None:
+        yield render(Message("No groups: in training, {group} checks that no recording or subject is on both sides."))
+    if result.num_missing:
+        yield f"Left out: {pluralize(result.num_missing, 'labeled video')} without embeddings."
 
 
 def _format_ranking(evaluations: Sequence[Evaluation]) -> str:
@@ -293,12 +367,14 @@ def _format_classes(evaluation: Evaluation, shortens: bool) -> str:
 
 
 def _format_predictions(result: Classification, where_all: str) -> str:
+    further = [name for name in ("true_label", "fold") if result.predictions[0].columns.get(name) is not None]
     rows = []
     for row in result.predictions[:MAX_PRINTED_PREDICTIONS]:
         times = ["" if seconds is None else f"{seconds:.2f}" for seconds in (row.start_seconds, row.end_seconds)]
-        rows.append([row.path, *times, str(row.label), f"{row.confidence:.2f}"])
+        cells = [str(row.columns[name]) for name in further]
+        rows.append([row.path, *times, str(row.label), f"{row.confidence:.2f}", *cells])
     more = f"\n… ({where_all})" if len(result.predictions) > len(rows) else ""
-    return format_full_table(["video", "start", "end", "label", "confidence"], rows) + more
+    return format_full_table(["video", "start", "end", "label", "confidence", *further], rows) + more
 
 
 def _draw_evaluations(evaluations: Sequence[Evaluation], create_figure: Callable[..., Figure]) -> Figure:

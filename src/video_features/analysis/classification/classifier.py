@@ -153,10 +153,10 @@ def _predict_video(classifier: Classifier, output: SavedOutput, smooth_seconds: 
             continue
         confidence = round(float(probabilities[first:stop, class_index].mean()), 4)
         columns = {"label": labels[class_index], "confidence": confidence}
-        yield SegmentRow(output.source, _to_seconds(starts[first]), _to_seconds(ends[stop - 1]), columns)
+        yield SegmentRow(output.source, round_seconds(starts[first]), round_seconds(ends[stop - 1]), columns)
 
 
-def _to_seconds(time: float) -> float | None:
+def round_seconds(time: float) -> float | None:
     return None if np.isnan(time) else round(float(time), 9)
 
 

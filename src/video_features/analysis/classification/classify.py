@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import os
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, pairwise
@@ -14,13 +15,12 @@ import numpy as np
 
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
-from ...messages import Hint, Message, either, to_message
+from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.comparability import check_same_embedding_space
-from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
-from ...outputs.segments import check_segment_path
+from ...outputs.segments import SegmentTable, check_segment_path
 from ...results.selectors import name_model, name_models
 from ...settings import unknown_name_message
 from ...settings.validation import check_number
@@ -30,20 +30,25 @@ from ..progress import with_progress_bar
 from .base import Method
 from .classification import (
     Classification,
+    EvaluatedSamples,
     Evaluation,
     assign_folds,
     check_figure_path,
     cross_validate,
     evaluate_held_out,
     find_untestable_classes,
+    summarize,
 )
 from .classifier import METHODS, Classifier, hash_videos, predict_ranges
-from .labels import Labels, LabelSource, Overlap, Per, Samples, collect_samples, read_labels
+from .labels import Labels, LabelSource, Overlap, Per, Samples, collect_samples, list_sources, read_labels
 from .layer_keys import list_layers
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
+from .path_pattern import PathPattern, has_name
 
 log = logging.getLogger(__name__)
+
+Predict = Literal["unlabeled", "all", "evaluated"]
 
 MAX_DEFAULT_SMOOTHING = 5.0  # seconds
 
@@ -56,8 +61,10 @@ class _EvaluatedClassifier:
     feature_set: FeatureSet
     classifier: Classifier
     evaluations: list[Evaluation] = field(default_factory=list)
+    evaluated: EvaluatedSamples | None = None  # of this feature
     folds: dict[str, int] = field(default_factory=dict)
     num_held_out: int = 0
+    num_missing: int = 0
     warnings: list[str] = field(default_factory=list)
 
 
@@ -66,6 +73,9 @@ def classify(
     folder: str | os.PathLike[str],
     labels: LabelSource | Sequence[LabelSource] | None = None,
     *,
+    test_labels: LabelSource | Sequence[LabelSource] | None = None,
+    split_column: str | None = None,
+    path_pattern: str | None = None,
     classifier: str | os.PathLike[str] | None = None,
     feature: str | None = None,
     key: str | None = None,
@@ -78,7 +88,7 @@ def classify(
     background: str | int | None = None,
     overlap: Overlap = "refuse",
     per: Per | None = None,
-    predict: Literal["unlabeled", "all"] = "unlabeled",
+    predict: Predict = "unlabeled",
     smooth_seconds: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
     precut: bool | None = None,
@@ -92,13 +102,20 @@ def classify(
     """Train a classifier on saved features, cross-validate it by video, and label the other videos.
 
     All features in the folder are evaluated on the same folds. The final classifier is then trained on all labels,
-    using the feature with the best balanced accuracy. If `labels` is a folder with `train/CLASS/` and `test/CLASS/` (or
-    `val`, `validation`), the classifiers are instead trained on `train/` and evaluated on `test/`.
+    using the feature with the best balanced accuracy. With `test_labels`, `split_column`, or a folder with
+    `train/CLASS/` and `test/CLASS/` (or `val`, `validation`), the classifiers are instead trained on the training
+    split and evaluated on the held-out split.
 
     Args:
         folder: The output folder or URL of `extract`.
         labels: A segment table with a `label` column, where a row without times labels a whole video. You can also pass
             a folder with one subfolder of videos per class, or a list of tables and folders.
+        test_labels: The labels to hold out and evaluate on, in any form that `labels` takes.
+        split_column: A column that marks each row as `train`, `test` or `val`, in any letter case, or as `training`,
+            `testing` or `validation`. `test` is evaluated, or else `val`. Other rows are ignored, with a warning.
+        path_pattern: A pattern for the last parts of each video's path, as for `Path.match`, in which each `{name}`
+            becomes a column: "{subject}/{label}/*". With `{label}`, `labels` is not needed. Videos that do not match
+            are treated as unlabeled, with a warning.
         classifier: A file from `Classification.save_classifier`, to apply without training. If `labels` are given too,
             the classifier is evaluated on them.
         feature: Use only this feature, model or well-known name.
@@ -109,14 +126,15 @@ def classify(
         neighbors: With "knn", the number of neighbors that vote.
         label_column: The column that holds the classes.
         group: A column, such as the subject, whose values are never split between training and test. By default, each
-            video is a group.
+            video is a group. With a held-out split, a warning counts the values that are on both sides.
         folds: The number of folds, at most the number of groups.
         background: A class name for the unlabeled time in labeled videos, which is otherwise ignored. Predictions
             omit this class.
         overlap: What to do where two labels overlap: "refuse" raises an error, "combine" forms a class such as
             `eat+walk`, and "shortest" uses the label of the shorter range.
         per: Classify each time step, or each video's mean embedding. By default, "video" if no label has times.
-        predict: Which videos to predict. Predictions for labeled videos say nothing about accuracy.
+        predict: Which videos to predict. With "all", predictions for training videos say nothing about accuracy.
+            "evaluated" gives the predictions that the metrics count, one per sample, with `true_label` and `fold`.
         smooth_seconds: The width of the moving average over the probabilities. By default, the 10th percentile of the
             labeled durations, at most 5 s.
         video_root: The folder of the videos, for a table that has video IDs in place of paths. See `read_list`.
@@ -133,12 +151,18 @@ def classify(
         SettingsError: An argument or the labels are invalid, or scikit-learn is missing.
         OutputError: The features cannot be read, or differ from the features that `classifier` was trained on.
     """
-    guard = _guard_files(folder, labels, classifier, output, figure, save_classifier)
-    _check_mode(labels=labels, classifier=classifier, figure=figure, background=background, group=group)
+    label_sources = [*list_sources(labels), *list_sources(test_labels)]
+    guard = _guard_files(folder, label_sources, classifier, output, figure, save_classifier)
+    pattern = None if path_pattern is None else PathPattern(path_pattern)
+    has_labels = labels is not None or has_name(pattern, label_column)
+    options: dict[str, object] = {"classifier": classifier, "figure": figure, "background": background, "group": group}
+    options |= {"test_labels": test_labels, "split_column": split_column, "path_pattern": path_pattern}
+    given = [name for name, value in options.items() if value is not None]
+    _check_mode(has_labels=has_labels, label_column=label_column, predict=predict, given=given)
     _check_choice("method", method, list(METHODS))
     _check_choice("overlap", overlap, get_args(Overlap))
     _check_choice("per", per or "step", get_args(Per))
-    _check_choice("predict", predict, ("unlabeled", "all"))
+    _check_choice("predict", predict, get_args(Predict))
     check_number("folds", folds, minimum=2, is_integer=True)
     check_number("neighbors", neighbors, minimum=1, is_integer=True)
     check_number("smooth_seconds", smooth_seconds or 0, minimum=0)
@@ -150,7 +174,7 @@ def classify(
     index.warn_about_missing()
     index.warn_about_changed()
     known_labels = Labels(index)
-    if labels is not None:
+    if has_labels or test_labels is not None:
         known_labels = read_labels(
             labels,
             index,
@@ -160,7 +184,11 @@ def classify(
             precut=precut,
             column_map=column_map,
             source_fps=source_fps,
+            test_sources=test_labels,
+            split_column=split_column,
+            pattern=pattern,
         )
+    known_labels.warnings += index.describe_unfinished(feature_sets)
 
     if classifier is None:
         chosen = _train(
@@ -168,6 +196,7 @@ def classify(
             known_labels,
             LinearProbe(balance) if method == "linear" else NearestNeighbors(neighbors),
             key=key,
+            group=group,
             folds=folds,
             per=_resolve_per(per, known_labels),
             background=None if background in (None, "") else str(background),
@@ -178,48 +207,62 @@ def classify(
     else:
         chosen = _evaluate_saved(Classifier.load(classifier), feature_sets, known_labels, overlap, progress)
 
-    videos = _select_videos_to_predict(chosen.feature_set, known_labels, predict)
-    if smooth_seconds is None:
-        smooth_seconds = chosen.classifier.smooth_seconds
-    predictions = predict_ranges(chosen.classifier, with_progress_bar(videos, "predicting", progress), smooth_seconds)
+    predictions, num_predicted = _predict(chosen, known_labels, predict, smooth_seconds, progress)
     result = Classification(
         feature=chosen.feature,
         evaluations=tuple(chosen.evaluations),
         folds=chosen.folds,
         predictions=predictions,
-        num_predicted=len({video.source for video in videos}),
+        num_predicted=num_predicted,
         warnings=(*known_labels.warnings, *chosen.warnings),
         classifier=chosen.classifier,
         _guard=guard,
         num_held_out=chosen.num_held_out,
         group=group,
+        held_out=tuple(known_labels.held_out_sources),
+        num_missing=chosen.num_missing,
     )
     for warning in [*known_labels.warnings, *chosen.warnings]:
         log.warning(to_message(warning).map_text(escape_unprintable))
+    if output is not None and num_predicted == 0 and predict == "unlabeled":
+        hint = Hint("{predict} predicts these videos too", predict="all")
+        log.warning(Message("every video has labels, so there are no predictions", hints=[hint]))
     _save_files(result, output, figure, save_classifier)
     return result
 
 
-def _check_mode(*, labels: object, classifier: object, figure: object, background: object, group: object) -> None:
-    """Raise SettingsError unless the arguments fit either training a classifier or applying a saved classifier."""
-    if labels is None and classifier is None:
-        raise SettingsError(
-            Message("give either {labels}, to train a classifier, or {classifier}, to apply a saved one")
-        )
-    if labels is None and figure is not None:
-        raise SettingsError(Message("{figure} shows an evaluation, which needs {labels}"))
-    if classifier is not None and (background is not None or group is not None):
+def _check_mode(*, has_labels: bool, label_column: str, predict: Predict, given: Collection[str]) -> None:
+    """Raise SettingsError unless the `given` arguments fit either training a classifier or applying a saved one."""
+    if not has_labels and "classifier" not in given:
+        cause = Message("give either {labels}, to train a classifier, or {classifier}, to apply a saved one")
+        raise SettingsError(cause, hints=[Hint("{path_pattern} with {} also gives labels", f"{{{label_column}}}")])
+    if not has_labels and "test_labels" not in given:
+        for name in ("figure", "split_column", "path_pattern"):
+            if name in given:
+                raise SettingsError(Message("{} is for an evaluation, which needs {labels}", Setting(name)))
+        if predict == "evaluated":
+            raise SettingsError(Message("{predict} needs {labels}", predict="evaluated"))
+    if "classifier" in given and ("background" in given or "group" in given):
         raise SettingsError(
             Message("{background} and {group} are for training"), hints=["a saved classifier keeps its own classes"]
         )
+    if "test_labels" in given and "split_column" in given:
+        raise SettingsError(Message("{test_labels} and {split_column} both say what to hold out"), hints=["omit one"])
 
 
-def _select_videos_to_predict(
-    feature_set: FeatureSet, labels: Labels, predict: Literal["unlabeled", "all"]
-) -> Sequence[SavedOutput]:
-    if predict == "all":
-        return feature_set.videos
-    return [video for video in feature_set.videos if not labels.get_ranges(video)]
+def _predict(
+    chosen: _EvaluatedClassifier, labels: Labels, predict: Predict, smooth_seconds: float | None, progress: bool
+) -> tuple[SegmentTable, int]:
+    """Return the predictions, and the number of videos that were predicted."""
+    if predict == "evaluated":
+        if chosen.evaluated is None:
+            return SegmentTable([], ["label", "confidence", "true_label", "fold"]), 0
+        return chosen.evaluated.to_table(), len(set(chosen.evaluated.samples.paths))
+    videos = [video for video in chosen.feature_set.videos if predict == "all" or not labels.get_ranges(video)]
+    if smooth_seconds is None:
+        smooth_seconds = chosen.classifier.smooth_seconds
+    predictions = predict_ranges(chosen.classifier, with_progress_bar(videos, "predicting", progress), smooth_seconds)
+    return predictions, len({video.source for video in videos})
 
 
 def _save_files(
@@ -228,10 +271,6 @@ def _save_files(
     figure: str | os.PathLike[str] | None,
     save_classifier: str | os.PathLike[str] | None,
 ) -> None:
-    """Write the files that the caller asked for. Warns if there are no predictions to write."""
-    if output is not None and result.num_predicted == 0:
-        hint = Hint("{predict} predicts these videos too", predict="all")
-        log.warning(Message("every video has labels, so there are no predictions", hints=[hint]))
     if save_classifier is not None:
         result.save_classifier(save_classifier)
     if output is not None:
@@ -242,14 +281,13 @@ def _save_files(
 
 def _guard_files(
     folder: str | os.PathLike[str],
-    labels: object,
+    label_sources: Sequence[LabelSource],
     classifier: object,
     output: str | os.PathLike[str] | None,
     figure: str | os.PathLike[str] | None,
     save_classifier: str | os.PathLike[str] | None,
 ) -> WriteGuard:
     """Check that the output files can be written, and return a guard that keeps them from overwriting any input."""
-    label_sources = labels if isinstance(labels, list | tuple) else [labels]
     guard = WriteGuard(folder_inputs(folder), *label_sources, classifier)
     guard.check(output, figure, save_classifier)
     if save_classifier is not None and not os.fspath(save_classifier).endswith(".safetensors"):
@@ -268,6 +306,7 @@ def _train(
     method: Method,
     *,
     key: str | None,
+    group: str | None,
     folds: int,
     per: Per,
     background: str | None,
@@ -286,7 +325,7 @@ def _train(
     if not training.ranges:
         raise SettingsError(
             "only held-out videos have features",
-            hints=[either("extract those in train/CLASS", Hint("give {classifier}"))],
+            hints=[either("extract the training videos", Hint("give {classifier}"))],
         )
     warnings = list(labels.split_warnings)
     for feature_set in feature_sets.values():
@@ -301,13 +340,14 @@ def _train(
         test_samples = {
             name: collect(name, samples.feature_set, samples.key, held_out) for name, samples in usable.items()
         }
-        evaluations = _test_features(usable, test_samples, method, warnings)
-        if len(evaluations) > 1:
+        results = _test_features(usable, test_samples, method, warnings)
+        if len(results) > 1:
             warnings.append("the best feature is chosen on the held-out videos, so its accuracy is somewhat too high")
     else:
         group_folds = assign_folds(list(usable.values()), folds)
-        results = [cross_validate(samples, method, group_folds, progress) for samples in usable.values()]
-        evaluations = [evaluation for evaluation in results if evaluation is not None]
+        attempts = [cross_validate(samples, method, group_folds, progress) for samples in usable.values()]
+        results = [result for result in attempts if result is not None]
+    evaluations = list(map(summarize, results))
     evaluations.sort(key=lambda evaluation: (-evaluation.balanced_accuracy, -evaluation.accuracy))
     # If nothing could be evaluated, there must be only one feature to choose.
     best = usable[evaluations[0].feature] if evaluations else _get_only_feature(list(usable.values()))
@@ -325,7 +365,10 @@ def _train(
         training_videos=sorted(hash_videos(best).values()),
     )
     num_held_out = 0
+    missing = best.missing
     if test_samples:
+        missing |= test_samples[best.name].missing
+        warnings += _iter_shared_group_caveats(group, best, test_samples[best.name])
         num_held_out = len(test_samples[best.name].videos)
         warnings += _iter_held_out_caveats(classifier, test_samples[best.name])
         warnings += _iter_coverage_caveats(
@@ -333,17 +376,27 @@ def _train(
         )
     else:
         warnings += _iter_cross_validation_caveats(best, is_evaluated=bool(evaluations))
+        warnings += _iter_copy_caveats(best, group_folds)
     warnings += _iter_spelling_caveats(classifier.classes)
     warnings += _iter_coverage_caveats(best, usable.values())
     warnings += method.get_warnings(len(best.labels))
+    evaluated = next((result for result in results if result.samples.name == best.name), None)
     return _EvaluatedClassifier(
-        best.name, best.feature_set, classifier, evaluations, group_folds, num_held_out, warnings
+        best.name,
+        best.feature_set,
+        classifier,
+        evaluations,
+        evaluated,
+        group_folds,
+        num_held_out,
+        len(missing),
+        warnings,
     )
 
 
 def _test_features(
     training: Mapping[str, Samples], tests: Mapping[str, Samples], method: Method, warnings: list[str]
-) -> list[Evaluation]:
+) -> list[EvaluatedSamples]:
     """Train on each feature and evaluate it on its test samples. A feature without test samples adds a warning."""
     evaluations = []
     for name, samples in training.items():
@@ -375,7 +428,7 @@ def _evaluate_saved(
     classifier.check_features(feature_sets[name])
     if not labels.ranges:
         return _EvaluatedClassifier(name, feature_sets[name], classifier)
-    if labels.held_out:
+    if any(labeled.is_held_out for labeled in labels):
         _, labels = labels.split()  # evaluate only on the held-out labels
     if classifier.per == "video" and not all(labeled.is_whole_video for labeled in labels):
         raise SettingsError("the classifier labels whole videos, but these labels have times; give one label per video")
@@ -392,10 +445,16 @@ def _evaluate_saved(
     if len(samples.labels) == 0:
         hints = samples.warnings or ["extract the labeled videos with the same command as the training videos"]
         raise SettingsError(f"no time step of {name_model(name)} has a label", hints=hints)
-    evaluation = evaluate_held_out(samples, classifier.method, classifier.parameters, classifier.classes)
-    warnings = list(_iter_held_out_caveats(classifier, samples))
+    evaluated = evaluate_held_out(samples, classifier.method, classifier.parameters, classifier.classes)
     return _EvaluatedClassifier(
-        name, feature_sets[name], classifier, [evaluation], num_held_out=len(samples.videos), warnings=warnings
+        name,
+        feature_sets[name],
+        classifier,
+        [summarize(evaluated)],
+        evaluated,
+        num_held_out=len(samples.videos),
+        num_missing=len(samples.missing),
+        warnings=list(_iter_held_out_caveats(classifier, samples)),
     )
 
 
@@ -478,6 +537,34 @@ def _iter_cross_validation_caveats(samples: Samples, *, is_evaluated: bool) -> I
         yield (
             f"{pluralize(len(untestable), 'label')}, such as {untestable[0]!r}, can only score 0 in the "
             "cross-validation, which needs each class in at least two videos or groups"
+        )
+
+
+def _iter_copy_caveats(samples: Samples, folds: Mapping[str, int]) -> Iterator[str]:
+    """Yield a warning if files with the same content are in different folds."""
+    fold_by_path = {path: folds.get(group) for path, group in zip(samples.paths, samples.groups, strict=True)}
+    full_digests = {output.source: output.metadata.source.sha256 for output in samples.feature_set.videos}
+    by_content = defaultdict[str, list[str]](list)
+    for path, digest in hash_videos(samples).items():
+        if path in fold_by_path:
+            by_content[full_digests[path] or digest].append(path)
+    divided = [paths for paths in by_content.values() if len({fold_by_path[path] for path in paths}) > 1]
+    if divided:
+        first, *others = min(divided)
+        copy = next(path for path in others if fold_by_path[path] != fold_by_path[first])
+        count = pluralize(sum(map(len, divided)), "video")
+        yield to_message(
+            f"{count} have an identical file in another fold, such as {first} and {copy}, so the accuracy is too high",
+            hints=[either("label only one of each", Hint("give them the same value in a column for {group}"))],
+        )
+
+
+def _iter_shared_group_caveats(group: str | None, training: Samples, held_out: Samples) -> Iterator[str]:
+    shared = set(training.groups).intersection(held_out.groups)
+    if group is not None and shared:
+        yield (
+            f"the training set has {len(shared)} of the {pluralize(len(set(held_out.groups)), 'held-out value')} of "
+            f"{group}, such as {min(shared)!r}, so the accuracy is too high for a new {group}"
         )
 
 

@@ -13,17 +13,18 @@ import logging
 import math
 import os
 import re
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePath, PurePosixPath
-from typing import Literal
+from typing import Literal, cast
 
 import numpy as np
 import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, pluralize
+from ...inputs.scanning.folder_scan import list_tree_quietly
 from ...inputs.scanning.globbing import walk_files
 from ...inputs.segment_tables import is_missing_cell, read_segment_table
 from ...inputs.tables.cells import cell_text, path_exists
@@ -43,6 +44,7 @@ from ...settings.column_map import parse_column_map
 from ...storage.paths.locations import Location, canonical_location, display_location, parse_location, relative_parent
 from ..progress import with_progress_bar
 from .layer_keys import get_array_key, read_vectors
+from .path_pattern import PathPattern, has_name
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +55,8 @@ CoveredStep = tuple[int, tuple["LabeledRange", ...]]
 
 TRAIN_SPLIT = "train"
 HELD_OUT_SPLITS = ("test", "val", "valid", "validation")  # the first one that exists is evaluated
+# Other spellings in a split column. As the names of folders, `training` and `testing` are classes.
+SPLIT_SYNONYMS = {"training": TRAIN_SPLIT, "testing": "test", "valid": "val", "validation": "val"}
 SPLIT_COLUMNS = ("split", "subset")
 EVALUATION_CELLS = (*HELD_OUT_SPLITS, "testing", "eval", "dev")
 
@@ -62,6 +66,7 @@ class LabeledRange:
     label: str
     start: float = -math.inf
     end: float = math.inf
+    is_held_out: bool = False  # evaluated, and never trained on
 
     @property
     def seconds(self) -> float:
@@ -82,21 +87,36 @@ class LabeledRange:
 
 
 @dataclass
+class LabelRow:
+    """A row of a table, or a video in a class folder.
+
+    `videos` is empty if the path has no saved features. The keys of `cells` are case-folded column names.
+    """
+
+    path: str
+    videos: Sequence[SavedVideo]
+    cells: dict[str, str]
+    start: float = -math.inf
+    end: float = math.inf
+    is_held_out: bool = False
+
+
+@dataclass
 class Labels:
     """The labels of the videos that have saved features.
 
     Attributes:
         groups: The cross-validation group of each file, by path: the path itself, or a value of the group column.
-        unmatched: The paths in tables that have no saved features.
-        held_out: The videos of a test or validation folder, which are never trained on.
+        unmatched: The paths that have no saved features, each with a label.
+        held_out_sources: Where the held-out labels come from, for the report.
         split_warnings: Warnings about the validation and test rows of tables. They apply only to training.
     """
 
     index: OutputIndex
     ranges: dict[SavedVideo, list[LabeledRange]] = field(default_factory=dict)
     groups: dict[str, str] = field(default_factory=dict)
-    unmatched: set[str] = field(default_factory=set)
-    held_out: set[SavedVideo] = field(default_factory=set)
+    unmatched: list[tuple[str, LabeledRange]] = field(default_factory=list)
+    held_out_sources: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     split_warnings: list[str] = field(default_factory=list)
 
@@ -115,9 +135,15 @@ class Labels:
 
     def split(self) -> tuple[Labels, Labels]:
         """Return the labels to train on, and the held-out labels."""
-        training = {video: ranges for video, ranges in self.ranges.items() if video not in self.held_out}
-        held_out = {video: ranges for video, ranges in self.ranges.items() if video in self.held_out}
-        return replace(self, ranges=training), replace(self, ranges=held_out)
+        return self._select(is_held_out=False), self._select(is_held_out=True)
+
+    def _select(self, *, is_held_out: bool) -> Labels:
+        ranges: dict[SavedVideo, list[LabeledRange]] = {}
+        for video, all_ranges in self.ranges.items():
+            if kept := [labeled for labeled in all_ranges if labeled.is_held_out == is_held_out]:
+                ranges[video] = kept
+        unmatched = [(path, labeled) for path, labeled in self.unmatched if labeled.is_held_out == is_held_out]
+        return replace(self, ranges=ranges, unmatched=unmatched)
 
     def __iter__(self) -> Iterator[LabeledRange]:
         return (labeled for ranges in self.ranges.values() for labeled in ranges)
@@ -135,7 +161,11 @@ class Steps:
 
 @dataclass(frozen=True)
 class Samples:
-    """The labeled embeddings of one array of one model. `vectors`, `labels` and `groups` have one item per sample."""
+    """The labeled embeddings of one array of one model.
+
+    `vectors`, `labels`, `groups`, `paths` and `times` (start and end) have one item per sample. `missing` has the
+    paths of the labeled videos without embeddings.
+    """
 
     name: str
     feature_set: FeatureSet
@@ -143,12 +173,15 @@ class Samples:
     vectors: Vectors
     labels: npt.NDArray[np.str_]
     groups: list[str]
+    paths: list[str]
+    times: Times
     videos: frozenset[str]
+    missing: frozenset[str]
     warnings: list[str]
 
 
 def read_labels(
-    sources: LabelSource | Sequence[LabelSource],
+    sources: LabelSource | Sequence[LabelSource] | None,
     index: OutputIndex,
     *,
     label_column: str,
@@ -157,47 +190,170 @@ def read_labels(
     precut: bool | None = None,
     column_map: Mapping[str, str] | str | None = None,
     source_fps: float | None,
+    test_sources: LabelSource | Sequence[LabelSource] | None = None,
+    split_column: str | None = None,
+    pattern: PathPattern | None = None,
 ) -> Labels:
-    """Read segment tables, or the names of a folder's subfolders. Raises SettingsError if no output gets a label."""
+    """Read segment tables, class folders or a pattern's names. Raises SettingsError if no output gets a label."""
     labels = Labels(index)
-    folder_names = set()
-    all_sources = sources if isinstance(sources, list | tuple) else [sources]
-    column_map = parse_column_map(column_map).for_tables(len(all_sources))
-    for source in all_sources:
+    main_sources, held_out_sources = list_sources(sources), list_sources(test_sources)
+    column_map = parse_column_map(column_map).for_tables(len(main_sources) + len(held_out_sources))
+    columns = {"label_column": label_column, "group": group_column, "split_column": split_column}
+    # By setting, the columns that every source must have.
+    required = {setting: column for setting, column in columns.items() if column and not has_name(pattern, column)}
+
+    def read(source: LabelSource) -> list[LabelRow]:
         if isinstance(source, SegmentTable):
-            _add_table(labels, source, "labels", label_column, group_column)
-        elif not isinstance(source, str | os.PathLike):
+            return _read_table(labels, source, "labels", columns, required)
+        if not isinstance(source, str | os.PathLike):
             raise SettingsError(f"labels must be a file, a folder or a SegmentTable, got {type(source).__name__}")
-        elif os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
-            if group_column is not None:
-                raise SettingsError(
-                    Message("{group} names a column, but labels from folders have no columns"),
-                    hints=["use a table with path and label"],
-                )
-            _add_folder_names(labels, parse_location(source))
-            folder_names.add(PurePath(source).name.lower())
-        elif column_map.excludes("label") and label_column == "label":
+        if os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
+            _check_only_labels_required(required)
+            return _read_class_folders(labels, parse_location(source), required.get("label_column", "label"))
+        if column_map.excludes("label") and required.get("label_column") == "label":
             raise SettingsError(
                 Message("{column_map} says that no column holds labels"),
                 hints=[Hint("name the column with {column_map}", column_map="label=COLUMN")],
             )
-        else:
-            table = read_segment_table(
-                source, source_fps, video_root, allow_names=True, precut=precut, column_map=column_map
-            )
-            _add_table(labels, table, display_location(os.fspath(source)), label_column, group_column)
-    # The user has passed both `train/` and `test/` as sources.
-    if {TRAIN_SPLIT, HELD_OUT_SPLITS[0]} <= folder_names:
-        labels.warnings.append("the folders train and test are pooled; to hold test out, pass only their parent folder")
+        table = read_segment_table(
+            source, source_fps, video_root, allow_names=True, precut=precut, column_map=column_map
+        )
+        return _read_table(labels, table, display_location(os.fspath(source)), columns, required)
+
+    rows = [row for source in main_sources for row in read(source)]
+    if held_out_sources:
+        # A folder with splits gives its training split as `sources`, and its held-out split as `test_sources`.
+        rows = [row for row in rows if not row.is_held_out]
+        for source_rows in map(read, held_out_sources):
+            test_rows = [row for row in source_rows if row.is_held_out] or source_rows
+            rows += [replace(row, is_held_out=True) for row in test_rows]
+        labels.held_out_sources = list(map(_name_source, held_out_sources))
+    if not main_sources and has_name(pattern, label_column):
+        _check_only_labels_required(required)
+        rows += _list_other_videos(index, rows)
+    if pattern is not None:
+        rows = _apply_pattern(labels, rows, pattern, label_column.casefold())
+    if split_column is None:
+        labels.warnings += _iter_pooled_source_warnings(main_sources)
+        labels.split_warnings += _iter_split_warnings(rows, label_column.casefold())
+    else:
+        rows = _apply_split_column(labels, rows, split_column)
+    if held_out_sources and not any(row.videos for row in rows if row.is_held_out):
+        cause = Message("none of the labeled videos of {test_labels} has saved features")
+        raise SettingsError(cause, hints=["extract them into the same folder as the training videos"])
+    for row in rows:
+        labeled = LabeledRange(row.cells[label_column.casefold()], row.start, row.end, row.is_held_out)
+        if not row.videos:
+            labels.unmatched.append((display_location(row.path), labeled))
+        for video in row.videos:
+            labels.add(video, labeled, row.cells[group_column.casefold()] if group_column else None)
     _check_labels(labels, label_column)
     return labels
+
+
+def list_sources(sources: LabelSource | Sequence[LabelSource] | None) -> list[LabelSource]:
+    if isinstance(sources, list | tuple):
+        return list(sources)
+    return [] if sources is None else [cast("LabelSource", sources)]
+
+
+def _name_source(source: LabelSource) -> str:
+    return "a table" if isinstance(source, SegmentTable) else display_location(os.fspath(source))
+
+
+def _check_only_labels_required(required: Mapping[str, str]) -> None:
+    """Raise SettingsError if labels that do not come from a table would need further columns."""
+    for setting, column in required.items():
+        if setting != "label_column":
+            cause = Message(
+                "{} names a column, but labels from folders or paths have no {!r}", Setting(setting), column
+            )
+            hint = Hint("mark it as {} in {path_pattern}", f"{{{column}}}")
+            raise SettingsError(cause, hints=[either(hint, "use a table with path and label")])
+
+
+def _list_other_videos(index: OutputIndex, rows: Sequence[LabelRow]) -> list[LabelRow]:
+    """Return a row without cells for each video of the folder's runs that is not in `rows`, even if it has failed."""
+    listed = {video for row in rows for video in row.videos}
+    others = [LabelRow(video.path, [video], {}) for video in index.videos if video not in listed]
+    known = {video.path for video in index.videos} | {canonical_location(row.path) for row in rows if not row.videos}
+    return others + [LabelRow(path, [], {}) for path in index.list_unfinished_paths() if path not in known]
+
+
+def _apply_pattern(labels: Labels, rows: Sequence[LabelRow], pattern: PathPattern, label_column: str) -> list[LabelRow]:
+    """Add the cells that the pattern finds to the rows, and return the rows without those that do not match."""
+    kept, mismatches = [], set[str]()
+    for row in rows:
+        cells = pattern.match(row.path)
+        # A video without features may be named by its ID. It stays, to be reported as missing.
+        if cells is None and (row.videos or label_column not in row.cells):
+            mismatches.add(display_location(row.path))
+            continue
+        for name, cell in (cells or {}).items():
+            if row.cells.setdefault(name, cell) != cell:
+                cause = Message(
+                    "{}: its {} is {!r}, but {path_pattern} gives {!r}", row.path, name, row.cells[name], cell
+                )
+                raise SettingsError(cause, hints=["in the pattern, use another name or *"])
+        kept.append(row)
+    if mismatches:
+        count = pluralize(len(mismatches), "video")
+        problem = Message("{path_pattern} does not match {}, such as {}", count, min(mismatches))
+        if not any(row.videos for row in kept):
+            raise SettingsError(problem, hints=["each part must match a whole folder or file name, with its suffix"])
+        labels.warnings.append(to_message(problem, hints=["they are treated as unlabeled"]))
+    return kept
+
+
+def _normalize_split(name: str) -> str:
+    return SPLIT_SYNONYMS.get(name.casefold(), name.casefold())
+
+
+def _choose_held_out_split(splits: Collection[str]) -> str | None:
+    return next((split for split in HELD_OUT_SPLITS if split in splits), None)
+
+
+def _select_splits(rows: Sequence[LabelRow], splits: Sequence[str]) -> tuple[list[LabelRow], str | None]:
+    """Given each row's split, return the rows of the training split and of one held-out split, and its name."""
+    pairs = list(zip(rows, splits, strict=True))
+    held_out = _choose_held_out_split({split for row, split in pairs if row.videos})
+    kept = [replace(row, is_held_out=split == held_out) for row, split in pairs if split in (TRAIN_SPLIT, held_out)]
+    return kept, held_out
+
+
+def _apply_split_column(labels: Labels, rows: Sequence[LabelRow], column: str) -> list[LabelRow]:
+    cells = [row.cells.get(column.casefold(), "") for row in rows]
+    kept, held_out = _select_splits(rows, list(map(_normalize_split, cells)))
+    if held_out is None:
+        values = format_columns(dict.fromkeys(cells))
+        raise SettingsError(
+            f"no video with saved features has test or val as its {column}, whose values are {values}",
+            hints=[either("extract the held-out videos", Hint("list them in {test_labels} instead"))],
+        )
+    labels.held_out_sources = [f"the rows whose {column} is {held_out}"]
+    others = Counter(cell for cell in cells if _normalize_split(cell) not in (TRAIN_SPLIT, held_out))
+    if others:
+        count = pluralize(others.total(), "row")
+        labels.warnings.append(
+            f"ignored {count} whose {column} is not train or {held_out}, but {format_columns(others)}"
+        )
+    return kept
+
+
+def _iter_pooled_source_warnings(sources: Sequence[LabelSource]) -> Iterator[str]:
+    """Yield a warning if tables or folders with names such as `train.csv` and `test.csv` are both trained on."""
+    names = {_normalize_split(PurePath(name).stem): name for name in map(_name_source, sources)}
+    held_out = _choose_held_out_split(names)
+    if TRAIN_SPLIT in names and held_out is not None:
+        hint = Hint("to hold {} out, pass it as {test_labels}", held_out, test_labels=names[held_out])
+        yield to_message(f"the labels train and {held_out} are pooled", hints=[hint])
 
 
 def _check_labels(labels: Labels, label_column: str) -> None:
     """Raise SettingsError if no video got a label. Add warnings about unmatched videos and labels without an end."""
     if labels.unmatched:
-        count = pluralize(len(labels.unmatched), "labeled video")
-        missing = f"no saved features for {count}, such as {min(labels.unmatched)}"
+        paths = {path for path, _ in labels.unmatched}
+        missing = f"no saved features for {pluralize(len(paths), 'labeled video')}, such as {min(paths)}"
         if not labels.ranges:
             raise SettingsError(
                 f"{missing}; name the videos that were extracted, such as {labels.index.videos[0].path}"
@@ -250,31 +406,64 @@ def collect_samples(
     vectors = [np.zeros((0, dim), np.float32)]
     sample_labels: list[str] = []
     groups: list[str] = []
+    paths: list[str] = []
+    times = [np.zeros((0, 2))]
     used_ranges: set[tuple[str, LabeledRange]] = set()
     outputs = [output for output in feature_set.videos if labels.get_ranges(output) and output.count_measured(key)]
     for output in with_progress_bar(outputs, f"reading {name}", progress):
         video = output.source
         ranges = labels.get_ranges(output)
         if per == "video":
-            step_vectors = load_steps(output, key, per).vectors
+            mean = load_steps(output, key, per)
+            step_vectors, starts, ends = mean.vectors, mean.starts, mean.ends
             covering = [(0, tuple(ranges))]  # the video is a single step, which all of its ranges cover
         else:
             features = output.load_measured(key)
-            step_vectors = read_vectors(output, features, key)
+            step_vectors, starts, ends = (
+                read_vectors(output, features, key),
+                features.start_seconds,
+                features.end_seconds,
+            )
             covering = _find_covering_ranges(features, ranges)
         for _, step_ranges in covering:
             used_ranges.update((video, labeled) for labeled in step_ranges)
         labeled_steps = _label_steps(covering, background, overlap, video)
-        vectors.append(step_vectors[[step for step, _ in labeled_steps]])
+        steps = [step for step, _ in labeled_steps]
+        vectors.append(step_vectors[steps])
+        times.append(np.column_stack([starts[steps], ends[steps]]))
+        paths += [video] * len(steps)
         sample_labels += [label for _, label in labeled_steps]
         groups += [labels.groups[video]] * len(labeled_steps)
 
     warnings = list(_iter_unused_range_warnings(name, outputs, labels, used_ranges))
     warnings += feature_set.describe_unmeasured(key)
     videos = frozenset(output.source for output in outputs)
+    missing = {video.path for video in labels.ranges} - videos
+    warnings += _iter_missing_video_warnings(name, labels, missing)
     return Samples(
-        name, feature_set, key, np.concatenate(vectors), np.array(sample_labels, str), groups, videos, warnings
+        name=name,
+        feature_set=feature_set,
+        key=key,
+        vectors=np.concatenate(vectors),
+        labels=np.array(sample_labels, str),
+        groups=groups,
+        paths=paths,
+        times=np.concatenate(times),
+        videos=videos,
+        missing=frozenset(missing.union(path for path, _ in labels.unmatched)),
+        warnings=warnings,
     )
+
+
+def _iter_missing_video_warnings(name: str, labels: Labels, missing: Collection[str]) -> Iterator[str]:
+    """Count the `missing` videos, which only have other outputs, and name the classes that have no video left."""
+    if missing:
+        yield f"{name}: no embeddings for {pluralize(len(missing), 'labeled video')}, such as {min(missing)}"
+    classes = {labeled.label for labeled in labels} | {labeled.label for _, labeled in labels.unmatched}
+    kept = {labeled.label for video, ranges in labels.ranges.items() if video.path not in missing for labeled in ranges}
+    if kept and classes != kept:
+        videos = "held-out video" if any(labeled.is_held_out for labeled in labels) else "video to train on"
+        yield f"{name}: these classes have no {videos} with embeddings: {format_columns(sorted(classes - kept))}"
 
 
 def _iter_unused_range_warnings(
@@ -292,8 +481,11 @@ def _iter_unused_range_warnings(
         )
 
 
-def _add_folder_names(labels: Labels, folder: Location) -> None:
-    """Label the videos in `folder/CLASS/`, or in `folder/train/CLASS/` and `folder/test/CLASS/`."""
+def _read_class_folders(labels: Labels, folder: Location, column: str) -> list[LabelRow]:
+    """Return the videos in `folder/CLASS/`, or in `folder/train/CLASS/` and `folder/test/CLASS/`.
+
+    The name of a video's class folder becomes its cell in `column`.
+    """
     root = parse_location(canonical_location(str(folder)))
     videos = labels.index.videos
     moved = {}
@@ -301,7 +493,8 @@ def _add_folder_names(labels: Labels, folder: Location) -> None:
         moved = _find_links(videos, root) | _find_moved_files(videos, root)
     current_paths = [path for video in videos for path in moved.get(video) or [video.path]]
     has_splits = _has_split_layout([_get_subfolders(root, path) for path in current_paths])
-    class_folders = _find_class_folders(labels, root, moved, depth=2 if has_splits else 1)
+    depth = 2 if has_splits else 1
+    class_folders = _find_class_folders(labels, root, moved, depth)
     if not class_folders and isinstance(root, Path) and not root.exists():
         raise MissingInputError(f"{display_location(folder)}: no such folder")
     if not class_folders:
@@ -315,11 +508,24 @@ def _add_folder_names(labels: Labels, folder: Location) -> None:
                 )
             ],
         )
-    if has_splits:
-        _add_splits(labels, root, class_folders)
-    else:
-        for video, (label,) in class_folders.items():
-            labels.add(video, LabeledRange(label))
+    rows = []
+    for video, folders in class_folders.items():
+        path, *_ = moved.get(video) or [video.path]
+        rows.append(LabelRow(path, [video], {column.casefold(): folders[-1]}))
+    for path in _list_unextracted(labels.index, root, set(current_paths)):
+        folders = _get_subfolders(root, path)
+        if len(folders) >= depth:
+            rows.append(LabelRow(path, [], {column.casefold(): folders[depth - 1]}))
+    return _select_split_folders(labels, root, rows) if has_splits else rows
+
+
+def _list_unextracted(index: OutputIndex, root: Location, extracted: Collection[str]) -> list[str]:
+    """Return the videos that have no saved features: those in a local folder, or else those of the logged runs."""
+    if isinstance(root, Path) and root.is_dir():
+        paths = list(map(str, list_tree_quietly(root)))
+    else:  # an archive or a URL
+        paths = index.list_unfinished_paths()
+    return [path for path in paths if path not in extracted and canonical_location(path) not in extracted]
 
 
 def _has_split_layout(subfolders: Sequence[tuple[str, ...]]) -> bool:
@@ -333,20 +539,23 @@ def _has_split_layout(subfolders: Sequence[tuple[str, ...]]) -> bool:
     return has_classes and (has_both_splits or top_folders <= splits)
 
 
-def _add_splits(labels: Labels, root: Location, class_folders: Mapping[SavedVideo, tuple[str, ...]]) -> None:
-    """Label the videos of the training split and of one held-out split, given each video's (split, class)."""
-    splits = {split.lower() for split, _ in class_folders.values()}
-    held_out_split = next((split for split in HELD_OUT_SPLITS if split in splits), None)
-    for video, (split, label) in class_folders.items():
-        if split.lower() in (TRAIN_SPLIT, held_out_split):
-            labels.add(video, LabeledRange(label))
-        if split.lower() == held_out_split:
-            labels.held_out.add(video)
-    used_folders = " or ".join(f"{split}/CLASS" for split in (TRAIN_SPLIT, held_out_split) if split in splits)
+def _select_split_folders(labels: Labels, root: Location, rows: Sequence[LabelRow]) -> list[LabelRow]:
+    """Return the rows of the training folder and of one held-out folder."""
+    splits = [_get_subfolders(root, row.path)[0].lower() for row in rows]
+    kept, held_out = _select_splits(rows, splits)
+    if held_out is not None:
+        labels.held_out_sources.append(f"the folder {held_out}")
+    intended = _choose_held_out_split(splits)
+    if intended is not None and intended != held_out:
+        count = pluralize(splits.count(intended), "video")
+        labels.warnings.append(f"no saved features for the {count} in {intended}/CLASS, so that split is not evaluated")
+    used_videos = {video for row in kept for video in row.videos}
+    used_folders = " or ".join(f"{split}/CLASS" for split in (TRAIN_SPLIT, held_out) if split in splits)
     for video in labels.index.videos:
-        if video not in labels.ranges and _get_subfolders(root, video.path):
+        if video not in used_videos and _get_subfolders(root, video.path):
             labels.warnings.append(f"videos outside {used_folders}, such as {video.path}, are treated as unlabeled")
             break
+    return kept
 
 
 def _find_class_folders(
@@ -448,61 +657,62 @@ def _find_by_ending(video: SavedVideo, root: Path) -> list[str]:
     return []
 
 
-def _add_table(labels: Labels, table: SegmentTable, name: str, label_column: str, group_column: str | None) -> None:
-    """Add the rows of a segment table to `labels`. `name` identifies the table in messages."""
+def _read_table(
+    labels: Labels, table: SegmentTable, name: str, columns: Mapping[str, str | None], required: Collection[str]
+) -> list[LabelRow]:
+    """Return the labeled rows of a segment table. `name` identifies the table in messages.
+
+    `columns` has the column that each setting names. Only those of the `required` settings must be in the table.
+    """
     if not table:
         raise SettingsError(f"{name}: has no rows")
-    label_column = _find_column(table, label_column, name, "label_column")
-    if group_column:
-        group_column = _find_column(table, group_column, name, "group")
+    own_names = {column.casefold() for column in table.columns}
+    found = {
+        setting: _find_column(table, column, name, setting)
+        for setting, column in columns.items()
+        if column and (setting in required or column.casefold() in own_names)
+    }
+    label_column, group_column = found.get("label_column"), found.get("group")
+    used_columns = [*(column for column in table.columns if column.casefold() in SPLIT_COLUMNS), *found.values()]
     videos_by_path = labels.index.match_paths(row.path for row in table)
-    unlabeled_cells = []
-    used_rows = []
+    rows, unlabeled_cells = [], []
     for row in table:
         if is_empty_range(row.start_seconds, row.end_seconds):  # covers no time step
             continue
-        label = _read_cell_as_written(row, label_column)
-        group = _read_cell_as_written(row, group_column or "")
-        if is_missing_cell(label_column, label):
-            unlabeled_cells.append(label)
-        elif group_column and is_missing_cell(group_column, group):
+        cells = {column.casefold(): _read_cell_as_written(row, column) for column in used_columns}
+        if label_column and is_missing_cell(label_column, cells[label_column.casefold()]):
+            unlabeled_cells.append(cells[label_column.casefold()])
+        elif group_column and is_missing_cell(group_column, cells[group_column.casefold()]):
             raise SettingsError(
-                f"{name}: a row of {row.path} has no {group_column} (the cell is {group or 'empty'})",
+                f"{name}: a row of {row.path} has no {group_column} "
+                f"(the cell is {cells[group_column.casefold()] or 'empty'})",
                 hints=[Hint("fill it in, or omit {group}")],
             )
-        elif not videos_by_path[row.path]:
-            labels.unmatched.add(display_location(row.path))
         else:
-            used_rows.append(row)
             start = -math.inf if row.start_seconds is None else row.start_seconds
             end = math.inf if row.end_seconds is None else row.end_seconds
-            for video in videos_by_path[row.path]:
-                labels.add(video, LabeledRange(label, start, end), group if group_column else None)
-    if unlabeled_cells:
+            videos = videos_by_path[row.path]
+            rows.append(LabelRow(videos[0].path if videos else row.path, videos, cells, start, end))
+    if label_column and unlabeled_cells:
         labels.warnings.append(_describe_unlabeled_rows(name, label_column, unlabeled_cells))
-    for column in table.columns:
-        if column.casefold() in SPLIT_COLUMNS and column != label_column:
-            labels.split_warnings += _iter_split_warnings(name, column, used_rows)
+    return rows
 
 
-def _iter_split_warnings(name: str, column: str, rows: Sequence[SegmentRow]) -> Iterator[str]:
-    """Yield a warning if the column marks any of the rows for validation or testing."""
-    cells = (_read_cell_as_written(row, column) for row in rows)
-    marked = [cell for cell in cells if cell.casefold() in EVALUATION_CELLS]
-    if not marked:
-        return
-    cause = (
-        f"{name}: the column {column!r} holds nothing out, so training includes "
-        f"{pluralize(len(marked), 'row')} marked {' or '.join(sorted(set(marked)))}"
-    )
-    hint = Hint(
-        "to hold rows out, move them to held_out.csv, train with {save_classifier}, "
-        "then evaluate with {classifier} and {labels}",
-        save_classifier="classifier.safetensors",
-        classifier="classifier.safetensors",
-        labels="held_out.csv",
-    )
-    yield to_message(cause, hints=[hint])
+def _iter_split_warnings(rows: Sequence[LabelRow], label_column: str) -> Iterator[str]:
+    """Yield a warning if a column such as `split` marks any training row for validation or testing."""
+    for column in SPLIT_COLUMNS:
+        cells = (row.cells.get(column, "") for row in rows if row.videos and not row.is_held_out)
+        marked = [cell for cell in cells if cell.casefold() in EVALUATION_CELLS]
+        if not marked or column == label_column:
+            continue
+        cause = (
+            f"the column {column!r} holds nothing out, so training includes "
+            f"{pluralize(len(marked), 'row')} marked {' or '.join(sorted(set(marked)))}"
+        )
+        hints = [Hint("move them to a table for {test_labels}")]
+        if _choose_held_out_split(set(map(_normalize_split, marked))):  # not for `dev` or `eval`
+            hints.insert(0, Hint("hold them out with {split_column}", split_column=column))
+        yield to_message(cause, hints=[either(*hints)])
 
 
 def _describe_unlabeled_rows(name: str, label_column: str, cells: Sequence[str]) -> str:

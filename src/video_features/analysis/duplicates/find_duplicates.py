@@ -20,7 +20,7 @@ from ...messages import Message, Setting
 from ...outputs.comparability import check_same_embedding_space
 from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.feature_set import FeatureSet, describe_default_key, describe_empty, get_single_feature_set
+from ...outputs.readers.feature_set import FeatureSet, describe_default_key, get_single_feature_set
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
 from ...results.vectors import Vectors
@@ -252,7 +252,6 @@ def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos:
     empty = [video.output.name for video in videos if len(video.times) == 0]
     if empty:
         yield f"entirely blank or silent, and so kept: {pluralize(len(empty), 'video')}, such as {empty[0]}"
-    yield from describe_empty([*checked.empty, *(against.empty if against else ())])
     if missing := checked.count_missing():
         yield f"failed or unfinished, and so not in the keep list: {pluralize(missing, 'video')}"
     missing = against.count_missing() if against else 0

@@ -14,7 +14,7 @@ from ...outputs.code_versions import find_differences
 from ...outputs.comparability import changes_embedding_space
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
-from ...outputs.readers.feature_set import FeatureSet, describe_default_key, describe_empty
+from ...outputs.readers.feature_set import FeatureSet, describe_default_key
 from ...storage.paths.locations import display_location
 from .standards import Standard, match_standard
 
@@ -86,7 +86,6 @@ def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, ha
     shapes = feature_set.videos[0].metadata.shapes
     if missing := feature_set.count_missing():
         yield f"no features for {pluralize(missing, 'video')}; see `video-features status {location}`"
-    yield from describe_empty(feature_set.empty)
     if not has_metadata and feature_set.videos[0].metadata.is_from_own_model:
         yield "the model declares no weights, so its code and settings were not compared between the sets"
     elif not has_metadata:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain
@@ -248,7 +248,6 @@ class FolderItems:
     def list_spaces(self) -> list[SpaceItems]:
         """Group the searchable outputs by embedding space, with one output per video and model."""
         positions: dict[str, list[int]] = {}
-        empty: dict[str, list[SavedOutput]] = {}
         searchable = set[str]()  # decided per space, because one video's array may have the shape of flow by chance
         for position, output in self._iter_chosen():
             space = self.get_space(output)
@@ -256,9 +255,7 @@ class FolderItems:
                 searchable.add(space.key)
             if output.entry.num_steps:
                 positions.setdefault(space.key, []).append(position)
-            else:
-                empty.setdefault(space.key, []).append(output)
-        return [SpaceItems(self, group, empty.get(key, ())) for key, group in positions.items() if key in searchable]
+        return [SpaceItems(self, group) for key, group in positions.items() if key in searchable]
 
     def _iter_chosen(self) -> Iterator[tuple[int, SavedOutput]]:
         listing = self.index.listing
@@ -330,11 +327,10 @@ class FolderItems:
 
 @dataclass(frozen=True)
 class SpaceItems:
-    """The outputs of one embedding space, by their positions in the listing. The `empty` ones have no time steps."""
+    """The outputs of one embedding space, by their positions in the listing."""
 
     items: FolderItems
     positions: list[int]
-    empty: Sequence[SavedOutput] = ()
 
     @property
     def first(self) -> FeatureItem:

@@ -116,7 +116,7 @@ def _read_further_cells(rows: Sequence[TableRow]) -> tuple[list[dict[str, Any]],
         records = json.loads(json.dumps(records, default=str))
     spellings = type_columns(records, is_untyped=is_untyped)
     for name in names:
-        cells = [record[name] for record in records]
+        cells: list[Any] = [record[name] for record in records]
         types = {type(cell) for cell in cells if cell is not None}
         if name == "id" and is_untyped:  # `type_columns` leaves it as text
             cells = parse_names(cells)

@@ -15,7 +15,6 @@ from typing import Literal, TypeVar
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
 from ...messages import Hint, Message, Setting, either, to_message
-from ...outputs.readers.feature_set import describe_empty
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, load_index
 from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs, save_segments
@@ -248,8 +247,6 @@ def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Optio
         if embedded:
             selected = select_embeddings(items, embedded, options.feature, options.query_model)
             searched_models.add(selected.first.model)
-            for warning in describe_empty(selected.empty):
-                log.warning("%s", warning)
             hits_by_query.update(_search_embeddings(index, selected, embedded, cache, options))
     hit_paths = {hit.path for hits in hits_by_query.values() for hit in hits}
     index.warn_about_unfinished(searched_models)

@@ -36,11 +36,10 @@ def rank_videos(outputs: Sequence[ListedOutput], queries: Vectors) -> Iterator[I
         content = output.cache.get(output.version, MEAN_CHUNK) or _encode_mean(output)
         numbers = np.frombuffer(content, "<f8")
         times[position], means[position] = numbers[:2], numbers[2:]
-    has_direction = means.any(axis=1)  # a mean that is zero or NaN matches nothing
+    candidates = np.flatnonzero(means.any(axis=1))  # a mean that is zero or NaN matches nothing
 
     def iter_hits(scores: Vectors) -> Iterator[SearchHit]:
-        order = np.argsort(-scores, kind="stable")
-        for position in order[has_direction[order]]:
+        for position in candidates[np.argsort(-scores[candidates], kind="stable")]:
             start, end = times[position].tolist()
             yield SearchHit(outputs[position].item.video, start, end, (start + end) / 2, float(scores[position]))
 

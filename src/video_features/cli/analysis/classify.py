@@ -28,8 +28,31 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     return click.option(name, type=click.Choice(choices), default=choices[0], show_default=True, help=help)
 
 
+class _ClassifyCommand(click.Command):
+    """Assigns the files that a shell has expanded `--test-labels DIR/*` into to that option, and not to `--labels`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        rewritten: list[str] = []
+        option = ""
+        for argument in args:
+            if argument.startswith("-"):
+                option = argument.partition("=")[0]
+            elif option == "--test-labels" and rewritten[-1] != option:
+                rewritten.append(option)
+            rewritten.append(argument)
+        if not args or not args[0].startswith("-"):
+            return super().parse_args(ctx, rewritten)
+        # FOLDER comes later, and may be any of the arguments.
+        extra = super().parse_args(ctx, args)
+        if extra and ctx.params["test_labels"]:
+            raise click.UsageError(f"unexpected argument {extra[0]}; give FOLDER before the options", ctx)
+        return extra
+
+
 @click.command(
-    short_help="Train a classifier on saved features, and label videos.", context_settings={"allow_extra_args": True}
+    cls=_ClassifyCommand,
+    short_help="Train a classifier on saved features, and label videos.",
+    context_settings={"allow_extra_args": True},
 )
 @click.argument("folder", shell_complete=completion.complete_folder)
 @click.option(
@@ -39,6 +62,24 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     shell_complete=completion.complete_file,
     help="The labels: a table with the columns path and label (and optionally time ranges), one label file per video, "
     "or a folder with one subfolder of videos per class. Can be repeated.",
+)
+@click.option(
+    "--test-labels",
+    metavar="TABLE|DIR",
+    multiple=True,
+    shell_complete=completion.complete_file,
+    help="Evaluate on these labels instead of cross-validating. Takes what --labels takes.",
+)
+@click.option(
+    "--split-column",
+    metavar="COLUMN",
+    help="Train on the rows that this column marks as train, and evaluate on those marked test, or else val.",
+)
+@click.option(
+    "--path-pattern",
+    metavar="PATTERN",
+    help='Read columns from the end of each video\'s path, as in "{subject}/{label}/*". With {label}, --labels is not '
+    "needed.",
 )
 @click.option(
     "-o",
@@ -53,8 +94,8 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
 @click.option(
     "--group",
     metavar="COLUMN",
-    help="A column of the label table, such as subject. Samples with the same value stay in the same cross-validation "
-    "fold.  [default: group by video]",
+    help="A column of the label table or of --path-pattern, such as subject. Samples with the same value stay in the "
+    "same cross-validation fold.  [default: group by video]",
 )
 @click.option(
     "--feature",
@@ -89,7 +130,12 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
     help="Classify each time step, or each video's mean embedding.  [default: step if the labels have time "
     "ranges, otherwise video]",
 )
-@_choice_option("--predict", ["unlabeled", "all"], "The videos to predict labels for.")
+@_choice_option(
+    "--predict",
+    ["unlabeled", "all", "evaluated"],
+    "The videos to predict labels for. evaluated gives the predictions that the accuracy counts, with the columns "
+    "true_label and fold.",
+)
 @click.option(
     "--smooth-seconds",
     cls=AliasedOption,
@@ -113,7 +159,7 @@ def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Co
 @click.option(
     "--source-fps", type=float, metavar="FPS", help="Frame rate for converting frame numbers in the labels to seconds."
 )
-def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
+def classify(labels: tuple[str, ...], test_labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
     """Train a classifier on the features in FOLDER, cross-validate it, and predict labels for unlabeled videos.
 
     \b
@@ -123,6 +169,9 @@ def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
       video-features classify run/ --labels events.csv --background none
     Train on data/train/CLASS/, evaluate on data/test/CLASS/, and save:
       video-features classify run --labels data --save-classifier c.safetensors
+    Follow a published split, or read the labels and groups from the paths:
+      video-features classify run --labels train.csv --test-labels test.csv
+      video-features classify run --path-pattern "{who}/{label}/*" --group who
     Apply a saved classifier to new videos, or evaluate it:
       video-features classify new/ --classifier c.safetensors -o predicted.csv
       video-features classify new/ --classifier c.safetensors --labels test.csv
@@ -135,7 +184,7 @@ def classify(labels: tuple[str, ...], as_json: bool, **options: Any) -> None:
     extra = click.get_current_context().args  # a shell expands `--labels DIR/*` into several arguments
     if extra and not labels:
         raise click.UsageError(f"unexpected argument {extra[0]}; give labels with --labels")
-    result = run(labels=[*labels, *extra] or None, **options, progress=True)
+    result = run(labels=[*labels, *extra] or None, test_labels=test_labels or None, **options, progress=True)
     if as_json:
         click.echo(dump_json(result.as_json(), indent=2))
     else:

@@ -33,6 +33,7 @@ from ...storage.paths.locations import Location, absolute_path, is_system_file
 from ...storage.paths.member_paths import has_archive_suffix, is_archive, without_later_parts
 from .globbing import ANY_DEPTH, FolderWalk, Glob
 from .selection import (
+    DATASET_TREE,
     FLAT_FOLDER,
     FLOW_PREVIEW_ENDING,
     FOLDER_PATTERN,
@@ -193,6 +194,17 @@ def _scan_tree(root: Path, output_path: Location | None) -> list[Path]:
             hints=[Hint("{pattern} finds folders of frames", pattern="**/")],
         )
     return inputs
+
+
+def list_tree_quietly(root: Path) -> list[Path]:
+    """Return the videos at any depth below a folder, or else its audio files, or else its folders of frames.
+
+    Files are recognized by their suffixes, and nothing is logged.
+    """
+    walk = FolderWalk(root, Glob(None, recursive=True), warns=False)
+    files = {path: _classify_by_suffix(path) for path in walk.files if not is_output(path)}
+    listing = Listing(root, files, walk.skipped, lambda: list(filter(_contains_frames, walk.folders)))
+    return list(select_inputs(listing, DATASET_TREE, warns=False))
 
 
 def _scan_with_pattern(folder: Path, pattern: str, output_path: Location | None, *, recursive: bool) -> list[Path]:

@@ -103,6 +103,7 @@ FLAT_FOLDER = SelectionRules(
     root_may_be_video=True,
 )
 FOLDER_TREE = SelectionRules(("videos", "audio", "containers"))
+DATASET_TREE = SelectionRules(("videos", "audio", "frame folders"), by_suffix=True)
 ARCHIVE = SelectionRules(("videos", "audio", "frame folders"), previews="GIFs beside other media")
 PARQUET_ROWS = SelectionRules(("all files", "frame folders"), applies_skip_rules=False)
 BUCKET = SelectionRules(("videos", "containers"), previews="all GIFs", by_suffix=True)

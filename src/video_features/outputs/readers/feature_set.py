@@ -24,16 +24,11 @@ VARYING_SHAPES_HINT = Hint("choose an array whose last axis has the same length 
 
 @dataclass(frozen=True)
 class FeatureSet:
-    """The outputs of one model below `root`, one per video, in file order.
-
-    Attributes:
-        empty: The outputs that were left out of `videos`, because they have no time steps.
-    """
+    """The outputs of one model below `root`, one per video, in file order."""
 
     root: Location
     videos: Sequence[SavedOutput]
     count_unfinished: Callable[[str], int] | None = field(default=None, repr=False, compare=False)
-    empty: Sequence[SavedOutput] = ()
 
     @property
     def provenance(self) -> Provenance:
@@ -86,14 +81,6 @@ class FeatureSet:
     def count_missing(self) -> int:
         """Return how many videos of the logged runs have no output, because they failed or are still pending."""
         return 0 if self.count_unfinished is None else self.count_unfinished(self.provenance.model_label)
-
-
-def describe_empty(outputs: Sequence[SavedOutput]) -> list[str]:
-    """Return a warning about these outputs of one model, which a result leaves out because they have no time steps."""
-    if not outputs:
-        return []
-    model, count = name_model(outputs[0].model_label), pluralize(len(outputs), "video")
-    return [escape_unprintable(f"left out {count} without time steps of {model}, such as {outputs[0].source}")]
 
 
 def report_averaged_layers(output: SavedOutput) -> None:

@@ -329,9 +329,9 @@ class OutputIndex:
                 reasons.setdefault(video.location, "not extracted yet, or its output was removed")
         return reasons
 
-    def list_unfinished_paths(self, labels: Collection[str]) -> list[str]:
-        """Return the paths of the videos that `count_unfinished` counts for any of these models."""
-        return sorted({display_location(video.path) for video, _ in self._iter_unfinished(labels)})
+    def list_unfinished_paths(self) -> list[str]:
+        """Return the paths of the videos that `count_unfinished` counts for any model."""
+        return sorted({display_location(video.path) for video, _ in self._iter_unfinished(self.features)})
 
     def describe_unfinished(self, labels: Collection[str]) -> list[str]:
         """Return one warning if a result lacks videos of the logged runs, because they have no output of a model."""
@@ -467,8 +467,7 @@ def _keep_embeddings(feature_sets: dict[str, FeatureSet]) -> dict[str, FeatureSe
         # Decide per model. One video's array may have the shape of flow by chance, like the keypoints of two people.
         if any(output.has_embeddings for output in feature_set.videos):
             outputs = [output for output in feature_set.videos if output.num_steps]
-            empty = [output for output in feature_set.videos if not output.num_steps]
-            kept[label] = replace(feature_set, videos=outputs, empty=empty)
+            kept[label] = replace(feature_set, videos=outputs)
     return kept
 
 

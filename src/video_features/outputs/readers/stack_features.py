@@ -134,8 +134,9 @@ def _stack_folder(index: OutputIndex, feature: str | None, key: str | None, per:
         stacker.add(output.load().with_name(output.name), index.get_video(output).path)
     label = outputs[0].model_label
     failed = index.find_unfinished(label)
-    for output in feature_set.empty:
-        failed[index.get_video(output).path] = NO_TIME_STEPS
+    for output in index.select(feature)[label].videos:
+        if not output.num_steps:
+            failed[index.get_video(output).path] = NO_TIME_STEPS
     return stacker.finish(failed, by_path=True)
 
 
