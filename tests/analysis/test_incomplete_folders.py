@@ -1,0 +1,91 @@
+"""Every command that reads features reports failed videos, and embeddings that are not comparable."""
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from support.media.media_files import write_video
+from support.outputs.viewer_run import write_features
+from support.running import extract_colour
+from support.warning_lists import get_warnings
+from video_features import (
+    VideoFeaturesError,
+    classify,
+    compare,
+    convert,
+    find_duplicates,
+    iter_features,
+    push,
+    search,
+    stack_features,
+    table,
+)
+
+READERS = {
+    "classify": lambda: classify("out", "data"),
+    "search": lambda: search("out", like="a/0.mp4"),
+    "search per video": lambda: search("out", like="a/0.mp4", per="video"),
+    "duplicates": lambda: find_duplicates("out", 0.99, with_flat=True),
+    "stack_features": lambda: stack_features("out"),
+    "table": lambda: table("out"),
+    "compare": lambda: compare("out", metrics=["consistency"]),
+    "iter_features": lambda: list(iter_features("out")),
+    "convert": lambda: list(convert("out", "npy", "copy")),
+    "push": lambda: push("out", "hf://datasets/me/videos", dry_run=True),
+}
+VIDEOS = [Path("data", label, f"{number}.mp4") for number, label in enumerate("aabb")]
+
+
+@pytest.fixture(autouse=True)
+def here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for video in VIDEOS:
+        video.parent.mkdir(parents=True, exist_ok=True)
+
+
+def test_every_reader_counts_failed_videos_until_they_succeed(installed_families, caplog):
+    def write(path, number):
+        write_video(path, [np.full((48, 64, 3), (30 * number, 9, 200), np.uint8)] * 3)
+
+    def list_readers_that_warn():
+        for name, read in READERS.items():
+            caplog.clear()
+            read()
+            if any("3 videos" in warning for warning in get_warnings(caplog)):
+                yield name
+
+    damaged = [Path(f"data/b/{number}.mp4") for number in (4, 5, 6)]
+    for number, path in enumerate(VIDEOS):
+        write(path, number)
+    for path in damaged:
+        path.write_bytes(b"not a video")
+    extract_colour("data", recursive=True)
+    assert list(list_readers_that_warn()) == list(READERS)
+    for path in damaged:
+        write(path, int(path.stem))
+    extract_colour("data", recursive=True)
+    assert list(list_readers_that_warn()) == []
+
+
+@pytest.mark.parametrize("reader", ["classify", "search", "duplicates", "stack_features", "compare"])
+@pytest.mark.parametrize(
+    ("setting", "values", "is_certain"),
+    [
+        ("model_kwargs", [{"global_pool": "avg"}, {"global_pool": "max"}], True),
+        ("weights_key", ["teacher", "student"], True),
+        ("layer", [4, 8], True),
+        ("configuration", ["1f3a", "9c2e"], False),  # the digest of a model's code
+    ],
+)
+def test_two_embedding_spaces_are_never_mixed_silently(reader, setting, values, is_certain, caplog):
+    for number, video in enumerate(VIDEOS):
+        vectors = np.eye(4, dtype=np.float32)[[number] * 2]
+        settings, weights = {setting: values[number % 2]}, {"net": {"sha256": "0" * 64}}
+        write_features(Path("out"), video.resolve(), "net", vectors, weights=weights, settings=settings)
+    if is_certain or reader in ("stack_features", "compare"):
+        with pytest.raises(VideoFeaturesError, match=setting):
+            READERS[reader]()
+    else:
+        READERS[reader]()
+        assert sum("differ in their code" in warning for warning in get_warnings(caplog)) == 1
