@@ -515,6 +515,20 @@ FAULTS = [
         "analysis/search/test_search_ranking.py",
     ),
     Fault(
+        "embeddings of different model_kwargs are mixed",
+        "outputs/comparability.py",
+        "get_group(name) in (Group.WEIGHTS, Group.LAYERS)",
+        "get_group(name) is Group.LAYERS",
+        "analysis/test_incomplete_folders.py",
+    ),
+    Fault(
+        "search ignores model_kwargs in its embedding space",
+        "analysis/search/folder_items.py",
+        "if changes_embedding_space(name)}",
+        'if changes_embedding_space(name) and name != "model_kwargs"}',
+        "analysis/test_incomplete_folders.py",
+    ),
+    Fault(
         "the viewer is served to other sites",
         "viewer/app.py",
         "return self._app if is_local else",
@@ -528,6 +542,13 @@ FAULTS = [
         "samples.vectors[~is_test], targets[~is_test]",
         "samples.vectors, targets",
         "analysis/test_classify.py -k chance",
+    ),
+    Fault(
+        "the classifier is trained on its test labels",
+        "analysis/classification/labels.py",
+        "if labeled.is_held_out == is_held_out]:",
+        "if labeled.is_held_out or not is_held_out]:",
+        "analysis/test_classify_protocols.py",
     ),
     Fault(
         "a formula in a CSV cell is not escaped",

@@ -89,3 +89,12 @@ def test_two_embedding_spaces_are_never_mixed_silently(reader, setting, values, 
     else:
         READERS[reader]()
         assert sum("differ in their code" in warning for warning in get_warnings(caplog)) == 1
+
+
+def test_search_names_the_folder_of_each_embedding_space():
+    for video, pool in zip(VIDEOS, ["avg", "max"], strict=False):
+        settings = {"model_kwargs": {"global_pool": pool}}
+        write_features(Path("out", pool), video.resolve(), "net", np.ones((2, 4), np.float32), settings=settings)
+    with pytest.raises(VideoFeaturesError, match=r"global_pool.*search one of \S*avg\S* or \S*max"):
+        READERS["search"]()
+    assert len(search("out/avg", like="a/0.mp4")) == 1

@@ -52,7 +52,8 @@ NOT_DESTINATIONS = {
     "search": "folder text image like said queries feature key",
     "embed-text": "feature texts model_name weights model_kwargs modality truncate_dim queries",
     "table": "folder segments where text feature duplicates video_root column_map",
-    "classify": "folder labels background group feature classifier key label_column video_root column_map",
+    "classify": "folder labels background group feature classifier key label_column video_root column_map "
+    "test_labels split_column path_pattern",
     "cut": "table size preset video_root audio_stream video_stream background column_map",
     "compare": "reference generated metrics texts feature key",
     "duplicates": "folder against prefer feature key format",

@@ -180,8 +180,9 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
         "real/b.mp4",
         "generated/a.mp4",
         "generated/b.mp4",
+        *(f"ucf/{label}/v_{label}_g0{group}_c01.avi" for label in ("Biking", "Diving") for group in (1, 2)),
     ):
-        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(folder / "video.mp4", folder / name)
     (folder / "footage").mkdir()
     shutil.copy(packaged_video("carphone_pristine"), folder / "footage")  # `quality` needs real motion
@@ -191,6 +192,10 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "parts.csv").write_text("path,start_seconds,end_seconds\na.mp4,1,3\n")
     ranges = "a.mp4,0,2,groom", "a.mp4,2,4,eat", "b.mp4,0,1,eat", "b.mp4,2,4,groom"
     (folder / "labels.csv").write_text("\n".join(["path,start_seconds,end_seconds,label", *ranges]))
+    (folder / "captions.csv").write_text("query,file\na dog,one.mp4\n")
+    splits = {"train": "a.mp4,eat,train\nb.mp4,groom,train\n", "test": "bikes.mp4,eat,test\n"}
+    for name, rows in {**splits, "all": "".join(splits.values())}.items():
+        (folder / f"{name}.csv").write_text(f"path,label,subset\n{rows}")
     return folder
 
 
