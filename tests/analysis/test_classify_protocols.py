@@ -6,6 +6,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from PIL import Image
 from sklearn.linear_model import LogisticRegression
 from sklearn.model_selection import StratifiedGroupKFold, cross_val_predict, cross_val_score
 from sklearn.pipeline import make_pipeline
@@ -75,6 +76,8 @@ def test_test_labels_may_be_a_folder_or_a_list_with_a_pattern():
         save(path.replace("data", "data/test" if is_test else "data/train"), [vector])
     assert_published_accuracy(classify("out", "data/train", test_labels="data/test").accuracy)
     assert_published_accuracy(classify("out", "data", test_labels="data").accuracy)
+    also_in_a_table = SegmentTable([SegmentRow("a/s5_take0.mp4", columns={"label": "a"})])
+    assert_published_accuracy(classify("out", ["data", also_in_a_table]).accuracy)
     assert_published_accuracy(classify("out", path_pattern="{split}/{label}/*", split_column="split").accuracy)
     assert_warnings(classify("out", path_pattern="{split}/{label}/*").warnings, "includes 12 rows marked test")
     Path("list.txt").write_text("\n".join(map(str, Path("data/test").glob("*/*"))))
@@ -171,7 +174,23 @@ def test_held_out_videos_without_features_are_reported():
     touch("data/test/b/2.mp4")
     assert_warnings(classify("out", "data").warnings, "the 2 videos in test/CLASS, so that split is not evaluated")
     save("data/test/a/1.mp4", VECTORS[:1])
-    assert_warnings(classify("out", "data").warnings, "1 labeled video", "no held-out video with embeddings: 'b'")
+    assert_warnings(
+        classify("out", "data").warnings, "1 labeled video", "all held-out videos of these classes lack embeddings: 'b'"
+    )
+
+
+@pytest.mark.parametrize("pattern", ["*/*/", "img_%05d.jpg"])
+def test_only_folders_of_frames_without_features_are_counted(installed_families, pattern):
+    def write_frames(folder, gray):
+        Path(folder).mkdir(parents=True)
+        for number in (1, 2):
+            Image.new("L", (64, 48), gray).save(f"{folder}/img_{number:05}.jpg")
+
+    for number, label in enumerate("aabb"):
+        write_frames(f"data/{label}/{number}", 50 * number)
+    extract_colour("data", pattern=pattern, source_fps=1)
+    write_frames("data/b/new", 255)
+    assert_warnings(classify("out", "data").warnings, "no saved features for 1 labeled video")
 
 
 def test_copies_in_different_folds_and_failures_with_a_pattern(installed_families):

@@ -228,6 +228,10 @@ def read_labels(
             test_rows = [row for row in source_rows if row.is_held_out] or source_rows
             rows += [replace(row, is_held_out=True) for row in test_rows]
         labels.held_out_sources = list(map(_name_source, held_out_sources))
+    else:  # a video in a test folder stays held out, even if a table labels it too
+        held_out = {video for row in rows if row.is_held_out for video in row.videos}
+        for row in rows:
+            row.is_held_out = row.is_held_out or not held_out.isdisjoint(row.videos)
     if not main_sources and has_name(pattern, label_column):
         _check_only_labels_required(required)
         rows += _list_other_videos(index, rows)
@@ -462,8 +466,10 @@ def _iter_missing_video_warnings(name: str, labels: Labels, missing: Collection[
     classes = {labeled.label for labeled in labels} | {labeled.label for _, labeled in labels.unmatched}
     kept = {labeled.label for video, ranges in labels.ranges.items() if video.path not in missing for labeled in ranges}
     if kept and classes != kept:
-        videos = "held-out video" if any(labeled.is_held_out for labeled in labels) else "video to train on"
-        yield f"{name}: these classes have no {videos} with embeddings: {format_columns(sorted(classes - kept))}"
+        side = "training" if labels.held_out_sources else "labeled"
+        if any(labeled.is_held_out for labeled in labels):
+            side = "held-out"
+        yield f"{name}: all {side} videos of these classes lack embeddings: {format_columns(sorted(classes - kept))}"
 
 
 def _iter_unused_range_warnings(
@@ -522,7 +528,9 @@ def _read_class_folders(labels: Labels, folder: Location, column: str) -> list[L
 def _list_unextracted(index: OutputIndex, root: Location, extracted: Collection[str]) -> list[str]:
     """Return the videos that have no saved features: those in a local folder, or else those of the logged runs."""
     if isinstance(root, Path) and root.is_dir():
-        paths = list(map(str, list_tree_quietly(root)))
+        # A folder of frames may have been extracted by a template such as `img_%05d.jpg`.
+        folders = {os.path.dirname(path) for path in extracted}  # noqa: PTH120  # a Path is slower
+        paths = [path for path in map(str, list_tree_quietly(root)) if path not in folders]
     else:  # an archive or a URL
         paths = index.list_unfinished_paths()
     return [path for path in paths if path not in extracted and canonical_location(path) not in extracted]
