@@ -43,12 +43,15 @@ from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, shell_quote, to_message
 from ...models.registry import family, names
+from ...outputs.code_versions import find_differences
+from ...outputs.comparability import check_same_embedding_space
 from ...outputs.readers.feature_set import VARYING_SHAPES_HINT, describe_default_key, report_averaged_layers
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
 from ...results.selectors import name_models
 from ...results.time_ranges import TimeRanges, find_steps
 from ...results.vectors import SPEECH, Vectors, l2_normalize, to_vectors
+from ...results.video_means import average_video
 from ...settings import RunSettings, unknown_name_message
 from ...settings.parsing import drop_empty_values, get_setting_names, parse_settings
 from ...settings.shared import Group, list_settings
@@ -161,6 +164,8 @@ def select_embeddings(
         usable_groups = [group for group in usable_groups if not _uses_embed_texts(group.first)] or usable_groups
     if len(usable_groups) == 1:
         items.index.warn_about_other_settings([usable_groups[0].first.model])
+        for warning in check_same_embedding_space(usable_groups[0].outputs, items.index.name):
+            log.warning("%s", warning)
         _report_searched_array(usable_groups[0].first, is_default=items.key is None)
         return usable_groups[0]
     if not usable_groups:
@@ -221,7 +226,10 @@ def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems], model: 
         shapes = " and ".join(f"{item.output.metadata.shapes} for {item.output.name}" for item in (first, second))
         return SettingsError(f"{folder}: the shapes of {models[0]} differ, {shapes}", hints=[VARYING_SHAPES_HINT])
     folders = " or ".join(display_location(split_location(space.first.output.files[0])[0]) for space in spaces)
-    return SettingsError(f"{folder} has {models[0]} with different weights or settings; search one of {folders}")
+    differences = find_differences(first.output.metadata.provenance, second.output.metadata.provenance)
+    details = ", ".join(f"{name}: {one} and {other}" for name, (one, other) in differences.items())
+    cause = f"{folder} has {models[0]} with different weights or settings ({details})"
+    return SettingsError(cause, hints=[f"search one of {folders}"])
 
 
 @lru_cache(maxsize=256)
@@ -270,9 +278,17 @@ def has_classifier(saved: FeatureItem) -> bool:
 
 
 def compute_query_vectors(
-    index: OutputIndex, saved: FeatureItem, queries: Sequence[Query], model: QueryModel | None = None
+    index: OutputIndex,
+    saved: FeatureItem,
+    queries: Sequence[Query],
+    model: QueryModel | None = None,
+    *,
+    per_video: bool = False,
 ) -> Vectors:
-    """Return one vector per query, (Q, D), in the embedding space of an output."""
+    """Return one vector per query, (Q, D), in the embedding space of an output.
+
+    With `per_video`, an example video is averaged in the same way as the videos that are ranked.
+    """
     vectors: dict[Query, Vectors] = {}
     texts = [query for query in queries if isinstance(query, TextQuery)]
     if texts:
@@ -284,7 +300,7 @@ def compute_query_vectors(
                 for warning in warnings:
                     log.warning("%s: %s", escape_unprintable(query.label), warning)
             elif isinstance(query, MomentQuery):
-                vectors[query] = _embed_moment(index, saved, query.video, model)
+                vectors[query] = _embed_moment(index, saved, query.video, model, per_video=per_video)
             check_query_vector(saved, vectors[query])
         except SettingsError as error:
             raise SettingsError(Message("{}: {}", escape_unprintable(query.label), error)) from error
@@ -401,7 +417,9 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
     return l2_normalize(total)
 
 
-def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video, model: QueryModel | None) -> Vectors:
+def _embed_moment(
+    index: OutputIndex, saved: FeatureItem, video: Video, model: QueryModel | None, *, per_video: bool
+) -> Vectors:
     """Embed a time range of a video with the model of `saved`. The video's saved embeddings are used if it has any."""
     start = video.start_seconds or 0
     end = math.inf if video.end_seconds is None else video.end_seconds
@@ -413,6 +431,8 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video, model: Q
         outputs = [match.outputs[model_label] for match in extracted_matches]
         key = saved.searched_key
         saved_features = (select_array(output, output.load(), key) for output in outputs if key in list_keys(output))
+        if per_video and (start, end) == (0, math.inf):
+            return _embed_video_mean(saved_features)
         return embed_span_query(saved_features, start, end)
     # If the video has only features of other models, the folder still provides its full path.
     if matches and matches[0].sources and not is_remote(matches[0].path):
@@ -425,7 +445,13 @@ def _embed_moment(index: OutputIndex, saved: FeatureItem, video: Video, model: Q
     # The video has no saved embeddings, so run the model on the time range, and average all resulting embeddings.
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved, model))
     _warn_if_model_changed(saved, model)
-    return embed_span_query([_select_query_array(saved, extractor.extract(video))], 0, math.inf)
+    features = _select_query_array(saved, extractor.extract(video))
+    return _embed_video_mean([features]) if per_video else embed_span_query([features], 0, math.inf)
+
+
+def _embed_video_mean(parts: Iterable[Features]) -> Vectors:
+    means = [average_video(features, next(iter(features.values))) for features in parts if len(features)]
+    return embed_span_query(means, 0, math.inf)
 
 
 def _get_feature(saved: FeatureItem, model: QueryModel | None) -> str:
