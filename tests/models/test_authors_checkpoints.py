@@ -67,7 +67,7 @@ def test_cached_namesake_from_another_dataset_is_refused(tmp_path):
         ("conv1aa.0.weight", "sniklaus/pytorch-pwc"),
         ("backbone.initial_block._module.0.weight", ".torchvision.pt"),
         ("features.5.branch0.0.weight", "torchvision_video"),
-        ("s1.pathway0_stem.conv.weight", "pytorchvideo"),
+        ("s1.pathway0_stem.conv.weight", "by order"),
         ("conv1_middle_w", "ig65m-pytorch"),
         ("encoder_to_decoder.weight", "fine-tuned"),
     ],

@@ -45,12 +45,15 @@ def in_tmp_path(tmp_path, monkeypatch):
 def test_run_is_loaded_only_on_request(caplog):
     model = build()
     saved = {"queue": torch.ones(4), **as_sequential(model, "backbone."), "head.weight": torch.ones(7, 2)}
-    with pytest.raises(WeightsError, match=r"missing: conv\.weight.*give weights_by_order=True$"):
+    with pytest.raises(
+        WeightsError, match=r"missing: conv\.weight.*give weights_by_order=True, if .* temporal shifts$"
+    ):
         load_saved(saved)
     torch.testing.assert_close(as_sequential(load_saved(saved, by_order=True)), as_sequential(model))
     assert list_warnings(caplog) == [
         "last.pth: loaded 10 tensors by order, from backbone.0.weight as conv.weight to backbone.2.1.bias as "
-        "blocks.1.bias; names and strides were not checked"
+        "blocks.1.bias; names, strides, pooling, padding and temporal shifts were not checked, and change the values "
+        "if they differ"
     ]
     with pytest.raises(WeightsError, match="classifier is absent"):
         load_saved(saved, by_order=True, predicts=True)
@@ -117,6 +120,12 @@ def test_converted_model_repeats_the_warning(runtime, caplog, monkeypatch):
     check_embedding(embed_with_timm(model), "timm", **settings)
     first, second = list_warnings(caplog)
     assert first == second and "by order" in first
+
+
+def test_order_is_suggested_for_pyslowfast():
+    saved = as_sequential(build(), "s1.pathway0_stem.")
+    with pytest.raises(WeightsError, match=r"PySlowFast.*give weights_by_order=True"):
+        load_saved(saved)
 
 
 @pytest.mark.slow

@@ -164,10 +164,10 @@ def test_families_follow_the_rule(feature, checkpoint, classifier, settings, syn
         load(feature, weights=tmp_path / "last.pth", runtime="torch", **settings)
 
 
-def test_adapter_is_refused_with_the_code_that_merges_it(tmp_path):
+def test_adapter_is_refused_with_the_advice_to_merge_it(tmp_path):
     (tmp_path / "adapter_config.json").write_text(json.dumps({"peft_type": "LORA", "base_model_name_or_path": "a/b"}))
     torch.save({}, tmp_path / "adapter_model.bin")
-    with pytest.raises(WeightsError, match=r"(?s)'a/b'.*merge_and_unload"):
+    with pytest.raises(WeightsError, match=r"merge_and_unload.*processor"):
         load("hf_video", model=str(tmp_path))
     with pytest.raises(WeightsError, match="merge_and_unload"):
         load(str(tmp_path))

@@ -23,12 +23,12 @@ from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
 from ..messages import ALIASES, Hint, shell_quote
 from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
-from ..settings import FeatureSettings
+from ..settings import ClipSettings, FeatureSettings
 from ..settings.config_files import split_setting_name
 from ..settings.parsing import drop_empty_values, get_model_setting, get_setting_names
 from ..settings.validation import find_close_names, unknown_name_message
 from ..weights import Weights
-from ..weights.adapters import ADAPTER_CONFIG, check_not_adapter
+from ..weights.adapters import ADAPTER_CONFIG, check_not_adapter, check_not_distributed, suggest_saved_models
 from ..weights.hub_cache import is_hub_name, split_revision
 from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
@@ -191,7 +191,19 @@ def select(name: str, *, use_hub: bool = True) -> Selection:
         check_not_adapter(Path(name))  # a folder with only a PEFT adapter gets its own error message
     if selection := _find_model(name, use_hub=use_hub):
         return selection
+    if os.path.isdir(name):  # noqa: PTH112 (Path.is_dir may raise)
+        _explain_folder(name)
     raise SettingsError(explain_unknown_name("feature", name, list_names(), see="video-features models"))
+
+
+def _explain_folder(name: str) -> None:
+    """Raise an error that says what a folder lacks to be a model, unless its name may be a misspelled feature."""
+    check_not_distributed(Path(name))
+    hints = suggest_saved_models(Path(name))
+    if hints or not find_close_names(name, list_names()):
+        cause = f"{name} is neither a feature nor a model's folder, as it has no model's {CONFIG_FILE}"
+        weights_hint = "give a feature, such as clip, and a checkpoint file as its weights; see `video-features models`"
+        raise SettingsError(cause, hints=hints or [weights_hint])
 
 
 def explain_unknown_name(kind: str, name: str, known: Sequence[str], *, see: str) -> str:
@@ -209,7 +221,7 @@ def is_input_path(name: str) -> bool:
         return False
     if os.path.lexists(name):
         is_model = _is_checkpoint_folder(name) or find_library_folder("clip", name) is not None
-        return not is_model and not _read_config(Path(name, ADAPTER_CONFIG))
+        return not is_model and not _read_config(Path(name, ADAPTER_CONFIG)) and not suggest_saved_models(Path(name))
     media_type = mimetypes.guess_type(name)[0] or ""
     return "://" in name or media_type.startswith(("video/", "audio/", "image/"))
 
@@ -251,6 +263,9 @@ def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) ->
         if model and model not in listed and feature != SPEECH:  # a Whisper checkpoint also belongs to hf_audio
             is_typo = feature not in HUB_FEATURES and bool(find_close_names(model, listed))
             intended = select(model, use_hub=is_unknown and not is_typo)
+            # Video transformers are named like timm's image models, which cannot replace them.
+            if is_typo and intended.feature == "timm" and issubclass(registry.family(feature).Settings, ClipSettings):
+                return None
             # Do not suggest what the user has already asked for.
             return None if intended in (Selection(feature), Selection(feature, model)) else intended
     return None
@@ -317,7 +332,7 @@ def _find_model(name: str, *, use_hub: bool) -> Selection | None:
     if find_library_folder("clip", name):
         return _find_listed_model(name) or Selection("clip", name)
     # A plain word is probably a misspelled feature. Stop here, because listing all models can import PyTorch.
-    if name.isalpha() or not name or is_input_path(name):
+    if name.isalpha() or not name or os.path.lexists(name) or is_input_path(name):
         return None
     if listed := _find_listed_model(name):
         return listed

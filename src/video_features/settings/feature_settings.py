@@ -117,7 +117,7 @@ class FeatureSettings:
         False,
         Message(
             "Match the tensors of {weights} to the model by their order and shapes, if they have other names, as in "
-            "checkpoints of lightly, fastai and mmaction2."
+            "checkpoints of lightly, fastai and PySlowFast."
         ),
         group=Group.WEIGHTS,
         is_recorded_by_default=False,

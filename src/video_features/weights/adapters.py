@@ -1,48 +1,54 @@
-"""Recognizes PEFT adapters, such as LoRA, which hold only the difference from a base model."""
+"""Recognizes what trainers save besides whole models: PEFT adapters, distributed checkpoints and output folders."""
 
 from __future__ import annotations
 
-import json
-import logging
+import os
 from pathlib import Path
 
 from ..errors import WeightsError
-
-log = logging.getLogger(__name__)
+from ..messages import shell_quote
 
 ADAPTER_CONFIG = "adapter_config.json"
 ADAPTER_STEM = "adapter_model"
-MERGE_SCRIPT = """
-    import peft, transformers
-    base = {base!r}
-    model = {model_class}.from_pretrained(base)
-    peft.PeftModel.from_pretrained(model, {adapter!r}).merge_and_unload().save_pretrained('merged')
-    transformers.AutoProcessor.from_pretrained(base).save_pretrained('merged')"""
+DISTRIBUTED_SUFFIX, DISTRIBUTED_INDEX = ".distcp", ".metadata"
 
 
 def check_not_adapter(path: Path, name: str | None = None) -> None:
-    """Raise WeightsError if `path` is a PEFT adapter. The message shows how to merge it with its base model.
+    """Raise WeightsError if `path` is a PEFT adapter, which holds only the difference from its base model.
 
     Args:
         name: The adapter's repository, if the folder is in the Hub's cache.
     """
     folder = path.parent if path.stem == ADAPTER_STEM else path
-    try:
-        config = dict(json.loads((folder / ADAPTER_CONFIG).read_text(encoding="utf-8")))
-    except (FileNotFoundError, NotADirectoryError):
-        return
-    except (OSError, ValueError, TypeError) as error:
-        log.debug("Cannot read %s in %s: %s", ADAPTER_CONFIG, folder, error)
-        return
-    match config:
-        case {"auto_mapping": {"base_model_class": str(class_name)}} if class_name.isidentifier():
-            model_class = f"transformers.{class_name}"
-        case _:
-            model_class = "getattr(transformers, transformers.AutoConfig.from_pretrained(base).architectures[0])"
-    adapter = name or str(folder)
-    base = config.get("base_model_name_or_path") or "BASE_MODEL"
-    script = MERGE_SCRIPT.format(base=base, model_class=model_class, adapter=adapter)
-    raise WeightsError(
-        f"{adapter}: a PEFT adapter, such as LoRA, without its base model",
-        hints=[f"merge them in Python, and use the folder `merged` as the model:{script}"],
-    )
+    if os.path.isfile(folder / ADAPTER_CONFIG):  # noqa: PTH113 (Path.is_file may raise)
+        raise WeightsError(
+            f"{name or folder}: a PEFT adapter, such as LoRA, without its base model",
+            hints=[
+                "merge the model that you trained with `model.merge_and_unload().save_pretrained('merged')`, save your "
+                "processor beside it with `processor.save_pretrained('merged')`, and use that folder as the model"
+            ],
+        )
+
+
+def check_not_distributed(path: Path) -> None:
+    """Raise WeightsError if `path` is a checkpoint of `torch.distributed.checkpoint` or DeepSpeed, or a shard."""
+    if "zero_pp_rank_" in path.name or os.path.isfile(path / "zero_to_fp32.py"):  # noqa: PTH113
+        hint = "convert it with the zero_to_fp32.py that DeepSpeed has saved, and use the result as the weights"
+        raise WeightsError(f"{path}: a distributed checkpoint of DeepSpeed", hints=[hint])
+    folder = path.parent if path.suffix == DISTRIBUTED_SUFFIX or path.name == DISTRIBUTED_INDEX else path
+    if os.path.isdir(folder) and any(folder.glob(f"*{DISTRIBUTED_SUFFIX}")):  # noqa: PTH112 (Path.is_dir may raise)
+        command = f"python -m torch.distributed.checkpoint.format_utils dcp_to_torch {shell_quote(str(folder))} last.pt"
+        raise WeightsError(
+            f"{folder}: a distributed checkpoint, as FSDP saves it",
+            hints=[f"convert it with `{command}`, and use that file as the weights"],
+        )
+
+
+def suggest_saved_models(folder: Path) -> list[str]:
+    """Return a hint that names the latest model in a trainer's output folder, such as `checkpoint-500`, if any."""
+    configs = [*folder.glob("*/config.json"), *folder.glob(f"*/{ADAPTER_CONFIG}")]
+    if not configs:
+        return []
+    # Among names that differ in a number, the longer name has the larger number.
+    latest = max((config.parent for config in configs), key=lambda saved: (len(saved.name), saved.name))
+    return [f"give one of the models in it, such as {latest}"]

@@ -14,7 +14,8 @@ from .._utils.legacy_names import legacy_fields, legacy_keywords
 from .._utils.logs import log_and_ignore
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting
-from .file_sniffing import sniff_file, sniff_state_dict
+from .adapters import check_not_distributed
+from .file_sniffing import PYSLOWFAST, sniff_file, sniff_state_dict
 from .order_matching import OrderMatcher
 from .selection import (
     BATCH_COUNTER,
@@ -58,6 +59,7 @@ def read_checkpoint(path: Path) -> StateDict:
 
     from .unpickler import read_pickled_checkpoint  # imports PyTorch
 
+    check_not_distributed(path)
     if is_checkpoint_index(path):
         return dict(unwrap_state_dict(_read_shards(path), path, torch.is_tensor))
     try:
@@ -256,7 +258,8 @@ def load_state_dict_strict(
             backbone_problems += f"; it looks like a checkpoint of {layout}"
         cause = Message("{}: not the weights of this model{}; {}", path, hint, backbone_problems)
         # Other code, such as torchvision's S3D, may compute other values from tensors of the same shapes.
-        raise WeightsError(cause, hints=[] if hint or layout else matcher.suggest())
+        is_other_code = layout not in ("", PYSLOWFAST)
+        raise WeightsError(cause, hints=[] if hint or is_other_code else matcher.suggest())
     # Only the classifier has failed to load. That is an error only if the run uses the classifier. The `modules`
     # setting may refer to it by its name in the checkpoint or in the model, so check both names.
     own_names = [name.rpartition(".")[0] for name in model.state_dict() if is_within(saved_name(name), ignored)]

@@ -28,13 +28,15 @@ SIGNATURES = {
     b"\x93NUMPY": "a NumPy array, not named tensors",
     b"GGUF": "a GGUF file: convert it to PyTorch",
 }
+# The only layout whose code is known to compute what our model does, so that it may be loaded by order
+PYSLOWFAST = "PySlowFast, whose listed architectures slowfast can load by order"
 # Published checkpoints that are easily mistaken for those of a built-in model.
 # {a submodule or tensor that identifies the file: what the file is, and what to do}
 LAYOUTS = {
     "conv1aa": "NVIDIA's PWC-Net: pwc takes the conversions of sniklaus/pytorch-pwc",
     "initial_block._module": "Classy Vision: sscd takes the authors' files that end in .torchvision.pt",
     "features.5.branch0": "torchvision's S3D: use the feature torchvision_video with the model s3d",
-    "s1.pathway0_stem": "PySlowFast in PyTorch: slowfast takes its Caffe2 files (.pkl), or those of pytorchvideo",
+    "s1.pathway0_stem": PYSLOWFAST,
     "conv1_middle_w": "VMZ's R(2+1)D in Caffe2: r21d takes the conversions of moabitcoin/ig65m-pytorch",
     "encoder_to_decoder": "VideoMAE's pretraining: videomae_v2 takes the fine-tuned and the distilled models",
 }

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
 Run = dict[str, str]  # {name in the model: name in the checkpoint}, in order
+UNCHECKED = "strides, pooling, padding and temporal shifts"  # a checkpoint has no trace of these
 
 
 class OrderMatcher:
@@ -74,10 +75,11 @@ class OrderMatcher:
         (run,) = runs
         pairs = [f"{saved} as {name}" for name, saved in run.items()]
         warning = Message(
-            "loaded {} tensors by order, from {} to {}; names and strides were not checked",
+            "loaded {} tensors by order, from {} to {}; {} were not checked, and change the values if they differ",
             len(pairs),
             pairs[0],
             pairs[-1],
+            f"names, {UNCHECKED}",
         )
         warn_about_checkpoint(path, warning)
         return {name: self._state[saved] for name, saved in run.items()}
@@ -89,7 +91,12 @@ class OrderMatcher:
         # If only a few names differ, as `fc_norm` does from `norm`, then these are other layers and not renamed ones.
         runs = [run for run in self._find_runs() if _is_mostly_renamed(run)]
         if len(runs) == 1:
-            return [Hint("its tensors fit this model in their order: give {weights_by_order}", weights_by_order=True)]
+            hint = Hint(
+                "its tensors fit this model in their order: give {weights_by_order}, if your model has the same {}",
+                UNCHECKED,
+                weights_by_order=True,
+            )
+            return [hint]
         key = _find_weights_key(runs)
         if key is None:
             return []
