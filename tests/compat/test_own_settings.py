@@ -42,6 +42,7 @@ class Mine(FrameModel):
         ("normalize: bool = setting(True, 'Own.')", "--no-normalize", False),
         ("normalize: str = setting('none', 'Own.')", "--normalize l1", "l1"),
         ("weights_by_order: int = setting(0, 'Own.')", "--weights-by-order 2", 2),
+        ("channel_order: str = setting('chw', 'Own.')", "--channel-order hwc", "hwc"),
     ],
 )
 def test_own_setting_defines_the_option(features, declaration, option, value, tmp_path, monkeypatch, caplog):

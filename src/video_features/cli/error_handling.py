@@ -290,7 +290,7 @@ def _explain_setting_of_other_features(setting: str, option: str, feature: str, 
             "`video-features extract MODEL PATH…`"
         )
     explanation = explain_missing_setting(setting, feature, option)
-    if explanation is not None and get_group(setting) in SAMPLING_GROUPS:
+    if explanation is not None and get_group(setting) in (*SAMPLING_GROUPS, Group.SIZE):
         return explanation
     owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
     if not owners:

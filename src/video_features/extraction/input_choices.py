@@ -16,7 +16,7 @@ from ..settings.conflicts import check_conflicts
 from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
 from ..settings.shared import Group, is_set, list_settings
 from ..settings.views import read_shared
-from .preprocessing.image_transform import ImageTransform, with_interpolation
+from .preprocessing.image_transform import FrameAndAudioTransform, ImageTransform, with_interpolation
 from .stream import Stream, flatten_streams
 
 # The shape of a test frame. The size is unusual, so that every model that resizes has to resize it.
@@ -40,7 +40,7 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
     Raises SettingsError if the model's preprocessing cannot be changed in this way.
     """
     # A stream with `over` reads no pixels: it takes another stream's output, as I3D takes optical flow.
-    transforms = [stream.preprocess for stream in flatten_streams(streams) if stream.over is None]
+    transforms = [_get_frame_transform(stream) for stream in flatten_streams(streams) if stream.over is None]
     shared = read_shared(settings)
     mean, std, interpolation = shared.mean, shared.std, shared.interpolation
     changes_normalization = bool(mean or std)
@@ -56,16 +56,23 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
     def apply(stream: Stream) -> Stream:
         if stream.over is not None:
             return stream.changed(over=apply(stream.over))
-        transform = stream.preprocess
+        transform = _get_frame_transform(stream)
         if not isinstance(transform, ImageTransform):
             return stream
         if changes_normalization and _normalizes(transform):
             transform = transform.with_normalization(mean, std)
         if interpolation:
             transform = with_interpolation(transform, interpolation)
+        if isinstance(stream.preprocess, FrameAndAudioTransform):
+            return stream.changed(preprocess=FrameAndAudioTransform(transform))
         return stream.changed(preprocess=transform)
 
     return [apply(stream) for stream in streams]
+
+
+def _get_frame_transform(stream: Stream) -> object:
+    preprocess = stream.preprocess
+    return preprocess.frame_transform if isinstance(preprocess, FrameAndAudioTransform) else preprocess
 
 
 def _normalizes(transform: object) -> bool:

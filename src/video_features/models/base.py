@@ -29,6 +29,7 @@ from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stre
 from ..extraction.inference.fast_mode import FP16_MODELS, FastChoices, select_formats, select_replaceable
 from ..extraction.layers.selection import ModelStructure, OutputSelection
 from ..extraction.own_text_encoder import OwnTextLoader, find_embed_texts
+from ..extraction.preprocessing.image_transform import with_sizes
 from ..extraction.stream import UNKNOWN_SHAPE
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
@@ -48,6 +49,7 @@ from ..settings import (
 from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name, get_model_setting
 from ..settings.views import read_shared
+from ..settings.visual_settings import AddedSizes
 from ..weights import Weights, select_weights
 from ._legacy_plugins import add_predict_keyword
 
@@ -275,6 +277,8 @@ class ModelFamily(ABC):
         """Return `transform` with the settings `crops`, `resize` and `crop_size` applied, if the family has them."""
         transform, settings = self.transform, self.settings
         if not isinstance(settings, CropSettings):
+            if isinstance(settings, AddedSizes) and isinstance(transform, ImageTransform):
+                return with_sizes(transform, settings)
             return transform
         if not isinstance(transform, ImageTransform) or not transform.crop:
             raise SettingsError(f"{self.name} has crop settings, so it needs an ImageTransform with a crop")

@@ -37,7 +37,15 @@ from ..settings.column_map import ColumnMap, parse_column_map
 from ..settings.feature_settings import AddedNormalize, get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
 from ..settings.recipes.recipe import to_absolute_recipe
-from ..settings.shared import Group, get_shared, is_set, is_shared, list_fields_in_released_order, list_settings
+from ..settings.shared import (
+    Group,
+    get_shared,
+    is_recent,
+    is_set,
+    is_shared,
+    list_fields_in_released_order,
+    list_settings,
+)
 from ..settings.validation import check_declarations
 from ..settings.views import read_raw
 from ..settings.visual_settings import VisualSettings
@@ -55,7 +63,7 @@ log = logging.getLogger(__name__)
 
 MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
 # Shared settings that are pickled only if they are set, which keeps the released bytes; see `LoadArguments`.
-PICKLED_ONLY_IF_SET = ("weights_by_order", "model_kwargs", "normalize")
+PICKLED_ONLY_IF_SET = ("weights_by_order", "model_kwargs", "normalize", "channel_order", "resize", "crop_size")
 
 
 class LoadArguments(NamedTuple):
@@ -367,7 +375,9 @@ def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
         names = [field.name for field in list_fields_in_released_order(settings)]
         values[item.feature] = {name: getattr(settings, name) for name in names}
         for name in PICKLED_ONLY_IF_SET:
-            was_always_pickled = name == "normalize" and isinstance(settings, AddedNormalize)
+            was_always_pickled = not is_recent(settings, name)
+            if name == "normalize" and isinstance(settings, AddedNormalize):
+                was_always_pickled = True
             if is_shared(settings, name) and not is_set(settings, name) and not was_always_pickled:
                 del values[item.feature][name]
     fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table

@@ -25,6 +25,7 @@ from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import is_recent, is_shared
 from ..settings.usual_names import unknown_setting_message
+from ..settings.validation import list_choices
 from ..settings.visual_settings import has_clip_total
 
 if TYPE_CHECKING:
@@ -405,6 +406,10 @@ def _report_partial_use(
     unset = [feature for feature in left_out if name not in values[feature]]
     if str(value).lower() != "true":  # such a value cannot turn on a flag that has the name of a model's own setting
         unset = [feature for feature in unset if getattr(classes[feature], name, None) is not False]
+    for feature in unset.copy():  # nor can a model's own value be given to a shared setting with other choices
+        choices = list_choices(classes[feature], name)
+        if choices and str(value) not in choices and not any(is_shared(classes[owner], name) for owner in owners):
+            unset.remove(feature)
     # Frame rate settings need no warning: they skip a feature only if the user gave that feature its own rate.
     if unset and name not in RATE_SETTINGS:
         hint = Hint("for {} too, give {}", unset[0], Setting(f"{unset[0]}.{name}", value))

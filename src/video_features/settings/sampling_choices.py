@@ -17,6 +17,16 @@ from .visual_settings import ClipSettings
 
 log = logging.getLogger(__name__)
 
+_WHOLE_FRAME_FLOW = Message("it computes the flow of whole frames, whose size {side_size} sets")
+# {built-in visual feature: why it has no `resize` and `crop_size`}
+FIXED_SIZE_REASONS = {
+    "embeddinggemma": Message("it takes whole frames, at the size that fills {image_tokens}"),
+    "pwc": _WHOLE_FRAME_FLOW,
+    "quality": "it measures whole frames",
+    "raft": _WHOLE_FRAME_FLOW,
+    "shots": "its model takes whole frames of 48x27 pixels",
+}
+
 
 @dataclass(frozen=True)
 class SamplingChoices:
@@ -87,12 +97,15 @@ def explain_missing_setting(name: str, feature: str, option: str | None = None) 
     If `option` is given, the message uses it in place of the setting's name.
     """
     group = get_group(name)
+    reason: str
     if group is Group.SKIPPING:
         reason = f"applies only to models that embed single frames, such as clip, and not to {feature}"
     elif group is Group.LAYERS:
         reason = f"applies only to models that compute embeddings, not to {feature}"
     elif group is Group.STEPS:
         reason = f"does not apply to {feature}: its outputs are not embeddings, and have their own time steps"
+    elif group is Group.SIZE and feature in FIXED_SIZE_REASONS:
+        reason = Message("does not apply to {}: {}", feature, FIXED_SIZE_REASONS[feature])
     elif group in (Group.FRAMES, Group.PIXELS):
         reason = f"does not apply to {feature}: it takes no frames, or needs them unmodified"
     else:

@@ -41,7 +41,10 @@ class SharedSettings:
     step_size: int | None
     first_clip: bool
     box: tuple[int, ...] | None
+    resize: str | None
+    crop_size: int | None
     pad_to_square: bool
+    channel_order: Literal["rgb", "bgr"]
     mean: tuple[float, ...] | None
     std: tuple[float, ...] | None
     interpolation: Interpolation | None

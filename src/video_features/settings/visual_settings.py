@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from contextlib import suppress
+from functools import partial
 from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
@@ -80,6 +81,14 @@ class VisualSettings(FeatureSettings):
     )
     pad_to_square: bool = processing_setting(
         False, "Before preprocessing, center each frame on a black square.", group=Group.PIXELS
+    )
+    channel_order: Literal["rgb", "bgr"] = processing_setting(
+        "rgb",
+        Message(
+            "Before preprocessing, reverse each frame's channels (bgr), for a model that was trained on OpenCV's "
+            "frames. {mean} and {std} are then in the order B,G,R."
+        ),
+        group=Group.PIXELS,
     )
     mean: tuple[float, ...] | None = processing_setting(
         None,
@@ -245,34 +254,57 @@ class CropSettings(VisualSettings):
     )
 
 
+_resize_setting = partial(
+    setting,
+    None,
+    "Frame size before cropping: 256 resizes the shorter side; 340x256 sets width and height, ignoring the aspect "
+    "ratio.  [default: the model's original preprocessing]",
+    group=Group.SIZE,
+    metavar="SIDE|WIDTHxHEIGHT",
+    changes_model=False,
+)
+_crop_size_setting = partial(
+    setting,
+    None,
+    Message(
+        "Side of the square crop that is fed to the model, in pixels. Unless {resize} is given, frames are "
+        "resized to at least this size.  [default: the model's training resolution]"
+    ),
+    group=Group.SIZE,
+    metavar="PIXELS",
+    bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
+)
+
+
+def parse_resize(resize: str | None) -> tuple[int, ...]:
+    """Return the setting `resize` as (height, width) or (shorter side,), or () for None. Raises SettingsError."""
+    if resize is None:
+        return ()
+    if not re.fullmatch(r"[1-9]\d{0,3}(x[1-9]\d{0,3})?", resize):
+        raise SettingsError(
+            Message(
+                "{resize} must be a side, such as 256, or a width and height, such as 340x256, got {}",
+                short_repr(resize),
+            )
+        )
+    return tuple(int(side) for side in reversed(resize.split("x")))
+
+
 @shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class SizeSettings(CropSettings):
     """Adds `resize`, which overrides the frame size of the original preprocessing."""
 
-    resize: str | None = setting(
-        None,
-        "Frame size before cropping: 256 resizes the shorter side; 340x256 sets width and height, ignoring the aspect "
-        "ratio.  [default: the model's original preprocessing]",
-        group=Group.SIZE,
-        metavar="SIDE|WIDTHxHEIGHT",
-        changes_model=False,
-    )
+    resize: str | None = _resize_setting()
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if self.resize is not None and not re.fullmatch(r"[1-9]\d{0,3}(x[1-9]\d{0,3})?", self.resize):
-            raise SettingsError(
-                Message(
-                    "{resize} must be a side, such as 256, or a width and height, such as 340x256, got {}",
-                    short_repr(self.resize),
-                )
-            )
+        parse_resize(self.resize)
 
     @property
     def resized(self) -> tuple[int, ...]:
         """`resize` as (height, width) or (shorter side,). Empty if it is not set."""
-        return tuple(int(side) for side in reversed(self.resize.split("x"))) if self.resize else ()
+        return parse_resize(self.resize)
 
 
 @shared_settings
@@ -280,16 +312,7 @@ class SizeSettings(CropSettings):
 class ResizeSettings(SizeSettings):
     """Adds `crop_size`, which overrides the crop of the original preprocessing."""
 
-    crop_size: int | None = setting(
-        None,
-        Message(
-            "Side of the square crop that is fed to the model, in pixels. Unless {resize} is given, frames are "
-            "resized to at least this size.  [default: the model's training resolution]"
-        ),
-        group=Group.SIZE,
-        metavar="PIXELS",
-        bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
-    )
+    crop_size: int | None = _crop_size_setting()
 
     def sizes(self, resize: tuple[int, ...], crop: int) -> tuple[tuple[int, ...], int]:
         """Return `resize` and `crop` with the user's overrides applied, for a plug-in without an `ImageTransform`.
@@ -305,6 +328,35 @@ class ResizeSettings(SizeSettings):
         crop = self.crop_size or crop
         check_covers(resize, (crop, crop))
         return resize, crop
+
+
+@shared_settings
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class AddedSizes(VisualSettings):
+    """Gives `resize` and `crop_size` to a family that was released without them.
+
+    Unlike `ResizeSettings`, this base marks the settings as new (see `is_recent`), which keeps the family's pickles,
+    digests and saved configs, and the meaning of commands with several features.
+    """
+
+    resize: str | None = _resize_setting(is_recorded_by_default=False)
+    crop_size: int | None = _crop_size_setting(is_recorded_by_default=False)
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        parse_resize(get_shared(self, "resize"))
+
+
+def check_crop_size(settings: FeatureSettings, feature: str, side: int, *, is_fixed: bool = False) -> None:
+    """Raise SettingsError if `crop_size` is below `side` or, with `is_fixed`, differs from `side`."""
+    crop_size = get_shared(settings, "crop_size") or side
+    if is_fixed and crop_size != side:
+        reason = f"it has position embeddings for {side} pixels"
+    elif crop_size < side:
+        reason = f"its pooling layers need at least {side} pixels"
+    else:
+        return
+    raise SettingsError(Message("{} cannot take {crop_size}: {}", feature, reason, crop_size=crop_size))
 
 
 def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
@@ -487,5 +539,5 @@ class FirstClipSettings(ClipSettings):
 def has_small_footprint(settings: FeatureSettings) -> bool:
     """Return whether the model is small and its input is not enlarged, so that more processes can share a GPU."""
     is_long = isinstance(settings, ClipSettings) and (settings.stack_size or 0) > MAX_SMALL_CLIP_FRAMES
-    is_resized = isinstance(settings, SizeSettings) and settings.resize is not None
+    is_resized = is_set(settings, "resize")
     return settings.is_small and not is_long and not is_resized

@@ -14,7 +14,9 @@ import PIL.Image
 from ...errors import MediaError, SettingsError
 from ...media import RGB, Frame
 from ...messages import Hint, Message
-from ...settings import CropSettings, ResizeSettings, SizeSettings, check_covers
+from ...settings import CropSettings, FeatureSettings, SizeSettings, check_covers
+from ...settings.views import read_shared
+from ...settings.visual_settings import parse_resize
 from .array_ops import Size, center_offset, channels_first, crop_region, get_array_module, take_crops, to_same_device
 from .resizing import ResizeBackend, resize_region
 
@@ -93,25 +95,7 @@ class ImageTransform:
         Raises:
             SettingsError: The crop is larger than the resized frame.
         """
-        transform = self
-        resize = settings.resized if isinstance(settings, SizeSettings) else ()
-        crop_side = settings.crop_size if isinstance(settings, ResizeSettings) else None
-        if resize:
-            transform = replace(transform, resize=resize, longest=None)
-        if crop_side is not None and self.crop != (crop_side, crop_side):
-            transform = replace(transform, crop=(crop_side, crop_side))
-            is_side_or_square = len(set(self.resize)) == 1  # (224,) or (224, 224)
-            if not resize and is_side_or_square and self.resize[0] < crop_side:
-                transform = replace(transform, resize=(crop_side,) * len(self.resize), is_enlarged=True)
-        has_new_sizes = transform != self
-        if has_new_sizes and transform.crop:
-            if transform.resize:
-                check_covers(transform.resize, transform.crop)
-            # Turn off padding, so that a frame that is smaller than the crop raises an error. A model with `longest`
-            # keeps its padding, because it was trained on letterboxed images.
-            if transform.longest is None:
-                transform = replace(transform, fill=())
-        return replace(transform, crops=settings.crops)
+        return replace(with_sizes(self, settings), crops=settings.crops)
 
     def with_normalization(self, mean: tuple[float, ...] | None, std: tuple[float, ...] | None) -> ImageTransform:
         """Return a copy with another mean and standard deviation, in RGB order. None keeps the current value."""
@@ -216,6 +200,45 @@ class ImageTransform:
         return crops if self.crops == 1 else library.moveaxis(crops, 0, -4)
 
 
+@dataclass(frozen=True)
+class FrameAndAudioTransform:
+    """Packs a preprocessed frame and its audio: uint8 (H, W, 3) and float32 (n,) → float32 (3 · h · w + n,)."""
+
+    frame_transform: Callable[[RGB], npt.NDArray[Any]]
+
+    def __call__(self, item: tuple[RGB, npt.NDArray[Any]]) -> npt.NDArray[Any]:
+        rgb, samples = item
+        return np.concatenate([self.frame_transform(rgb).ravel(), samples])
+
+
+def with_sizes(original: ImageTransform, settings: FeatureSettings, *, keeps_size: bool = False) -> ImageTransform:
+    """Return a copy with the settings `resize` and `crop_size`, as `ImageTransform.with_settings` describes.
+
+    With `keeps_size`, a transform without a crop gets one after `resize`, so that the model's input keeps its size.
+    """
+    transform = original
+    shared = read_shared(settings)
+    resize = settings.resized if isinstance(settings, SizeSettings) else parse_resize(shared.resize)
+    crop_side = shared.crop_size
+    if resize:
+        crop = original.output_size if keeps_size else original.crop
+        transform = replace(transform, resize=resize, longest=None, crop=crop)
+    if crop_side is not None and original.crop != (crop_side, crop_side):
+        transform = replace(transform, crop=(crop_side, crop_side))
+        is_side_or_square = len(set(original.resize)) == 1  # (224,) or (224, 224)
+        if not resize and is_side_or_square and original.resize[0] < crop_side:
+            transform = replace(transform, resize=(crop_side,) * len(original.resize), is_enlarged=True)
+    has_new_sizes = transform != original
+    if has_new_sizes and transform.crop:
+        if transform.resize:
+            check_covers(transform.resize, transform.crop)
+        # Turn off padding, so that a frame that is smaller than the crop raises an error. A model with `longest`
+        # keeps its padding, because it was trained on letterboxed images.
+        if transform.longest is None:
+            transform = replace(transform, fill=())
+    return transform
+
+
 def with_interpolation(transform: ImageTransform, interpolation: str) -> ImageTransform:
     """Return a copy with the filter that a value of the setting `interpolation` names."""
     prefix, _, name = interpolation.partition("-")
@@ -251,6 +274,17 @@ def pad_to_square(frame: Frame) -> Frame:
     padded = Frame(frame.seconds, frame.end_seconds, to_rgb, size, is_keyframe=frame.is_keyframe)
     padded.source_seconds = frame.source_seconds
     return padded
+
+
+def reverse_channels(frame: Frame) -> Frame:
+    """Return a frame whose pixels are in OpenCV's order, BGR."""
+
+    def to_bgr() -> RGB:
+        return np.ascontiguousarray(frame.rgb[..., ::-1])
+
+    reordered = Frame(frame.seconds, frame.end_seconds, to_bgr, frame.size, is_keyframe=frame.is_keyframe)
+    reordered.source_seconds = frame.source_seconds
+    return reordered
 
 
 def from_pil(transform: Callable[[PIL.Image.Image], Any]) -> Callable[[RGB], npt.NDArray[Any]]:

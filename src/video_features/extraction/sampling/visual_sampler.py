@@ -20,7 +20,7 @@ from ...settings import ClipSettings, VisualSettings
 from ...settings.sampling_choices import SamplingChoices
 from ...settings.views import read_shared
 from ...settings.visual_settings import has_clip_total
-from ..preprocessing.image_transform import pad_to_square
+from ..preprocessing.image_transform import pad_to_square, reverse_channels
 from .base import Sampler
 from .change_filter import ChangeFilter
 
@@ -76,6 +76,7 @@ class VisualSampler(Sampler):
         shared = read_shared(settings)
         self._box = shared.box
         self._pads_to_square = shared.pad_to_square
+        self._is_bgr = shared.channel_order == "bgr"
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
         self._gaps_found = TimestampFaults("gap")
@@ -125,9 +126,11 @@ class VisualSampler(Sampler):
             yield from self.change_filter.finish()
 
     def reframe(self, frame: Frame) -> Frame:
-        """Apply `box` and `pad_to_square`."""
+        """Apply `box`, `channel_order` and `pad_to_square`."""
         if self._box is not None:
             frame = crop_to_box(frame, Box(*self._box))
+        if self._is_bgr:
+            frame = reverse_channels(frame)
         return pad_to_square(frame) if self._pads_to_square else frame
 
     def _is_last_needed(self, sample: Frame) -> bool:

@@ -33,9 +33,9 @@ from ...extraction.preprocessing.image_transform import normalize_pixels
 from ...extraction.stream import flatten_streams
 from ...messages import Hint, Message, Setting, join_messages
 from ...runtimes.thread_pools import single_threaded_opencv
-from ...settings import Bounds, SizeSettings, setting
+from ...settings import Bounds, CropSettings, SizeSettings, setting
 from ...settings.feature_settings import CheckpointDefault
-from ...settings.visual_settings import FirstClipSettings
+from ...settings.visual_settings import AddedSizes, FirstClipSettings, check_crop_size
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, disk_cached, read_checkpoint, select_weights
 from ...weights.resolve import resolve_weights
 from ...weights.selection import LoadOptions
@@ -98,13 +98,15 @@ FLOW_MODELS = ("raft", "pwc")
 # With 10 frames, the last feature map has the two time steps that the final pooling window needs.
 MIN_FRAMES = 10
 CROP_SIZE = (224, 224)
+MIN_CROP = 194  # the last feature map then has the 7 × 7 positions of that window
 # uint8 (H, W, 3) → float32 (3, 224, 224) in [-1, 1]
 preprocess_rgb = ImageTransform(resize=(256,), crop=CROP_SIZE, rounds_centre_down=True, mean=(0.5,), std=(0.5,))
 MAX_FLOW_PIXELS = 20  # the flow is clipped to ±20
 
 
+# In this order of bases, `resize` keeps its released declaration and position, and only `crop_size` is new.
 @dataclass(frozen=True, kw_only=True)
-class Settings(SizeSettings, FirstClipSettings):
+class Settings(SizeSettings, AddedSizes, CropSettings, FirstClipSettings):
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # one file per model
         None,
         "Checkpoints to load instead of the pretrained weights, in their original formats. Each model has its own "
@@ -177,6 +179,7 @@ class Settings(SizeSettings, FirstClipSettings):
             raise SettingsError(Message("{logits} and {} are mutually exclusive", selection.setting))
         if self.stack_size < MIN_FRAMES:
             raise SettingsError(Message("i3d needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size))
+        check_crop_size(self, "i3d", MIN_CROP)
         preprocess_rgb.with_settings(self)  # called only to raise an error for an invalid `resize`
         if self.weights and "" in self.weights and self.streams != "rgb":  # "" is a plain `weights=FILE`
             parts = (*STREAMS, self.flow_type) if self.flow_type in FLOW_MODELS else STREAMS
@@ -201,7 +204,7 @@ class Settings(SizeSettings, FirstClipSettings):
     @property
     def effective_resize(self) -> tuple[int, ...]:
         """The `resize` argument of the `ImageTransform` of both streams."""
-        return self.resized or preprocess_rgb.resize
+        return preprocess_rgb.with_settings(self).resize
 
     @property
     def is_small(self) -> bool:
@@ -286,7 +289,9 @@ class I3D(ClipModel):
             weights=select_weights(self.files.get("flow"), self.weights["i3d_flow"]),
             weights_setting="weights.flow",
             build_model=partial(self.build_model, channels=2),
-            preprocess=partial(preprocess, crops=self.settings.crops),
+            preprocess=partial(
+                preprocess, crops=self.settings.crops, size=preprocess_rgb.with_settings(self.settings).output_size
+            ),
             over=self._build_optical_flow(),
         )
 
@@ -348,19 +353,20 @@ def get_rgb_window(settings: Settings) -> Window:
     return Window(settings.stack_size + 1, settings.step_size, settings.tail, spare)
 
 
-def preprocess_pair(pair: npt.NDArray[Any], crops: int = 1) -> npt.NDArray[np.float32]:
+def preprocess_pair(pair: npt.NDArray[Any], crops: int = 1, size: Sequence[int] = CROP_SIZE) -> npt.NDArray[np.float32]:
     """Compute TV-L1 flow between two grayscale frames (2, H, W) in [0, 255], and preprocess it like dense_flow."""
     with single_threaded_opencv():
         flow = tvl1.flow_of(pair)
-    return preprocess_flow(flow, crops, zero=127.5)
+    return preprocess_flow(flow, crops, zero=127.5, size=size)
 
 
-def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128) -> Any:
+def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128, size: Sequence[int] = CROP_SIZE) -> Any:
     """Crop the flow, clip it to ±20 pixels and quantize it to 8 bits, with `zero` as the value of no motion.
 
-    float32 (2, H, W) in pixels, an array or a tensor → float32 (2, 224, 224), or (crops, 2, 224, 224), in [-1, 1]
+    float32 (2, H, W) in pixels, an array or a tensor → float32 (2, *size), or (crops, 2, *size), in [-1, 1]
     """
-    clipped = take_crops(flow, CROP_SIZE, crops, preprocess_rgb.centre).clip(-MAX_FLOW_PIXELS, MAX_FLOW_PIXELS)
+    height, width = size
+    clipped = take_crops(flow, (height, width), crops, preprocess_rgb.centre).clip(-MAX_FLOW_PIXELS, MAX_FLOW_PIXELS)
     if crops % 2 == 0:  # the second half of the crops are mirrored
         clipped[crops // 2 :, 0] *= -1  # a horizontal flip reverses horizontal motion
     levels = (zero + 255 / (2 * MAX_FLOW_PIXELS) * clipped).round()

@@ -18,6 +18,7 @@ from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
 from ...messages import Message
 from ...settings import ClipSettings, CropSettings, setting
+from ...settings.visual_settings import AddedSizes, check_crop_size
 from ...weights import Weights
 from .. import i3d
 from .._kinetics import get_kinetics_400_labels
@@ -45,6 +46,7 @@ WEIGHTS = {
     for name in ("baseline", "nonlocal")
 }
 MIN_FRAMES = 7  # a shorter clip has no time steps left after temporal pooling
+MIN_CROP = 32  # the model's total stride
 
 
 class I3DResNet50(ClipModel):
@@ -64,13 +66,14 @@ class I3DResNet50(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(CropSettings, ClipSettings):
+    class Settings(AddedSizes, CropSettings, ClipSettings):
         model_name: str = setting("baseline", "Model: baseline, or nonlocal (with non-local blocks).", metavar="NAME")
         stack_size: int = setting(16, f"Frames per clip, at least {MIN_FRAMES}.", metavar="N")
         step_size: int = setting(16, "Stride between consecutive clips, in frames.", metavar="N")
 
         def __post_init__(self) -> None:
             super().__post_init__()
+            check_crop_size(self, "i3d_resnet50", MIN_CROP)
             if self.stack_size < MIN_FRAMES:
                 raise SettingsError(
                     Message("i3d_resnet50 needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size)

@@ -27,6 +27,8 @@ from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import repeat_last
 from ...messages import Hint, Message
 from ...settings import ClipSettings, CropSettings, setting
+from ...settings.views import read_shared
+from ...settings.visual_settings import AddedSizes, check_crop_size
 from ...weights import Weights
 from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
@@ -77,6 +79,7 @@ FRAMES = 32  # the number of frames that the fast pathway takes
 SAMPLING_RATE = 2  # the fast pathway takes every second frame
 SLOW_FRAMES, SLOW_SAMPLING_RATE = 8, 8
 HERO_FPS, HERO_SIDE = 30, 224
+MIN_CROP = 193  # the last feature map then has the 7 × 7 positions of the final pooling window
 # uint8 (H, W, 3) → float32 (3, 256, 256)
 preprocess = ImageTransform(
     resize=(256,), interpolation="", crop=(256, 256), mean=(0.45, 0.45, 0.45), std=(0.225, 0.225, 0.225)
@@ -138,7 +141,7 @@ class SlowFastFamily(ClipModel):
     }
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(CropSettings, ClipSettings):
+    class Settings(AddedSizes, CropSettings, ClipSettings):
         model_name: str = setting("slowfast_r50", f"Model: {', '.join(URLS)}.", metavar="NAME")
         extraction_fps: float | None = setting(
             30.0, "Frames sampled per second, as by FFmpeg's fps filter. Use null for every frame.", metavar="FPS"
@@ -159,6 +162,14 @@ class SlowFastFamily(ClipModel):
             "hero (224 × 224 pixels, with frame sampling that depends on the video's native rate, as for the "
             "published QVHighlights features).",
         )
+
+        def __post_init__(self) -> None:
+            super().__post_init__()
+            check_crop_size(self, "slowfast", MIN_CROP)
+            shared = read_shared(self)
+            if self.preprocessing == HERO and (shared.resize or shared.crop_size):
+                cause = Message("{preprocessing} has its own frame size", preprocessing=HERO)
+                raise SettingsError(cause, hints=[Hint("remove it, or remove {resize} and {crop_size}")])
 
         @property
         def shorter_side(self) -> int | None:

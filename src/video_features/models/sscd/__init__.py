@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from ...extraction import ImageTransform, ModelCard, Paper
 from ...settings import FrameSettings
+from ...settings.visual_settings import AddedSizes
 from ...weights import Weights
 from ..base import FrameModel
 
@@ -46,7 +47,7 @@ class SSCD(FrameModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(FrameSettings):
+    class Settings(AddedSizes, FrameSettings):
         is_small = True
 
     settings: Settings

@@ -20,6 +20,7 @@ from ...extraction import ImageTransform, ModelCard, Paper
 from ...extraction.layers.selection import ModelStructure
 from ...messages import Hint, Message
 from ...settings import ClipSettings, CropSettings, setting
+from ...settings.visual_settings import AddedSizes, check_crop_size
 from ...weights import Weights
 from ..base import ClipModel
 
@@ -43,7 +44,7 @@ MMAUDIO = Paper(
     year=2025,
     url="https://arxiv.org/abs/2412.15322",
 )
-FRAMES = 16  # fixed by the position embeddings
+FRAMES, SIDE = 16, 224  # fixed by the position embeddings
 
 
 class Synchformer(ClipModel):
@@ -51,7 +52,7 @@ class Synchformer(ClipModel):
     structure = ModelStructure(feature_maps="norm")
     dimension = (8, 768)
     transform = ImageTransform(
-        resize=(224,), interpolation="bicubic", crop=(224, 224), mean=(0.5, 0.5, 0.5), std=(0.5, 0.5, 0.5)
+        resize=(SIDE,), interpolation="bicubic", crop=(SIDE, SIDE), mean=(0.5, 0.5, 0.5), std=(0.5, 0.5, 0.5)
     )
     weights = Weights(
         url="https://github.com/hkchengrex/MMAudio/releases/download/v0.1/synchformer_state_dict.pth",
@@ -74,7 +75,7 @@ class Synchformer(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(CropSettings, ClipSettings):
+    class Settings(AddedSizes, CropSettings, ClipSettings):
         extraction_fps: float | None = setting(
             25.0, "Frames sampled per second, as by FFmpeg's fps filter. Use null for every frame.", metavar="FPS"
         )
@@ -83,6 +84,7 @@ class Synchformer(ClipModel):
 
         def __post_init__(self) -> None:
             super().__post_init__()
+            check_crop_size(self, "synchformer", SIDE, is_fixed=True)
             if self.stack_size != FRAMES:
                 raise SettingsError(
                     Message(

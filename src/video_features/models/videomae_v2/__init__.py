@@ -12,15 +12,18 @@ fine-tuned on Something-Something V2.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction.preprocessing.image_transform import with_sizes
 from ...messages import Hint, Message
-from ...settings import setting
-from ...settings.visual_settings import FirstClipSettings
+from ...settings import CropSettings, setting
+from ...settings.views import read_shared
+from ...settings.visual_settings import AddedSizes, FirstClipSettings, check_crop_size
 from ...weights import Weights
 from .._kinetics import KINETICS_710_LABELS, get_kinetics_710_labels
 from ..base import ClipModel
@@ -72,10 +75,12 @@ VARIANTS = {
         "5a210a92f035dff30c53b46157b612e7a1a5d3c99700e1b2d71da5c399ca7e70",
     ),
 }
+SIDE = 224  # of a frame, in pixels
+MIN_CROP = 16  # one patch
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(FirstClipSettings):
+class Settings(AddedSizes, FirstClipSettings):
     model_name: str = setting(
         GIANT, f"Model: {', '.join(VARIANTS)}. The giant models are slow without a GPU.", metavar="NAME"
     )
@@ -84,6 +89,7 @@ class Settings(FirstClipSettings):
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        check_crop_size(self, "videomae_v2", MIN_CROP)
         if self.stack_size % 2:
             raise SettingsError(
                 Message("videomae_v2 takes frames in pairs: {stack_size} must be even, got {}", self.stack_size)
@@ -93,7 +99,7 @@ class Settings(FirstClipSettings):
 class VideoMaeV2(ClipModel):
     name = "videomae_v2"
     card = CARD
-    transform = ImageTransform(resize=(224, 224), interpolation="")  # to [0, 1], ignoring the aspect ratio
+    transform = ImageTransform(resize=(SIDE, SIDE), interpolation="")  # to [0, 1], ignoring the aspect ratio
     weights: ClassVar = {
         name: Weights(
             repository="OpenGVLab/VideoMAE2",
@@ -114,6 +120,11 @@ class VideoMaeV2(ClipModel):
     def dimension(self) -> int:  # type: ignore[override]
         return VARIANTS[self.model_name].width
 
+    def get_transform(self) -> Callable[[Any], Any]:
+        if isinstance(self.transform, ImageTransform) and not isinstance(self.settings, CropSettings):
+            return with_sizes(self.transform, self.settings, keeps_size=True)
+        return super().get_transform()  # a subclass has its own preprocessing or crop settings
+
     def get_labels(self) -> list[str]:
         if self.model_name.endswith(SSV2):
             raise SettingsError(
@@ -125,4 +136,5 @@ class VideoMaeV2(ClipModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_videomae_v2 import load
 
-        return load(self.model_name.removesuffix(SSV2), self.settings.stack_size, checkpoint, predict=self.predicts)
+        name, side = self.model_name.removesuffix(SSV2), read_shared(self.settings).crop_size or SIDE
+        return load(name, self.settings.stack_size, checkpoint, predict=self.predicts, side=side)

@@ -21,8 +21,8 @@ from ...extraction.predictions.heads import WithHead
 from ...messages import Hint
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
+from . import SIDE
 
-SIDE = 224  # of a frame, in pixels
 FRAMES_PER_PATCH = 2
 CLASSES = 710
 NORM_EPSILON = 1e-6
@@ -34,8 +34,8 @@ SIZES: dict[str, dict[str, int]] = {
 }
 
 
-def load(name: str, frames: int, path: Path, *, predict: bool = False) -> nn.Module:
-    """Load the model for clips of `frames` frames. The checkpoint determines the number of classes."""
+def load(name: str, frames: int, path: Path, *, predict: bool = False, side: int = SIDE) -> nn.Module:
+    """Load the model for clips of `frames` frames of `side` pixels. The checkpoint determines the number of classes."""
     state = read_checkpoint(path)
     classes = state["head.bias"].numel() if "head.bias" in state else CLASSES
     if predict and classes != CLASSES:  # only the class names of Kinetics-710 are known
@@ -44,14 +44,15 @@ def load(name: str, frames: int, path: Path, *, predict: bool = False) -> nn.Mod
             hints=[Hint("leave {show_pred} out")],
         )
     # All sizes are listed, so that the error for a mismatched checkpoint can name the size that it belongs to.
-    factories = {key: partial(VideoTransformer, frames=frames, classes=classes, **size) for key, size in SIZES.items()}
+    build = partial(VideoTransformer, frames=frames, classes=classes, side=side)
+    factories = {key: partial(build, **size) for key, size in SIZES.items()}
     model = build_without_init(factories[name])
     load_state_dict_strict(model, state, path, others=ModelVariants("model_name", factories), classifier=["head"])
     return WithHead(model, model.head)
 
 
 class VideoTransformer(nn.Module):
-    """Clips (B, 3, frames, 224, 224) in [0, 1] → layer-normalized mean of the tokens (B, width).
+    """Clips (B, 3, frames, side, side) → layer-normalized mean of the tokens (B, width).
 
     `patch` is the patch size in pixels, and `hidden` the width of the MLPs. `forward` skips the classifier `head`.
     """
@@ -59,12 +60,21 @@ class VideoTransformer(nn.Module):
     positions: Tensor  # (tokens, width)
 
     def __init__(
-        self, *, frames: int, patch: int, width: int, depth: int, heads: int, hidden: int, classes: int = CLASSES
+        self,
+        *,
+        frames: int,
+        patch: int,
+        width: int,
+        depth: int,
+        heads: int,
+        hidden: int,
+        classes: int = CLASSES,
+        side: int = SIDE,
     ) -> None:
         super().__init__()
         kernel = (FRAMES_PER_PATCH, patch, patch)
         self.patch_embed = _named_sequential(proj=nn.Conv3d(3, width, kernel, stride=kernel))
-        tokens = frames // FRAMES_PER_PATCH * (SIDE // patch) ** 2
+        tokens = frames // FRAMES_PER_PATCH * (side // patch) ** 2
         # The published checkpoints do not contain the position embeddings, so keep them out of the state dict.
         self.register_buffer("positions", sine_cosine_positions(tokens, width), persistent=False)
         self.blocks = nn.Sequential(*(Block(width, heads, hidden) for _ in range(depth)))
@@ -72,7 +82,7 @@ class VideoTransformer(nn.Module):
         self.head = nn.Linear(width, classes)
 
     def forward(self, clip: Tensor) -> Tensor:
-        patches = self.patch_embed(clip)  # (B, width, frames / 2, 224 / patch, 224 / patch)
+        patches = self.patch_embed(clip)  # (B, width, frames / 2, side / patch, side / patch)
         tokens = patches.flatten(2).transpose(1, 2) + self.positions  # (B, tokens, width)
         return self.fc_norm(self.blocks(tokens).mean(dim=1))
 
