@@ -7,6 +7,8 @@ from typing import Any
 
 from ..errors import SettingsError
 from ..models._library_folders import CONFIG_FILES, find_library_folder
+from ..models._transformers.checkpoint import WEIGHT_FILES
+from ..models.lookup import HUB_FEATURES
 from ..models.registry import family, names
 from ..outputs.provenance import Provenance
 from ..results.selectors import name_model
@@ -14,6 +16,7 @@ from ..results.vectors import SHOTS, SPEECH
 from ..settings.shared import Group, is_shared, list_settings
 from ..weights import Weights
 from ..weights.resolve import verify_weights
+from ..weights.shards import checkpoint_names
 
 
 def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
@@ -84,6 +87,8 @@ def _needs_weights_setting(path: Path, provenance: Provenance) -> bool:
     """Return whether a checkpoint in the model's folder must be given as `weights` to be loaded as before."""
     if provenance.settings.get("weights_by_order"):
         return True
+    if provenance.feature in HUB_FEATURES:
+        return path.name not in checkpoint_names(WEIGHT_FILES)
     folder = find_library_folder(provenance.feature, str(path.parent))
     return folder is not None and folder.find_checkpoint() != folder.path / path.name
 

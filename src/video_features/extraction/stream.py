@@ -143,6 +143,7 @@ class StreamFields(TypedDict, total=False):
     dtype: type[np.floating[Any]]
     over: Stream | None
     labels: Sequence[str] | None
+    vf_is_multi_label: bool
     prompts: ZeroShotPrompts | None
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None
 
@@ -194,6 +195,7 @@ class Stream:
         dtype: The dtype of the stored embeddings.
         over: The stream whose embeddings are this stream's items, as optical flow is for I3D.
         labels: The class names, if predictions were requested.
+        vf_is_multi_label: Whether each class's probability is the sigmoid of its logit, instead of a softmax.
         prompts: One text per label, for zero-shot predictions. In place of logits, the model then returns the
             embedding to compare with the texts.
         load_text_encoder: Loads the text encoder, if there is one, from a checkpoint path. It maps texts to
@@ -227,6 +229,7 @@ class Stream:
     dtype: type[np.floating[Any]] = np.float32
     over: Stream | None = None
     labels: Sequence[str] | None = None
+    vf_is_multi_label: bool = False
     prompts: ZeroShotPrompts | None = None
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None = None
     vf_model_slot: ModelSlot = field(default_factory=ModelSlot, init=False, repr=False)

@@ -17,12 +17,12 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from ..errors import SettingsError
+from ..errors import SettingsError, WeightsError
 from ..extraction import AudioWindow, ModelCard, Paper, Stream, StreamFields, TimeSteps, Window
 from ..extraction.layers.selection import ModelStructure, OutputSelection, TokenLayout
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
-from ..messages import Message
+from ..messages import Hint, Message
 from ..settings import AudioSettings, Bounds, setting, unknown_name_message
 from ..weights import Weights
 from ._transformers import OWN_MODEL_HINT
@@ -200,6 +200,11 @@ class HfAudio(TransformersModel, AudioModel):
         self._layers = []
         if has_steps:
             self._selection = self._selection.for_time_steps(name)
+        if info["has_adapter"] and not self._selection.has_layers:
+            raise SettingsError(
+                f"{name} ends with a length adapter, so the times of its final outputs are unknown",
+                hints=[Hint("give a layer before the adapter, such as the last, {layer}", layer=info["layers"])],
+            )
         if has_steps and self._selection.has_layers:
             self._layers = self._selection.resolve_layers(info["layers"], first=0)
             self.dimension = self._selection.get_shape([TokenLayout((), info["width"])] * len(self._layers), name)
@@ -283,10 +288,12 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
         cause = unknown_name_message("audio encoder type", config.model_type, WINDOW_BUILDERS)
         raise SettingsError(cause, hints=[OWN_MODEL_HINT])
     extractor = checkpoint.load_processor("AutoFeatureExtractor")
+    _check_spectrogram_size(checkpoint, config, extractor)
     info = {
         "type": config.model_type,
         "rate": extractor.sampling_rate,
         "layers": getattr(config, "num_hidden_layers", 0),
+        "has_adapter": getattr(config, "add_adapter", False),
         "labels": get_class_labels(config, "ASTForAudioClassification"),
         "transform": describe_audio_processor(extractor, config.model_type),
     }
@@ -298,8 +305,6 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     elif config.model_type == "audio-spectrogram-transformer":
         sizes = {"width": config.hidden_size, "frames": extractor.max_length}
     else:
-        if getattr(config, "add_adapter", False):
-            raise SettingsError("this model has an adapter, so the times of its outputs are unknown")
         if config.model_type == "wav2vec2-bert":  # a time step is a stack of spectrogram frames
             kernels, strides = (KALDI_FRAME, extractor.stride), (KALDI_HOP, extractor.stride)
         else:
@@ -307,6 +312,27 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
         step, field = _get_stride_and_receptive_field(kernels, strides)
         sizes = {"width": config.hidden_size, "step": step, "field": field}
     return {**info, **sizes}
+
+
+def _check_spectrogram_size(checkpoint: TransformersCheckpoint, config: Any, extractor: Any) -> None:
+    """Raise WeightsError if the model cannot take the feature extractor's output, as after copying another model's."""
+    sizes = {}  # {the feature extractor's option: (its value, the model's value)}
+    if config.model_type == "audio-spectrogram-transformer":
+        for name, stride in (("max_length", config.time_stride), ("num_mel_bins", config.frequency_stride)):
+            pair = getattr(extractor, name), getattr(config, name)
+            if len({(size - config.patch_size) // stride for size in pair}) > 1:  # another number of patches
+                sizes[name] = pair
+    elif config.model_type == "whisper":
+        sizes["feature_size"] = extractor.feature_size, config.num_mel_bins
+        sizes["nb_max_frames"] = extractor.nb_max_frames, 2 * config.max_source_positions
+    elif config.model_type == "wav2vec2-bert":
+        sizes["num_mel_bins × stride"] = extractor.num_mel_bins * extractor.stride, config.feature_projection_input_dim
+    for name, (given, expected) in sizes.items():
+        if given != expected:
+            raise WeightsError(
+                f"{checkpoint.name}: its feature extractor's {name} is {given}, but the model takes {expected}",
+                hints=["save the feature extractor of the training in the model's folder"],
+            )
 
 
 def _get_stride_and_receptive_field(kernels: Sequence[int], strides: Sequence[int]) -> tuple[int, int]:

@@ -27,7 +27,7 @@ from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, check_pooled_shape
 from ._transformers import OWN_MODEL_HINT, EncoderOutput
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
-from ._transformers.processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
+from ._transformers.processors import build_processor_transform, inspect_image_processor
 from .base import ClipModel
 
 if TYPE_CHECKING:
@@ -224,8 +224,7 @@ class HfVideo(TransformersModel, ClipModel):
         _check_pool(
             settings.model_name, selection, self.traits, Window(clip_length, settings.step_size), frames_per_step
         )
-        load_processor = partial(checkpoint.load_processor, *VIDEO_PROCESSORS)
-        self.transform = build_processor_transform(info["transform"], load_processor, settings)
+        self.transform = build_processor_transform(info["transform"], checkpoint.load_video_processor, settings)
         input_size = get_input_size(self.transform, info["size"])
         self._selection = selection
         self._outputs = _describe_outputs(self, selection, clip_length, input_size)
@@ -321,7 +320,7 @@ def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, wi
 
 
 def _explain_unsupported(frames: int, declared_frames: int | None, library_message: str) -> str:
-    if declared_frames is None:
+    if declared_frames in (None, frames):
         return Message("not a video encoder that transformers supports ({})", library_message, hints=[OWN_MODEL_HINT])
     return Message(
         "the encoder cannot take {stack_size}: it was trained on {} frames ({})",
@@ -341,5 +340,5 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
         "is_normalized": getattr(vision, "apply_l2norm", False),  # VideoPrism's text-aligned embeddings
         "frames_per_step": tubelet if isinstance(tubelet, int) else tubelet[0],
         "labels": get_class_labels(config, "Classification") if config.model_type in CLASSIFIER_TYPES else None,
-        **inspect_image_processor(checkpoint.load_processor(*VIDEO_PROCESSORS)),
+        **inspect_image_processor(checkpoint.load_video_processor()),
     }

@@ -19,7 +19,7 @@ class ClassScore:
     Attributes:
         label: The class name.
         logit: The model's raw output.
-        probability: The softmax over all classes, or the sigmoid for sigmoid-trained models (SigLIP, PE-AV).
+        probability: The softmax over all classes, or the sigmoid for SigLIP, PE-AV and multi-label classifiers.
     """
 
     label: str

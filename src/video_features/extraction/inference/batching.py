@@ -349,7 +349,8 @@ def _score_classes(
     window_logits = logits
     if stream.crops > 1:
         window_logits = logits.reshape(num_windows, stream.crops, -1).mean(axis=1)
-    uses_sigmoid = isinstance(model.head, ZeroShotHead) and model.head.bias is not None
+    has_sigmoid_head = isinstance(model.head, ZeroShotHead) and model.head.bias is not None
+    uses_sigmoid = has_sigmoid_head or stream.vf_is_multi_label
     return [ClassScores.from_logits(row, stream.labels, sigmoid=uses_sigmoid) for row in window_logits]
 
 

@@ -6,6 +6,7 @@ import functools
 import hashlib
 import importlib.util
 import logging
+import re
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -22,14 +23,17 @@ from ...messages import Hint, Message
 from ...settings import FeatureSettings
 from ...settings.views import read_raw, read_shared
 from ...weights import Weights, disk_cached, select_weights
-from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter
+from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter, check_not_distributed, suggest_saved_models
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.hub_download import download_if_exists
+from ...weights.load_warnings import warn_about_checkpoint
 from ...weights.resolve import DownloadError, fetch_command, resolve_weights
+from ...weights.selection import get_load_options
 from ...weights.shards import checkpoint_names
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import ModelFamily
 from . import OWN_MODEL_HINT, EncoderOutput
+from .unused_configs import MODULES_FILE, warn_about_other_configs, warn_about_sentence_modules
 
 if TYPE_CHECKING:
     from torch import nn
@@ -51,6 +55,7 @@ TOKENIZER_FILES = (
     *VOCABULARY_FILES,
 )
 PROCESSOR_FILES = ("processor_config.json", "video_preprocessor_config.json", "preprocessor_config.json")
+CLASSIFIER_CLASSES = re.compile("Classification|ForCTC|ForXVector")  # matches the names of models with such a head
 
 
 class TransformersModel(ModelFamily):
@@ -66,12 +71,39 @@ class TransformersModel(ModelFamily):
     accepts_unlisted_models = True
     returns_logits = True
     has_text_encoder = False
+    # The modules of sentence-transformers that the family's own code replaces.
+    vf_sentence_modules: ClassVar[tuple[str, ...]] = ()
     settings: FeatureSettings
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
-        self.checkpoint = open_checkpoint(self.name, settings, self.published_weights(settings.model_name))
+        self.checkpoint = open_checkpoint(self.name, settings, self.vf_locate_weights(settings))
         settings = self.configure(settings)
         super().__init__(replace(settings, model_name=self.checkpoint.display_name), predict=predict)
+        self.__warn_about_unused_configs()
+
+    def __warn_about_unused_configs(self) -> None:
+        checkpoint, weights = self.checkpoint, self.settings.weights
+        folders = [checkpoint.folder.resolve()]
+        if weights is not None and weights.parent.resolve() not in folders:
+            folder = weights.parent.resolve()
+            folders.append(folder)
+            with log_and_ignore(OSError, log, "Ignoring the configs in %s", folder):
+                files = _list_configs(folder)
+                saved = replace(checkpoint, name=str(folder), folder=folder, digest=_hash_configs(files))
+                if files and saved.digest != checkpoint.digest:
+                    warn_about_other_configs(checkpoint, saved, predicts=self.predicts)
+        applied = list(self.vf_sentence_modules)
+        if self.is_normalized or read_raw(self.settings).normalize:
+            applied.append("Normalize")
+        for folder in folders:
+            warn_about_sentence_modules(folder, applied)
+
+    @classmethod
+    def vf_locate_weights(cls, settings: Any) -> Weights:
+        """Like `published_weights`, but a folder needs no checkpoint of its own if the user gives `weights`."""
+        if settings.weights is not None and _has_only_configs(Path(settings.model_name).expanduser()):
+            return Weights(path=settings.weights)
+        return cls.published_weights(settings.model_name)
 
     @abstractmethod
     def configure(self, settings: Any) -> Any:
@@ -110,6 +142,10 @@ class TransformersModel(ModelFamily):
         if self.predicts and raw.accepts_pred_texts:
             texts = raw.pred_texts
             self._check_classes(texts)
+            problem_type = None if texts else self.checkpoint.inspect(_read_problem_type)
+            fields["vf_is_multi_label"] = problem_type == "multi_label_classification"
+            if problem_type == "regression":
+                log_once(f"{self.checkpoint.name} is a regression model: read its logits, and not the probabilities")
             if texts:
                 head = functools.partial(build_zero_shot_head, self.load_text_encoder)
                 fields["labels"] = texts
@@ -120,9 +156,25 @@ class TransformersModel(ModelFamily):
         """Load the weights at `path`, and wrap the model in the class that `kind` names."""
         from . import modeling_transformers as modeling
 
-        model = modeling.load(path, self.checkpoint.folder)
+        model = modeling.load(path, self.checkpoint.folder, selection=options["selection"])
+        if not self.predicts and CLASSIFIER_CLASSES.search(type(model).__name__):
+            for name in get_load_options().modules:
+                self.__report_head_module(path, name, *modeling.find_submodules(model, name))
         zero_shot = self.predicts and bool(read_raw(self.settings).pred_texts)
         return getattr(modeling, kind)(model, predict=self.predicts, zero_shot=zero_shot, **options)
+
+    def __report_head_module(self, path: Path, name: str, in_head: list[str], in_encoder: list[str]) -> None:
+        """Report a name in `modules` that fits a part of the classification head, which runs only for predictions."""
+        if not in_head:
+            return
+        hint: str | Hint = OWN_MODEL_HINT
+        if self.get_labels():
+            hint = Hint("for the head, give {show_pred} and {modules}", show_pred=True, modules=in_head[0])
+        if not in_encoder:
+            raise SettingsError(Message("{modules}: {} is part of the head, which does not run", name), hints=[hint])
+        hints = (Hint("for the encoder, give {modules}", modules=in_encoder[0]), hint)
+        warning = Message("{modules}: {} selects {}, not the head's {}", name, in_encoder[0], in_head[0], hints=hints)
+        warn_about_checkpoint(path, warning)
 
     def load_text_encoder(self, path: Path) -> TextEncoder:
         """Return the encoder that embeds texts in the model's space, from the weights at `path`."""
@@ -142,11 +194,27 @@ class TransformersModel(ModelFamily):
                 hints=[Hint("give {pred_texts}", pred_texts="[rain, applause]")],
             )
         if not self.has_text_encoder and not self.get_labels():
-            raise SettingsError(Message("{show_pred}: {} has no classifier, so there is nothing to predict", name))
+            raise SettingsError(self.__explain_missing_labels())
         if not self.has_text_encoder and texts is not None:
             raise SettingsError(
                 Message("{pred_texts}: {} has a fixed set of classes", name), hints=[Hint("leave {pred_texts} out")]
             )
+
+    def __explain_missing_labels(self) -> Message:
+        from .modeling_transformers import get_model_class
+
+        name, config = self.checkpoint.name, self.checkpoint.load_config()
+        class_name = get_model_class(config).__name__
+        if config.architectures and config.architectures[0] != class_name:
+            cause = f"{name} is a {config.architectures[0]}, which transformers lacks"
+            hint = f"under `architectures` in its {CONFIG_FILE}, name the class of transformers that it extends"
+            return Message("{show_pred}: {}", cause, hints=[hint])
+        if CLASSIFIER_CLASSES.search(class_name):
+            cause = f"{name} is a {class_name}, whose head {self.name} does not run"
+            return Message("{show_pred}: {}", cause, hints=[OWN_MODEL_HINT])
+        hints = [Hint("for a classifier in {weights}, give a folder with its configs as {model_name}")]
+        cause = f"{name} has no classifier, so there is nothing to predict"
+        return Message("{show_pred}: {}", cause, hints=hints if self.settings.weights else [])
 
 
 def locate_weights(name: str, defaults: Weights) -> Weights:
@@ -173,9 +241,29 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
                 log_once(f"{folder}: using {filename} as it is, without applying the PEFT adapter beside it")
             return Weights(path=folder / filename)
     check_not_adapter(folder)
+    check_not_distributed(folder)
     has_shards = any(folder.glob("*-of-*"))  # such as model-00001-of-00002.safetensors
     hint = f"; shards need their index, such as {WEIGHT_FILES[0]}.index.json" if has_shards else ""
-    raise SettingsError(f"{folder}: expected a checkpoint in {' or '.join(WEIGHT_FILES)}, found neither{hint}")
+    hints = [Hint("give its checkpoint with {weights}")] if _has_only_configs(folder) else suggest_saved_models(folder)
+    raise SettingsError(
+        f"{folder}: expected a checkpoint in {' or '.join(WEIGHT_FILES)}, found neither{hint}", hints=hints
+    )
+
+
+def _has_only_configs(folder: Path) -> bool:
+    return (folder / CONFIG_FILE).is_file() and not _contains_any(folder, checkpoint_names(WEIGHT_FILES))
+
+
+def _list_configs(folder: Path) -> list[Path]:
+    return [folder / file for file in (CONFIG_FILE, *PROCESSOR_FILES) if (folder / file).is_file()]
+
+
+def _hash_configs(files: Sequence[Path]) -> str:
+    digest = hashlib.sha256()
+    for file in files:
+        digest.update(f"{file.name} {file.stat().st_size} ".encode())
+        digest.update(file.read_bytes())
+    return digest.hexdigest()
 
 
 def open_checkpoint(feature: str, settings: Any, weights: Weights) -> TransformersCheckpoint:
@@ -184,22 +272,15 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
     if importlib.util.find_spec("transformers") is None:
         raise SettingsError(missing_extra_message(feature, "transformers"))
     folder = Path(name).expanduser()
-    if folder.is_dir():
-        files = [folder / file for file in (CONFIG_FILE, *PROCESSOR_FILES) if (folder / file).is_file()]
-    else:
-        files = _download_configs(feature, name, weights)
+    files = _list_configs(folder) if folder.is_dir() else _download_configs(feature, name, weights)
     if not files or files[0].name != CONFIG_FILE:
         raise WeightsError(f"{name}: expected a transformers checkpoint, found no {CONFIG_FILE}")
-    digest = hashlib.sha256()
-    for file in files:
-        digest.update(f"{file.name} {file.stat().st_size} ".encode())
-        digest.update(file.read_bytes())
     weights = select_weights(settings.weights, weights)
     return TransformersCheckpoint(
         name,
         weights,
         files[0].parent,
-        digest.hexdigest(),
+        _hash_configs(files),
         settings.runtime,
         settings.weights_key,
         read_shared(settings).weights_by_order,
@@ -207,11 +288,13 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
 
 
 def get_class_labels(config: Any, head: str) -> list[str] | None:
-    """Return the classifier's labels, or None unless the architecture's name contains `head`.
+    """Return the classifier's labels, or None unless the name of the model's class contains `head`.
 
     For example, "ViTForImageClassification" contains the head "ImageClassification".
     """
-    has_head = head in (config.architectures or [""])[0]
+    from .modeling_transformers import get_model_class
+
+    has_head = head in get_model_class(config).__name__
     return [config.id2label[index] for index in range(config.num_labels)] if has_head else None
 
 
@@ -229,8 +312,13 @@ class TransformersCheckpoint:
 
     @property
     def display_name(self) -> str:
-        """The repository, or the last component of the folder's path. Used in metadata and messages."""
+        """The repository, or the last component of the folder's path. Used in metadata and messages.
+
+        A folder that has only configs keeps its whole path, because the weights' path does not lead to it.
+        """
         folder = Path(self.name).expanduser()
+        if _has_only_configs(folder):
+            return str(folder.resolve())
         return folder.resolve().name if folder.is_dir() else self.name
 
     def inspect(self, function: Callable[..., T], *arguments: Any) -> T:
@@ -262,6 +350,13 @@ class TransformersCheckpoint:
                 return load_component(class_name, self.folder)
         return load_component(class_names[-1], self.folder)
 
+    def load_video_processor(self) -> Any:
+        """Load the class that was saved. Video processors read an image processor's config too, but ignore `offset`."""
+        saved = b"".join(file.read_bytes() for file in _list_configs(self.folder))
+        if b'"image_processor_type"' in saved and b'"video_processor_type"' not in saved:
+            return self.load_processor("AutoImageProcessor", "AutoVideoProcessor")
+        return self.load_processor("AutoVideoProcessor", "AutoImageProcessor")
+
     def select_outputs(
         self,
         input_shape: Sequence[int],
@@ -287,6 +382,7 @@ class TransformersCheckpoint:
         except SettingsError:  # a subclass of ValueError, but its message is already meant for users
             raise
         except (RuntimeError, ValueError, TypeError, AttributeError) as error:
+            self._check_image_size(input_shape)
             raise SettingsError(explain(one_line_message(error))) from error
         outputs = [EncoderOutput(TokenLayout(**layout), layer, module) for layout, layer, module in descriptions]
         if selection.has_layers:
@@ -296,6 +392,20 @@ class TransformersCheckpoint:
                 cause = Message("{}: layer {} processes single frames, not clips", selection.setting, output.layer)
                 raise SettingsError(cause, hints=[Hint("select submodules with {modules}")])
         return outputs
+
+    def _check_image_size(self, input_shape: Sequence[int]) -> None:
+        """For an input that the model has rejected, raise SettingsError if it runs with its config's image size."""
+        config = self.load_config()
+        *leading, height, width = input_shape
+        try:
+            size = getattr(config, "vision_config", config).image_size
+            side = size if isinstance(size, int) else max(size)
+            self.inspect(_inspect_encoder, [*leading, side, side], "sequence")
+        except (RuntimeError, ValueError, TypeError, AttributeError) as error:
+            log.debug("The image size is not the only cause: %s", error)
+            return
+        cause = f"{self.name} takes {side}x{side} pixels, but its preprocessing gives {width}x{height}"
+        raise SettingsError(cause, hints=[Hint("give {crop_size}, and the {resize} of the training", crop_size=side)])
 
     def wrap_text_tower(self, load_tower: Callable[..., TextTower], path: Path, *options: str) -> TextEncoder:
         """Return the encoder that runs `load_tower(path, folder, *options)`, fetching the tokenizer if needed."""
@@ -350,6 +460,8 @@ def _download_configs(feature: str, name: str, weights: Weights) -> list[Path]:
             f"{name}: no processor config ({', '.join(PROCESSOR_FILES)}) is cached or could be downloaded. "
             f"With network access, run `{command}`"
         )
+    if not weights.paper:  # not a listed checkpoint, so it may come from sentence-transformers
+        download_if_exists(repository, MODULES_FILE, config.parent, is_optional=True)
     return [config, *(path for path in processors if path is not None)]
 
 
@@ -370,6 +482,10 @@ def _load_text_tower(path: Path, folder: Path) -> TextTower:
     from .modeling_transformers import TransformersTextTower
 
     return TransformersTextTower(path, folder)
+
+
+def _read_problem_type(checkpoint: TransformersCheckpoint) -> str | None:
+    return getattr(checkpoint.load_config(), "problem_type", None)
 
 
 def _inspect_encoder(checkpoint: TransformersCheckpoint, *arguments: Any) -> list[Any]:

@@ -1,7 +1,7 @@
 """Image, video, audio and text encoders from transformers, https://github.com/huggingface/transformers.
 
 A checkpoint is loaded into the same model class that saved it, including any task head, so that missing and unexpected
-tensors can be detected. The encoder is then taken from that model.
+tensors can be detected. The encoder is then taken from that model. Tensors of parts that do not run may be missing.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 import transformers
@@ -31,11 +31,14 @@ from ...extraction.layers.selection import OutputSelection, Tap, TokenLayout
 from ...extraction.layers.token_pooling import LayerTokens, capture_tensors, get_first_tensor, pool_layers, read_tokens
 from ...extraction.layers.tracing import find_layouts
 from ...extraction.predictions.zero_shot import Calibration
+from ...messages import Hint, Message
 from ...weights import StateDict, check_finite, read_checkpoint
 from ...weights.checkpoint import get_backbone_shapes, to_meta
+from ...weights.load_warnings import warn_about_checkpoint
 from ...weights.order_matching import OrderMatcher
 from ...weights.selection import (
     check_classifier_unused,
+    has_component,
     is_within,
     remove_compile_wrappers,
     select_backbone,
@@ -52,7 +55,20 @@ MAX_LISTED_TENSORS = 3  # in an error message
 TRAINING_ONLY_TENSORS = re.compile(r"(^|\.)(masked_spec_embed|num_batches_tracked)$")
 CLASSIFIER_MODULES = ("classifier", "lm_head")
 # Model types whose pooler weights may be missing from a checkpoint, because we never use the pooler's output.
-UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2")
+UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2", "vivit")
+ENCODER_ONLY_TYPES = ("whisper", "vjepa2")  # of their base models, only the submodule `encoder` runs
+TEXT_PREFIXES = ("text_", "logit_", "prompts_")  # of the parts of a base model that only texts need
+LENGTH_ADAPTER = ("intermediate_ffn", "adapter")  # follows the last layer of a speech encoder
+# Parts of transformers' task models that follow the embedding, so that leaving them out changes no value
+TASK_HEADS = (
+    *CLASSIFIER_MODULES,
+    *("proj_out", "projector", "layer_weights", "quantizer", "project_hid", "project_q"),
+    *("decoder", "encoder_to_decoder", "mask_token", "predictor"),
+)
+OWN_CONFIG_HINT = Hint(
+    "if the trained model had another config or class, give {model_name} a folder with its config.json, whose "
+    "`architectures` names a class of transformers, such as VideoMAEForVideoClassification"
+)
 
 SIGLIP_TYPES = ("siglip", "siglip2")  # trained on lowercase text, without an attention mask
 FULL_PADDING_TYPES = ("videoprism", *SIGLIP_TYPES)  # trained on text padded to the maximum length
@@ -94,11 +110,23 @@ def load_component(class_name: str, folder: Path) -> Any:
             ) from error
 
 
-def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
+class OptionalModules(NamedTuple):
+    """The submodules whose tensors a checkpoint may lack."""
+
+    heads: Sequence[str] = CLASSIFIER_MODULES  # needed only for predictions
+    unused: Sequence[str] = ()
+
+    @property
+    def names(self) -> list[str]:
+        return [*self.heads, *self.unused]
+
+
+def load(path: Path, folder: Path, *, without: Sequence[str] = (), selection: OutputSelection | None = None) -> Any:
     """Load the weights at `path` into the model whose config is in `folder`.
 
     Raises WeightsError unless all tensors match the model. Only an unused classifier may differ. `without` names the
-    configs of optional encoders to leave out, such as "audio_config".
+    configs of optional encoders to leave out, such as "audio_config". With `selection`, only the tensors that compute
+    this output of the visual or audio encoder must match.
     """
     with _loading_lock, _silence_loading_report():
         config = load_component("AutoConfig", folder)
@@ -106,25 +134,31 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = ()) -> Any:
             setattr(config, name, None)
         state = dict(remove_compile_wrappers(read_checkpoint(path)))
         model, report = _load_state(config, state, path)
+        optional = OptionalModules() if selection is None else _list_optional_modules(model, selection)
         matcher = None
+        dropped: list[str] = []
         # If the keys do not match, retry without the prefix that a training script may have added. The keys cannot be
         # compared before the first attempt, because transformers renames legacy keys while loading.
-        if _describe_report(report, config.model_type, CLASSIFIER_MODULES):
-            matcher = _create_order_matcher(model, state)
-            selected = _select_model_tensors(model, matcher.rename_if_requested(path), path)
+        if _describe_report(report, config.model_type, optional.names):
+            matcher = _create_order_matcher(model, state, optional)
+            selected, dropped = _select_model_tensors(model, matcher.rename_if_requested(path), path, optional)
             if selected.keys() != state.keys():
                 del model
                 state = selected
                 model, report = _load_state(config, state, path)
-    problems = _describe_report(report, config.model_type, CLASSIFIER_MODULES)
+    problems = _describe_report(report, config.model_type, optional.names)
     if problems:
         hints = matcher.suggest() if matcher else []
-        raise WeightsError(f"{path}: not the weights of {type(model).__name__}; {problems}", hints=hints)
+        raise WeightsError(
+            f"{path}: not the weights of {type(model).__name__}; {problems}", hints=hints or [OWN_CONFIG_HINT]
+        )
+    if dropped:
+        _warn_about_dropped_modules(model, dropped, path)
     check_finite({name: tensor for name, tensor in state.items() if name not in report["unexpected_keys"]}, path)
     # Any remaining mismatch is in the classifier, which the check above ignored.
-    classifier_problems = _describe_report(report, config.model_type)
+    classifier_problems = _describe_report(report, config.model_type, optional.unused)
     if classifier_problems:
-        check_classifier_unused(path, CLASSIFIER_MODULES, classifier_problems)
+        check_classifier_unused(path, optional.heads, classifier_problems)
     _register_tensor_attributes(model)
     for module in model.modules():
         if isinstance(module, transformers.PreTrainedModel):
@@ -147,22 +181,99 @@ def _load_state(config: Any, state: StateDict, path: Path) -> tuple[Any, dict[st
         raise WeightsError(f"{path}: not the weights of this model; {one_line_message(error)}") from error
 
 
-def _create_order_matcher(model: Any, state: StateDict) -> OrderMatcher:
+def _list_parts(model: nn.Module) -> list[str]:
+    """Return the names of a model's direct submodules and parameters that a checkpoint holds."""
+    return list(dict.fromkeys(name.partition(".")[0] for name in model.state_dict()))
+
+
+def _list_heads(model: Any) -> list[str]:
+    """Return the parts of a task model beside its base model."""
+    base = _get_encoder(model)
+    if base is model:
+        return [part for part in _list_parts(model) if part in TASK_HEADS and part not in ("decoder", "predictor")]
+    return [part for part in _list_parts(model) if part != model.base_model_prefix]
+
+
+def _list_optional_modules(model: Any, selection: OutputSelection) -> OptionalModules:
+    base = _get_encoder(model)
+    # Text-aligned embeddings come from the whole model, which may use any head.
+    heads = [] if hasattr(model, "get_image_features") else _list_heads(model)
+    if selection.pool != "embedding":
+        heads.append("visual_projection")
+    if _uses_final_norm(selection):
+        heads = [head for head in heads if head != "fc_norm"]
+    if model.config.model_type in ENCODER_ONLY_TYPES:
+        unused = [part for part in _list_parts(base) if part not in ("encoder", *heads)]
+    else:
+        unused = [part for part in _list_parts(base) if part.startswith(TEXT_PREFIXES)]
+    if selection.has_layers and hasattr(model.config, "add_adapter"):
+        unused += LENGTH_ADAPTER
+    prefixed = [f"{model.base_model_prefix}.{part}" for part in unused]
+    return OptionalModules([*CLASSIFIER_MODULES, *heads], [*unused, *prefixed])
+
+
+def _uses_final_norm(selection: OutputSelection) -> bool:
+    """A fine-tuned VideoMAE normalizes the mean of its tokens, not each token."""
+    return selection.pool == "mean" and not selection.has_layers
+
+
+def find_submodules(model: Any, name: str) -> tuple[list[str], list[str]]:
+    """Return the submodules that a name in `modules` fits: those of the task head, and the others."""
+    heads = [head for head in _list_heads(model) if head != "fc_norm"]
+    paths = [path for path, _ in model.named_modules() if f".{path}".endswith(f".{name}")]
+    return [path for path in paths if is_within(path, heads)], [path for path in paths if not is_within(path, heads)]
+
+
+def _warn_about_dropped_modules(model: Any, names: Sequence[str], path: Path) -> None:
+    class_name = type(model).__name__
+    saved_class = (model.config.architectures or [class_name])[0]
+    cause = f"{', '.join(names[:MAX_LISTED_TENSORS])} is not used, because the model runs as {class_name}"
+    if saved_class != class_name:
+        cause += f" instead of {saved_class}, which transformers lacks"
+    warn_about_checkpoint(path, Message("{}", cause, hints=[OWN_CONFIG_HINT, OWN_MODEL_HINT]))
+
+
+def _create_order_matcher(model: Any, state: StateDict, optional: OptionalModules) -> OrderMatcher:
     expected = to_meta(model.state_dict())  # so that the model can be freed
-    names = get_backbone_shapes(expected, CLASSIFIER_MODULES)
+    names = get_backbone_shapes(expected, optional.names)
     return OrderMatcher(state, expected, {name for name in names if not _is_unused(name, model.config.model_type)})
 
 
-def _select_model_tensors(model: Any, state: StateDict, path: Path) -> StateDict:
+def _select_model_tensors(
+    model: Any, state: StateDict, path: Path, optional: OptionalModules
+) -> tuple[StateDict, list[str]]:
     """Return the model's tensors, without a key prefix such as `backbone.` that a training script has added.
 
     The library's own prefix, such as `vit.`, stays, because it separates the encoder's keys from the task head's keys.
+    The second result names the saved modules beside the encoder that the model lacks, and that may change its output.
+
+        net.videomae.encoder.…    `prefix` is "net.videomae.", and `root` is "net."
+        net.fc_norm.weight        loaded if the model has `fc_norm`, and otherwise named
+        loss.weight               ignored
     """
-    prefix, selected = select_backbone(state, get_backbone_shapes(_get_encoder(model).state_dict()), path)
+    base = _get_encoder(model)
+    shapes = get_backbone_shapes(base.state_dict(), optional.names if base is model else optional.unused)
+    inner = "encoder." if all(name.startswith("encoder.") for name in shapes) else ""
+    if inner and not has_component(state, next(iter(shapes))):  # the training script kept only this submodule
+        prefix, selected = select_backbone(state, strip_prefix(shapes, inner), path)
+        return {inner + name: tensor for name, tensor in strip_prefix(selected, prefix).items()}, []
+    prefix, selected = select_backbone(state, shapes, path)
     own_prefix = f"{model.base_model_prefix}."
-    if f".{prefix}".endswith(f".{own_prefix}") and _get_encoder(model) is not model:
-        return strip_prefix(state, prefix.removesuffix(own_prefix))
-    return strip_prefix(selected, prefix)
+    has_own_prefix = f".{prefix}".endswith(f".{own_prefix}")
+    root = prefix.removesuffix(own_prefix) if has_own_prefix else prefix
+    removed = prefix if base is model else root
+    # Training scripts use the name `model` too, and keep their losses and metrics beside it.
+    is_script_prefix = own_prefix == "model." and type(model).__name__ in (model.config.architectures or ())
+    reported = prefix if is_script_prefix else root
+    parts = {*_list_parts(model), *_list_parts(base)}
+    kept, dropped = {}, []
+    for name, tensor in (state if has_own_prefix else selected).items():
+        part = name.removeprefix(prefix if name.startswith(prefix) else root).partition(".")[0]
+        if name.startswith(prefix + inner) or (name.startswith(removed) and part in parts):
+            kept[name.removeprefix(removed)] = tensor
+        elif name.startswith(reported) and part not in TASK_HEADS:
+            dropped.append(part)
+    return kept, list(dict.fromkeys(dropped))
 
 
 def _describe_report(report: dict[str, Any], model_type: str, ignored: Sequence[str] = ()) -> str:
@@ -287,8 +398,7 @@ class VisualEncoder(nn.Module):
             read_tokens(state, output.layout, selection) for state, output in zip(states, self._outputs, strict=True)
         ]
         pooled = pool_layers(layers, selection)
-        # A fine-tuned VideoMAE normalizes the mean of its tokens, not each token.
-        if selection.pool == "mean" and not selection.has_layers and getattr(self.model, "fc_norm", None) is not None:
+        if _uses_final_norm(selection) and getattr(self.model, "fc_norm", None) is not None:
             pooled = self.model.fc_norm(pooled)
         logits = self._compute_logits(pixels, states[0]) if self._predict else None
         return pooled, logits
@@ -350,6 +460,9 @@ class AudioEncoder(nn.Module):
         if layers:
             # Keep at least one layer. Hidden state 0 is the first layer's input, and is recorded only if it runs.
             self._remove_layers_after(max(1, *layers))
+            for name in LENGTH_ADAPTER:
+                if hasattr(_get_encoder(self.model), name):
+                    setattr(_get_encoder(self.model), name, None)
 
     def _remove_layers_after(self, last: int) -> None:
         is_whisper = self._model_type == "whisper"

@@ -25,7 +25,6 @@ from ...settings import ResizeSettings
 from .._library_transforms import PROBE_SIZES, build_image_transform
 from . import OWN_MODEL_HINT, UnsupportedArchitectureError
 
-VIDEO_PROCESSORS = ("AutoVideoProcessor", "AutoImageProcessor")  # some video models use an image processor
 LEVELS = 256  # the number of values that a uint8 pixel can have
 PIL_FILTERS = {0: "nearest", 1: "lanczos", 2: "bilinear", 3: "bicubic"}
 CONVNEXT_WARP_SIDE = 384  # from this size on, ConvNeXt resizes to a square instead of cropping
@@ -85,9 +84,10 @@ def build_processor_transform(
 def apply_image_processor(processor: Any, rgb: RGB, **overrides: Any) -> Floats:
     """Apply the library's processor to a frame: uint8 (H, W, 3) → float32 (3, h, w)."""
     options = {"input_data_format": "channels_last", "return_tensors": "pt", **overrides}
-    if hasattr(processor, "do_sample_frames"):
-        options["do_sample_frames"] = False
-    outputs = processor(rgb[None], **options)
+    if hasattr(processor, "do_sample_frames"):  # a video processor
+        outputs = processor(rgb[None], **options, do_sample_frames=False)
+    else:
+        outputs = processor([rgb], **options)
     batch = np.asarray(next(iter(outputs.values())), np.float32)  # the pixels, whose key depends on the processor
     return batch.reshape(batch.shape[-3:])  # drop the batch and time axes
 

@@ -18,16 +18,19 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window
+from ...extraction import AudioWindow, ImageTransform, ModelCard, Paper, StreamFields, Window
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import get_array_module, single_item
+from ...extraction.preprocessing.image_transform import FrameAndAudioTransform, with_sizes
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, either
 from ...settings import AudioSettings, ClipSettings, setting
+from ...settings.views import read_shared
+from ...settings.visual_settings import AddedSizes, check_crop_size
 from ...weights import Weights
 from .._text.text_encoder import TextEncoder
 from .._transformers.checkpoint import TransformersCheckpoint, TransformersModel, locate_weights
-from .._transformers.processors import VIDEO_PROCESSORS, build_processor_transform, inspect_image_processor
+from .._transformers.processors import build_processor_transform, inspect_image_processor
 
 if TYPE_CHECKING:
     from torch import nn
@@ -62,7 +65,7 @@ FPS = 1.6  # 16 frames in 10 s
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClipSettings, AudioSettings):
+class Settings(AddedSizes, ClipSettings, AudioSettings):
     model_name: str = setting(
         "facebook/pe-av-base-16-frame",
         "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder. `video-features models pe_av` lists "
@@ -127,7 +130,7 @@ class PeAudioVideo(TransformersModel):
                 hints=["give a rate such as 1.6, 2, 5, 12.5 or 25"],
             )
         self.dimension = info["width"]
-        self.transform, self.collate = _get_input_functions(self.checkpoint, info, settings.modality)
+        self.transform, self.collate = _get_input_functions(self.checkpoint, info, settings)
         return replace(settings, extraction_fps=None if settings.extraction_total else fps, step_size=self.window.step)
 
     def get_stream_fields(self) -> StreamFields:
@@ -157,15 +160,21 @@ class PeAudioVideo(TransformersModel):
 
 
 def _get_input_functions(
-    checkpoint: TransformersCheckpoint, info: dict[str, Any], modality: str
+    checkpoint: TransformersCheckpoint, info: dict[str, Any], settings: Settings
 ) -> tuple[Callable[[Any], Floats], Callable[[Sequence[Floats]], Any]]:
     """Return the `preprocess` and `collate` functions of the stream."""
-    transform = build_processor_transform(info["transform"], partial(checkpoint.load_processor, *VIDEO_PROCESSORS))
+    transform = build_processor_transform(info["transform"], checkpoint.load_video_processor)
+    modality, shared = settings.modality, read_shared(settings)
+    if shared.resize or shared.crop_size:
+        if modality == "audio" or not isinstance(transform, ImageTransform):
+            raise SettingsError(Message("{resize} and {crop_size} do not apply to this model and {modality}"))
+        check_crop_size(settings, "pe_av", info["size"][0], is_fixed=True)
+        transform = with_sizes(transform, settings, keeps_size=True)
     if modality == "video":
         return transform, _stack_frames
     if modality == "audio":
         return partial(_pad_to_hop, info["hop"]), single_item
-    return partial(_pack_frame_and_audio, transform), partial(_unpack_clip, tuple(info["size"]), info["hop"])
+    return FrameAndAudioTransform(transform), partial(_unpack_clip, tuple(info["size"]), info["hop"])
 
 
 def _stack_frames(frames: Sequence[Any]) -> Any:
@@ -173,14 +182,8 @@ def _stack_frames(frames: Sequence[Any]) -> Any:
     return get_array_module(frames[0]).stack(frames)
 
 
-def _pack_frame_and_audio(transform: Callable[[Any], Floats], frame: tuple[Any, Floats]) -> Floats:
-    """Pack a preprocessed frame and its audio: uint8 (H, W, 3) and float32 (n,) → float32 (3 · h · w + n,)."""
-    rgb, samples = frame
-    return np.concatenate([transform(rgb).ravel(), samples])
-
-
 def _unpack_clip(size: tuple[int, int], hop: int, frames: Sequence[Floats]) -> list[Floats]:
-    """Unpack the results of `_pack_frame_and_audio` into a clip's frames (T, 3, h, w) and audio (1, n)."""
+    """Unpack the results of `FrameAndAudioTransform` into a clip's frames (T, 3, h, w) and audio (1, n)."""
     frame_size = 3 * size[0] * size[1]
     pixels = np.stack([frame[:frame_size].reshape(3, *size) for frame in frames])
     return [pixels, _pad_to_hop(hop, np.concatenate([frame[frame_size:] for frame in frames]))]
@@ -200,7 +203,7 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
         "width": config.text_config.hidden_size,
         "rate": audio_processor.sampling_rate,
         "hop": audio_processor.hop_length,
-        **inspect_image_processor(checkpoint.load_processor(*VIDEO_PROCESSORS)),
+        **inspect_image_processor(checkpoint.load_video_processor()),
     }
 
 

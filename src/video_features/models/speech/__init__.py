@@ -153,7 +153,7 @@ class Speech(TransformersModel, AudioModel):
 
     def configure(self, settings: _Settings) -> _Settings:
         """Set up the transcriber from the checkpoint. Return the settings with `language` converted to its code."""
-        self.checkpoint = checkpoint = _add_text_files(self.checkpoint, self.published_weights(settings.model_name))
+        self.checkpoint = checkpoint = _add_text_files(self.checkpoint, self.vf_locate_weights(settings))
         name = checkpoint.display_name
         info = checkpoint.inspect(inspect_whisper)
         if not info["has_alignment_heads"]:
