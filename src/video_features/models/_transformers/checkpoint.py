@@ -22,6 +22,7 @@ from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...settings import FeatureSettings
 from ...settings.views import read_raw, read_shared
+from ...storage.paths.locations import glob_user_files
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter, check_not_distributed, suggest_saved_models
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -242,7 +243,7 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
             return Weights(path=folder / filename)
     check_not_adapter(folder)
     check_not_distributed(folder)
-    has_shards = any(folder.glob("*-of-*"))  # such as model-00001-of-00002.safetensors
+    has_shards = bool(glob_user_files(folder, "*-of-*"))  # such as model-00001-of-00002.safetensors
     hint = f"; shards need their index, such as {WEIGHT_FILES[0]}.index.json" if has_shards else ""
     hints = [Hint("give its checkpoint with {weights}")] if _has_only_configs(folder) else suggest_saved_models(folder)
     raise SettingsError(
