@@ -63,9 +63,9 @@ test: $(READY)
 test-slow: $(READY)
 	$(PYTEST) -m "(slow or downloads) and not sweep"
 
-# With the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
+# With real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
 test-all: lint
-	$(INSTALL) sentence-transformers onnxruntime colorlog omegaconf pyclipper shapely
+	$(INSTALL) accelerate lightning peft sentence-transformers onnxruntime colorlog omegaconf pyclipper shapely
 	$(INSTALL) --no-deps rapidocr
 	$(PYTEST)
 

@@ -11,6 +11,7 @@ import sys
 import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import click
@@ -36,6 +37,7 @@ from ..settings.parsing import get_setting_names
 from ..settings.sampling_choices import explain_missing_setting
 from ..settings.shared import SAMPLING_GROUPS, Group, get_group
 from ..settings.usual_names import TIME_RANGE_NAMES, Advice, find_advice
+from ..weights.adapters import suggest_saved_models
 
 log = logging.getLogger(__name__)
 
@@ -205,7 +207,8 @@ def check_not_a_path(word: str) -> None:
     if lookup.is_input_path(word):
         raise SettingsError(
             f"{word}: expected a feature before the path, as in `video-features extract clip {shell_quote(word)}`; "
-            "`video-features models` lists the features"
+            "`video-features models` lists the features",
+            hints=suggest_saved_models(Path(word)),
         )
 
 

@@ -221,7 +221,7 @@ def is_input_path(name: str) -> bool:
         return False
     if os.path.lexists(name):
         is_model = _is_checkpoint_folder(name) or find_library_folder("clip", name) is not None
-        return not is_model and not _read_config(Path(name, ADAPTER_CONFIG)) and not suggest_saved_models(Path(name))
+        return not is_model and not _read_config(Path(name, ADAPTER_CONFIG))
     media_type = mimetypes.guess_type(name)[0] or ""
     return "://" in name or media_type.startswith(("video/", "audio/", "image/"))
 
@@ -332,7 +332,7 @@ def _find_model(name: str, *, use_hub: bool) -> Selection | None:
     if find_library_folder("clip", name):
         return _find_listed_model(name) or Selection("clip", name)
     # A plain word is probably a misspelled feature. Stop here, because listing all models can import PyTorch.
-    if name.isalpha() or not name or os.path.lexists(name) or is_input_path(name):
+    if name.isalpha() or not name or is_input_path(name):
         return None
     if listed := _find_listed_model(name):
         return listed

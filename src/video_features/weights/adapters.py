@@ -7,6 +7,7 @@ from pathlib import Path
 
 from ..errors import WeightsError
 from ..messages import shell_quote
+from ..storage.paths.locations import glob_user_files
 
 ADAPTER_CONFIG = "adapter_config.json"
 ADAPTER_STEM = "adapter_model"
@@ -36,7 +37,7 @@ def check_not_distributed(path: Path) -> None:
         hint = "convert it with the zero_to_fp32.py that DeepSpeed has saved, and use the result as the weights"
         raise WeightsError(f"{path}: a distributed checkpoint of DeepSpeed", hints=[hint])
     folder = path.parent if path.suffix == DISTRIBUTED_SUFFIX or path.name == DISTRIBUTED_INDEX else path
-    if os.path.isdir(folder) and any(folder.glob(f"*{DISTRIBUTED_SUFFIX}")):  # noqa: PTH112 (Path.is_dir may raise)
+    if os.path.isdir(folder) and glob_user_files(folder, f"*{DISTRIBUTED_SUFFIX}"):  # noqa: PTH112
         command = f"python -m torch.distributed.checkpoint.format_utils dcp_to_torch {shell_quote(str(folder))} last.pt"
         raise WeightsError(
             f"{folder}: a distributed checkpoint, as FSDP saves it",
@@ -46,9 +47,11 @@ def check_not_distributed(path: Path) -> None:
 
 def suggest_saved_models(folder: Path) -> list[str]:
     """Return a hint that names the latest model in a trainer's output folder, such as `checkpoint-500`, if any."""
+    if not os.path.isdir(folder):  # noqa: PTH112
+        return []
     configs = [*folder.glob("*/config.json"), *folder.glob(f"*/{ADAPTER_CONFIG}")]
     if not configs:
         return []
     # Among names that differ in a number, the longer name has the larger number.
     latest = max((config.parent for config in configs), key=lambda saved: (len(saved.name), saved.name))
-    return [f"give one of the models in it, such as {latest}"]
+    return [f"for a model in it, give that model's folder, such as {latest}"]

@@ -17,7 +17,7 @@ from ..model_info.model_catalog import find_short_name
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import torch_hub_folder
 from ..storage.paths.locations import NOT_UTF8, display_location, glob_user_files, why_not_a_file
-from .adapters import check_not_adapter
+from .adapters import check_not_adapter, check_not_distributed, suggest_saved_models
 from .connectivity import check_reachable
 from .digests import get_file_digests, hash_folder
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
@@ -223,7 +223,8 @@ def check_weights_path(weights: Weights, *, model: str, allows_folder: bool = Fa
     # For a name that is not UTF-8, prefer `reason`, which explains the encoding problem.
     if _is_absent(weights.path) and not NOT_UTF8.search(str(weights.path)):
         raise WeightsError(f"{model}: no such weights file: {weights.path}")
-    hints = []
+    check_not_distributed(weights.path)
+    hints = suggest_saved_models(weights.path)
     if os.path.isdir(weights.path) and glob_user_files(weights.path, "*config.json"):  # noqa: PTH112
         hints.append("a folder that timm, open_clip or transformers has saved goes in place of the feature")
     raise WeightsError(
