@@ -23,12 +23,12 @@ from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
 from ..messages import ALIASES, Hint, shell_quote
 from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
-from ..settings import FeatureSettings
+from ..settings import ClipSettings, FeatureSettings
 from ..settings.config_files import split_setting_name
 from ..settings.parsing import drop_empty_values, get_model_setting, get_setting_names
 from ..settings.validation import find_close_names, unknown_name_message
 from ..weights import Weights
-from ..weights.adapters import ADAPTER_CONFIG, check_not_adapter
+from ..weights.adapters import ADAPTER_CONFIG, check_not_adapter, check_not_distributed, suggest_saved_models
 from ..weights.hub_cache import is_hub_name, split_revision
 from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
@@ -191,7 +191,19 @@ def select(name: str, *, use_hub: bool = True) -> Selection:
         check_not_adapter(Path(name))  # a folder with only a PEFT adapter gets its own error message
     if selection := _find_model(name, use_hub=use_hub):
         return selection
+    if os.path.isdir(name):  # noqa: PTH112 (Path.is_dir may raise)
+        _explain_folder(name)
     raise SettingsError(explain_unknown_name("feature", name, list_names(), see="video-features models"))
+
+
+def _explain_folder(name: str) -> None:
+    """Raise an error that says what a folder lacks to be a model, unless its name may be a misspelled feature."""
+    check_not_distributed(Path(name))
+    hints = suggest_saved_models(Path(name))
+    if hints or not find_close_names(name, list_names()):
+        cause = f"{name} is neither a feature nor a model's folder, as it has no model's {CONFIG_FILE}"
+        weights_hint = "give a feature, such as clip, and a checkpoint file as its weights; see `video-features models`"
+        raise SettingsError(cause, hints=hints or [weights_hint])
 
 
 def explain_unknown_name(kind: str, name: str, known: Sequence[str], *, see: str) -> str:
@@ -251,6 +263,9 @@ def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) ->
         if model and model not in listed and feature != SPEECH:  # a Whisper checkpoint also belongs to hf_audio
             is_typo = feature not in HUB_FEATURES and bool(find_close_names(model, listed))
             intended = select(model, use_hub=is_unknown and not is_typo)
+            # Video transformers are named like timm's image models, which cannot replace them.
+            if is_typo and intended.feature == "timm" and issubclass(registry.family(feature).Settings, ClipSettings):
+                return None
             # Do not suggest what the user has already asked for.
             return None if intended in (Selection(feature), Selection(feature, model)) else intended
     return None
