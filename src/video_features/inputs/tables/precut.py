@@ -32,6 +32,7 @@ log = logging.getLogger(__name__)
 
 TOLERANCE_SECONDS = 0.5
 MAX_UNCUT_URLS = 8  # probing URLs is slow, so stop after this many if none of them looks trimmed
+CACHE_VERSION = 2  # version 1 holds durations that were not checked against the packets
 
 
 class Verdict(Enum):
@@ -57,10 +58,10 @@ def _has_length(segment: Segment, duration: float) -> bool:
 
 
 def get_duration(source: MediaSource) -> float | None:
-    """Return the declared duration in seconds, without selecting a stream."""
+    """Return the duration in seconds, without selecting a stream: as declared, unless the packets go on longer."""
     from ...media.containers.media_file import MediaFile  # imports the FFmpeg libraries
 
-    end = source.container.end_seconds if isinstance(source, MediaFile) else source.video.end_seconds
+    end = source.container.checked_end_seconds if isinstance(source, MediaFile) else source.video.end_seconds
     return None if end is None else float(end)
 
 
@@ -195,7 +196,7 @@ class PrecutDetector:
             return None
 
     def _measure(self, path: str, identity: Identity) -> float | None:
-        version = identity.address, identity.size_bytes, identity.modified_ns, self._source_fps
+        version = identity.address, identity.size_bytes, identity.modified_ns, self._source_fps, CACHE_VERSION
         key = int(short_hash(repr(version), 16), 16)
         duration = self._cache.get(key)
         if duration is None:

@@ -7,11 +7,13 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from fractions import Fraction
+from functools import cached_property
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
 
 import av
 import av.logging
+from av.format import Flags
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
@@ -46,6 +48,7 @@ ENCRYPTED_MP4_ENTRY = re.compile(rb"stsd.{12}(encv|enca)", re.DOTALL)  # the fir
 BOXES_BEFORE_MOOV = {b"ftyp", b"free", b"skip", b"wide", b"uuid", b"mdat"}
 # A muxer that writes to a pipe cannot return to the header, and leaves one of these values as the frame count.
 PLACEHOLDER_LENGTHS = {1 << 30, (1 << 31) - 1, (1 << 32) - 1}
+MAX_END_ERROR_SECONDS = Fraction(1, 2)  # a packet that starts later than this after the declared end contradicts it
 
 
 class Container:
@@ -105,6 +108,41 @@ class Container:
         if not self.handle.duration or self.has_placeholder_length:
             return None
         return self.handle.duration * MICROSECOND
+
+    @cached_property
+    def checked_end_seconds(self) -> Fraction | None:
+        """The declared end, or the end of the packets if they continue beyond it. May read the file's last GOP."""
+        declared = self.end_seconds
+        if declared is None or self.is_live or not self._may_have_packets_after(declared + MAX_END_ERROR_SECONDS):
+            return declared
+        end = declared
+        with self.probe() as handle:
+            with log_and_ignore(FFMPEG_ERRORS, log, "Reading the packets from the start"):
+                handle.seek(int((declared + self.clock_start) / MICROSECOND))
+            for packet in iter_packets(handle, *handle.streams.video, *handle.streams.audio):
+                ticks = packet.dts if packet.pts is None else packet.pts
+                if ticks is None or packet.is_discard:
+                    continue
+                if self.to_seconds(packet.stream, ticks) > declared + MAX_END_ERROR_SECONDS:
+                    end = max(end, self.to_seconds(packet.stream, ticks + (packet.duration or 0)))
+        return end
+
+    def _may_have_packets_after(self, seconds: Fraction) -> bool:
+        """Return False if a complete index rules it out, or if FFmpeg has taken the duration from the packets."""
+        if self.format != MP4:
+            return not self.has_discontinuous_clock
+        for stream in (*self.handle.streams.video, *self.handle.streams.audio):
+            entries = stream.index_entries
+            is_complete = stream.frames and len(entries)  # the index of a fragmented file grows as it is read
+            if not is_complete or self.to_seconds(stream, entries[-1].timestamp) > seconds:
+                return True
+        return False
+
+    @property
+    def has_discontinuous_clock(self) -> bool:
+        """True for the formats whose timestamps may jump, such as MPEG-TS, HLS and Ogg."""
+        discontinuous: Any = Flags.ts_discont.value
+        return bool(self.handle.format.flags & discontinuous)
 
     def start_ticks(self, stream: Stream) -> int:
         """Return a stream's timestamp at 0 s: the container's start, rounded to a tick as in FFmpeg's tools."""
