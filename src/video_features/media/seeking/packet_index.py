@@ -84,7 +84,8 @@ class PacketIndex:
     def frame_times(self, track: VideoFileTrack) -> FrameTimes:
         ticks = self.dts if track.decoding_times.uses_dts else self.pts
         starts = _LazyFrameStarts(self, ticks, track.container.start_ticks(track.stream), get_time_base(track.stream))
-        return FrameTimes(starts, starts[-1] + (self.last_duration or 1 / track.fps), self._displayed_keyframes)
+        end = track.find_last_frame_end(starts[-1], starts[-1] + (self.last_duration or 1 / track.fps))
+        return FrameTimes(starts, end, self._displayed_keyframes)
 
     @cached_property
     def _displayed_keyframes(self) -> set[int]:

@@ -6,11 +6,11 @@ import logging
 from contextlib import suppress
 from fractions import Fraction
 from functools import cached_property
-from itertools import islice
-from typing import TYPE_CHECKING, Any
+from itertools import islice, pairwise
+from statistics import median_low
+from typing import TYPE_CHECKING
 
 import av.error
-from av.format import Flags
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, pluralize
@@ -19,6 +19,7 @@ from ..containers.container import MP4, Container, get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS, decoding_error
 from ..containers.file_track import FileTrack
 from ..file_kinds import IMAGE_SUFFIXES
+from ..parsers.edit_lists import read_edit_list_end
 from ..parsers.h264 import FieldCoding
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, TrackMetadata
 from ..timeline.frame_rates import as_fraction
@@ -41,6 +42,7 @@ MAX_FRAME_COUNT_ERROR = Fraction(2, 100)
 MAX_HIDDEN_PACKET_SHARE = Fraction(1, 10)  # warn if a larger share of the packets produces no frame
 MAX_IMAGES_IN_PHOTO = 3  # a JPEG file may also hold a gain map, a depth map or a second view
 MAX_AUDIO_PAUSE_SECONDS = 1  # audio with a longer pause is not continuous
+SAMPLED_FRAMES = 100  # enough to find the usual duration of a frame
 
 
 class VideoTrackMetadata(FileTrack[Frame, "VideoStream"]):
@@ -158,7 +160,43 @@ class VideoTrackMetadata(FileTrack[Frame, "VideoStream"]):
                     last_duration = packet.duration or 0
         if last_dts != last_indexed_dts:
             return None
-        return self._to_seconds(latest_pts + last_duration)
+        return self.find_last_frame_end(self._to_seconds(latest_pts), self._to_seconds(latest_pts + last_duration))
+
+    def find_last_frame_end(self, start: Fraction, end: Fraction) -> Fraction:
+        """Return when the last frame ends, whose sample lasts from `start` to `end` seconds.
+
+        FFmpeg hides the samples that start after the end of an MP4's edit list, but does not end the sample before them
+        there. In a Live Photo or a trimmed screen recording, that sample is too long. With B-frames, it can also be too
+        short, because durations are stored in decoding order. A difference of less than a usual frame is ignored.
+        """
+        if self.container.format != MP4 or self.container.is_live:
+            return end
+        precedes_hidden = self._precedes_hidden_samples(start)
+        if not precedes_hidden and end - start <= self._usual_frame_seconds:
+            return end
+        edit_end = self._edit_list_end
+        if edit_end is None or edit_end <= start or abs(edit_end - end) < self._usual_frame_seconds:
+            return end
+        return edit_end if precedes_hidden else min(end, edit_end)
+
+    def _precedes_hidden_samples(self, start: Fraction) -> bool:
+        """Return whether only hidden samples follow the frame at `start` seconds. False if decoding has ended early."""
+        entries = self.stream.index_entries
+        last = next((index for index in reversed(range(len(entries))) if not entries[index].is_discard), None)
+        return last is not None and last < len(entries) - 1 and start >= self._to_seconds(entries[last].timestamp)
+
+    @cached_property
+    def _edit_list_end(self) -> Fraction | None:
+        with self.container.open_binary() as file:
+            seconds = read_edit_list_end(file, self.stream.id)
+        return None if seconds is None else self._to_seconds(0) + seconds
+
+    @cached_property
+    def _usual_frame_seconds(self) -> Fraction:
+        """The median interval between an MP4's first frames. The average would include a long last frame."""
+        displayed = (entry.timestamp for entry in self.stream.index_entries if not entry.is_discard)
+        intervals = [later - earlier for earlier, later in pairwise(islice(displayed, SAMPLED_FRAMES))]
+        return median_low(intervals) * self._time_base if intervals else 1 / DEFAULT_FPS
 
     @cached_property
     def _time_base(self) -> Fraction:
@@ -283,8 +321,7 @@ class MissingFrameDetector:
     """
 
     def __init__(self, container: Container) -> None:
-        discontinuous: Any = Flags.ts_discont.value
-        self.may_exist = bool(container.handle.format.flags & discontinuous) and container.format != "ogg"
+        self.may_exist = container.has_discontinuous_clock and container.format != "ogg"
         self._container = container
 
     def has_gap(self, start: Fraction, end: Fraction) -> bool:
@@ -361,8 +398,9 @@ def _declared_fps(stream: VideoStream) -> Fraction:
     if len(rates) > 1 and rates[0] == rates[1]:  # trust a rate on which two sources agree
         return Fraction(rates[0])
     tick_rate = 1 / stream.time_base if stream.time_base else 0
+    has_frame_per_tick = 1 < len(stream.index_entries) == stream.duration  # as in a high-speed camera's CINE file
     for rate in rates:
         is_tick_rate = rate == tick_rate and rate >= MIN_CLOCK_RATE
-        if not is_tick_rate:
+        if has_frame_per_tick or not is_tick_rate:
             return Fraction(rate)
     return DEFAULT_FPS

@@ -116,7 +116,8 @@ class VideoFileTrack(VideoTrackMetadata):
         """Yield the last frame, whose end follows from its declared duration and any repeat packets."""
         if self._pending is not None and self.decoded_until is not None:
             if self.container.format == MP4:  # MP4 stores durations in decoding order, so use the last packet's
-                self.decoded_until = self._pending[1] + self._duration(self._last_duration)
+                start = self._pending[1]
+                self.decoded_until = self.find_last_frame_end(start, start + self._duration(self._last_duration))
             if self._error is None:
                 self.decoded_until = max(self.decoded_until, self._repeated_until)
             yield self.build_frame(*self._pending, self.decoded_until)
