@@ -145,7 +145,8 @@ def test_selection_between_two_videos_matches_ffmpeg(tmp_path: Path, name: str) 
     with open_source(path) as source:
         assert f"Stream #0:{source.video.describe().stream} -> #0:0" in log
         (warning,) = source.warnings.texts()
-    assert len(re.findall(r"\(mpeg4, \d+×\d+\)", warning)) == 2  # neither stream is described as a single image
+    # Neither stream is described as a single image.
+    assert len(re.findall(r"\(mpeg4, \d+×\d+(?:, \d+ frames)?\)", warning)) == 2
 
 
 @pytest.mark.parametrize("after", [0, 500])

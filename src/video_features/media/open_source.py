@@ -147,6 +147,7 @@ def _open_file(
         location: The path, URL or member name that the file came from. Empty for a video in memory.
     """
     # These imports are lazy because they load FFmpeg. The imports further down load Pillow.
+    from .checks.motion_photos import find_appended_video
     from .containers.container import close_on_error, read_first_bytes, to_binary_file
     from .containers.media_file import MediaFile
     from .containers.stream_selection import needs_pillow
@@ -180,16 +181,22 @@ def _open_file(
         raise
     if location.lower().endswith(".mpo"):
         warnings.add("holds several views of one moment, such as a stereo pair; reading the first")
-    if not needs_pillow(media.container):
+    video_offset = find_appended_video(media.container)
+    source: MediaSource = media
+    if needs_pillow(media.container):
+        from .formats.animation import open_with_pillow
+
+        source = open_with_pillow(media.container, identity, segment)
+    else:
         try:
             check_image_size(media.container, identity.location)
         except MediaError:
             media.container.close()
             raise
-        return media
-    from .formats.animation import open_with_pillow
-
-    return open_with_pillow(media.container, identity, segment)
+    if video_offset is not None:
+        hint = f"to read the video, save it with `tail -c +{video_offset + 1} PHOTO > video.mp4`"
+        source.warnings.add("a motion photo: reading the image, and not its video", hints=[hint])
+    return source
 
 
 def _check_not_archive(head: bytes, location: str) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from av.audio.stream import AudioStream
 from av.packet import Packet
@@ -38,18 +38,18 @@ def select_video_stream(container: Container, selector: str | None) -> VideoStre
     defaults = {stream.index for stream in matches if _is_default(stream)}
     preferred = defaults if len(defaults) == 1 else set()  # some muxers flag every stream
     early: set[int] = set()
-    stills: set[int] = set()
+    frame_counts: dict[int, int] = {}
     if len(matches) > 1:
-        early, stills = _probe_streams(container, matches, preferred)
+        early, frame_counts = _probe_streams(container, matches, preferred)
 
     def rank(stream: VideoStream) -> tuple[bool, bool, bool, int]:
         weight = _pixel_count(stream) + (DEFAULT_STREAM_BONUS_PIXELS if _is_default(stream) else 0)
         has_decoder = stream.codec_context is not None
-        is_moving = stream.index not in stills
+        is_moving = frame_counts.get(stream.index) not in (0, 1)
         is_early_or_default = stream.index in early or stream.index in preferred
         return has_decoder, is_moving, is_early_or_default, weight
 
-    return _select_best(container, "video", matches, rank, stills)
+    return _select_best(container, "video", matches, rank, frame_counts)
 
 
 def select_audio_stream(container: Container, selector: str | None) -> AudioStream:
@@ -63,7 +63,7 @@ def select_audio_stream(container: Container, selector: str | None) -> AudioStre
 
     streams = list(container.handle.streams.audio)
     matches = _match_streams(container, "audio", streams, streams, selector)
-    return _select_best(container, "audio", matches, rank)
+    return _select_best(container, "audio", matches, rank, {})
 
 
 def needs_pillow(container: Container) -> bool:
@@ -107,20 +107,21 @@ def _select_best(
     kind: str,
     streams: Sequence[StreamT],
     rank: Callable[[StreamT], tuple[int, ...]],
-    stills: Collection[int] = (),
+    frame_counts: Mapping[int, int],
 ) -> StreamT:
     """Return the best unencrypted stream, and warn about the others. Raises MediaError if there is none.
 
-    `stills` are the indices of the streams that have only one image.
+    `frame_counts` is {stream index: number of frames}, for the streams whose number is known.
     """
     schemes = _find_encrypted(container, streams)
     best = max(streams, key=lambda stream: (stream.index not in schemes, *rank(stream)))
     if best.index in schemes:
         raise MediaError(encryption_message(container, best, schemes[best.index]))
-    others = [_describe_stream(stream, stills) for stream in streams if stream is not best]
+    others = [_describe_stream(stream, frame_counts.get(stream.index)) for stream in streams if stream is not best]
     if others and not container.is_heif:  # in HEIF, the other streams are the cover and the alpha channel
+        chosen = _describe_stream(best, frame_counts.get(best.index))
         container.warnings.add(
-            f"using {kind} stream {_describe_stream(best, stills)} of {len(streams)}, not {', '.join(others)}",
+            f"using {kind} stream {chosen} of {len(streams)}, not {', '.join(others)}",
             hints=[Hint("{} selects another", Setting(f"{kind}_stream"))],
         )
     return best
@@ -134,8 +135,10 @@ def _find_encrypted(container: Container, streams: Sequence[Stream]) -> dict[int
     return {index: info.scheme for index, info in detected.items() if info is not None and info.spans is None}
 
 
-def _probe_streams(container: Container, streams: Sequence[Stream], preferred: set[int]) -> tuple[set[int], set[int]]:
-    """Return two sets of stream indices: the streams that start early in the file, and the single images.
+def _probe_streams(
+    container: Container, streams: Sequence[Stream], preferred: set[int]
+) -> tuple[set[int], dict[int, int]]:
+    """Return the indices of the streams that start early in the file, and {index: number of frames} where known.
 
     Streams without a declared frame count are read up to their second frame. A remote file is read beyond its first
     seconds only for the `preferred` streams.
@@ -153,9 +156,9 @@ def _probe_streams(container: Container, streams: Sequence[Stream], preferred: s
                 early.add(stream_index)
             # Past the start of the file, stop once every awaited stream has shown a second frame.
             elif all(frame_counts[index] > 1 for index in awaited):
-                break
-    stills = {index for index, count in frame_counts.items() if count <= 1}
-    return early, stills
+                unfinished = {index for index in undeclared if frame_counts[index] > 1}
+                return early, {index: count for index, count in frame_counts.items() if index not in unfinished}
+    return early, frame_counts
 
 
 def _mark_early_packets(packets: Iterable[Packet[Stream]]) -> Iterator[tuple[int, bool]]:
@@ -175,15 +178,15 @@ def _mark_early_packets(packets: Iterable[Packet[Stream]]) -> Iterator[tuple[int
         yield packet.stream_index, is_early
 
 
-def _describe_stream(stream: Stream, stills: Collection[int] = ()) -> str:
-    """Describe a stream for a message, as in `1 (h264, 640×360, eng)`."""
+def _describe_stream(stream: Stream, frames: int | None = None) -> str:
+    """Describe a stream for a message, as in `1 (h264, 640×360, 250 frames, eng)`."""
     facts = [_describe_codec(stream).removeprefix(f"{stream.type} (").removesuffix(")")]
     if stream.codec_context is not None and isinstance(stream, VideoStream):
         facts.append(f"{stream.codec_context.width}×{stream.codec_context.height}")
     if stream.codec_context is not None and isinstance(stream, AudioStream):
         facts.append(pluralize(_channel_count(stream), "channel"))
-    if stream.index in stills:
-        facts.append("a single image")
+    if frames is not None:
+        facts.append(pluralize(frames, "frame") if frames > 1 else "a single image")
     facts += _languages(stream)
     return f"{stream.index} ({', '.join(facts)})"
 

@@ -175,6 +175,8 @@ def _has_chroma(stream: VideoStream) -> bool:
 
 
 def _has_16_bits(decoded: VideoFrame) -> bool:
+    if decoded.format.is_bayer:  # FFmpeg divides the bits of a sample among the three colors
+        return decoded.format.bits_per_pixel == 16
     return decoded.format.components[0].bits == 16 and "f16" not in decoded.format.name  # integers, not half floats
 
 
@@ -186,7 +188,7 @@ def _color_samples(decoded: VideoFrame) -> list[npt.NDArray[np.uint16]]:
         dtype = ">u2" if decoded.format.is_big_endian else "<u2"
         rows = np.frombuffer(plane, dtype).reshape(plane.height, -1)
         interleaved = [component for component in decoded.format.components if component.plane == index]
-        step = len(interleaved)
+        step = 1 if decoded.format.is_bayer else len(interleaved)  # a Bayer pixel has only one color
         views += [rows[:, k : step * plane.width : step] for k in range(step) if not interleaved[k].is_alpha]
     return views
 
