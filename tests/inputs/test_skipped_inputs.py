@@ -1,10 +1,12 @@
 """Clips that a folder scan skips are reported, with a next step that works."""
 
+import shutil
+
 import PIL.Image
 import pytest
 
 from support.media.media_files import gray_frames, write_video
-from support.warning_lists import get_warnings
+from support.warning_lists import assert_warnings, get_warnings
 from video_features import plan
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -32,3 +34,23 @@ def test_no_pattern_for_unsupported_archives_is_suggested(tmp_path, caplog):
     (warning,) = get_warnings(caplog)
     cause, hint = warning.split("; ")
     assert "clips.rar" in cause and hint.startswith("unpack with")
+
+
+@pytest.mark.parametrize("scan", ["recursive", "archive"])
+@pytest.mark.parametrize("name", ["jump.cine", "a.ser", "IMG_0002.HEIC"])
+def test_readable_videos_that_a_scan_does_not_select_are_named(tmp_path, caplog, name, scan):
+    folder = tmp_path / "trials"
+    folder.mkdir()
+    write_video(folder / "a.mp4", gray_frames(2))
+    burst_header = b"\0\0\0\x1cftypheic\0\0\0\0mif1heicmsf1"
+    (folder / name).write_bytes({"jump.cine": b"CI,\0", "a.ser": b"LUCAM-RECORDER"}.get(name, burst_header))
+    source = shutil.make_archive(str(folder), "zip", folder) if scan == "archive" else folder
+    assert len(list(plan(source, "colour", recursive=scan == "recursive"))) == 1
+    assert_warnings(get_warnings(caplog), f"skipped 1 file ({name})")
+
+
+def test_a_heic_photo_is_skipped_like_any_photo(tmp_path, caplog):
+    write_video(tmp_path / "a.mp4", gray_frames(2))
+    (tmp_path / "photo.heic").write_bytes(b"\0\0\0\x18ftypheic\0\0\0\0mif1heic")
+    assert len(list(plan(tmp_path, "colour", recursive=True))) == 1
+    assert_warnings(get_warnings(caplog))

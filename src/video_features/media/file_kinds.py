@@ -41,6 +41,13 @@ VIDEO_SUFFIXES = (
     *(".3g2", ".dav", ".divx", ".dv", ".f4v", ".ivf", ".m2t", ".m2v"),
     *(".mjpeg", ".mjpg", ".mod", ".nut", ".ogm", ".qt", ".rm", ".rmvb", ".tod", ".vob", ".vro", ".wtv", ".y4m"),
 )
+# FFmpeg reads these too. A scan does not select them by their suffixes, but names them among the skipped files.
+RARE_VIDEO_SUFFIXES = (
+    *(".cine", ".mlv", ".ser"),  # high-speed, cinema and astronomy cameras
+    *(".avifs", ".heics", ".heifs"),  # image sequences
+    *(".266", ".amv", ".bik", ".flc", ".fli", ".gxf", ".h263", ".h266", ".m1v", ".nsv", ".obu", ".smk", ".vc1", ".vvc"),
+)
+HEIC_SUFFIXES = (".heic", ".heif")
 AUDIO_SUFFIXES = (".aac", ".aif", ".aiff", ".flac", ".m4a", ".mp3", ".oga", ".ogg", ".opus", ".wav", ".wma")
 PLAYLIST_SUFFIXES = (".m3u", ".m3u8", ".mpd")
 
@@ -118,6 +125,13 @@ def _classify_content(name: str, suffix: str, file: IO[bytes]) -> FileKind:
     # So only a file without a suffix, or the first part of a split archive (`videos.001`), counts as an archive.
     may_be_archive = not suffix or FIRST_PART_END.search(name) is not None
     return "archive" if may_be_archive and find_archive_format(head) else "other"
+
+
+def is_heic_sequence(file: IO[bytes]) -> bool:
+    """Return whether a HEIC file declares an image sequence, such as a burst, among the brands of its first box."""
+    head = file.read(SIGNATURE_BYTES)
+    brands = head[8 : int.from_bytes(head[:4], "big")]
+    return any(brand in brands for brand in (b"msf1", b"hevc", b"hevx"))
 
 
 def _is_animated(file: IO[bytes]) -> bool:

@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path, PurePath, PurePosixPath
 from typing import IO, Generic, Literal
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, escape_unprintable, pluralize
 from ...media.archives.archive import open_archive
 from ...media.file_kinds import (
@@ -22,12 +23,15 @@ from ...media.file_kinds import (
     AUDIO_SUFFIXES,
     COMMON_VIDEO_SUFFIXES,
     COMPRESSION_SUFFIXES,
+    HEIC_SUFFIXES,
     IGNORED_SUFFIXES,
     IMAGE_SUFFIXES,
     PREVIEW_SUFFIXES,
+    RARE_VIDEO_SUFFIXES,
     VIDEO_SUFFIXES,
     FileKind,
     classify_file,
+    is_heic_sequence,
 )
 from ...media.formats.npy import has_frames
 from ...media.parsers.tiff_pages import TIFF_SUFFIXES
@@ -255,8 +259,10 @@ def _report_unselected(
         audio = []  # do not report these files again below
 
     archives = _list_kind(left_out, "archive")
+    rare_videos = {path for path in left_out if path.parent not in selected and _is_rare_video(path)}
+    left_out = {path: kind for path, kind in left_out.items() if path not in rare_videos}
     frame_folders, single_images = _group_images(_list_kind(left_out, "image"), selected)
-    possible_inputs = _list_possible_clips(single_images, rules)
+    possible_inputs = [*rare_videos, *_list_possible_clips(single_images, rules)]
     if rules.by_suffix:  # the content was not inspected, so a file with an unknown suffix may be an input
         unnamed_archives, unknown = _split_off_archives(_list_kind(left_out, "other"))
         archives += unnamed_archives
@@ -265,6 +271,15 @@ def _report_unselected(
     # A folder without inputs may itself be read as a video. Its images are then frames, and are not skipped.
     if inputs or not rules.root_may_be_video:
         _warn_skipped_files(root, possible_inputs)
+
+
+def _is_rare_video(path: PurePath) -> bool:
+    """Return True for a readable video that scans do not select, such as a CINE file or a local HEIC burst."""
+    suffix = path.suffix.lower()
+    if suffix in HEIC_SUFFIXES and isinstance(path, Path):
+        with log_and_ignore(OSError, log, "Taking %s as one image", path), _open_regular_file(path) as file:
+            return is_heic_sequence(file)
+    return suffix in RARE_VIDEO_SUFFIXES
 
 
 def _group_images(images: Collection[PathT], inputs: Collection[PathT]) -> tuple[set[PathT], list[PathT]]:
@@ -285,11 +300,13 @@ def _get_sample_key(path: PurePath) -> str:
     return path.name.partition(".")[0]
 
 
-def _list_possible_clips(images: Iterable[PathT], rules: SelectionRules) -> list[PathT]:
+def _list_possible_clips(images: Collection[PathT], rules: SelectionRules) -> list[PathT]:
     """Return the images whose format can hold several frames, such as TIFF, and which the scan has not inspected."""
     suffixes = set(TIFF_SUFFIXES)
     if rules.by_suffix:
         suffixes.update(ANIMATION_SUFFIXES)
+    if not all(isinstance(path, Path) for path in images):  # `_is_rare_video` inspects only local files
+        suffixes.update(HEIC_SUFFIXES)
     return [path for path in images if path.suffix.lower() in suffixes]
 
 
@@ -365,7 +382,7 @@ def _warn_skipped_files(root: Location, files: Iterable[PurePath]) -> None:
 
 def _suggest_pattern(suffixes: set[str]) -> AnyHint:
     """Suggest a pattern for one of the suffixes, preferably for a known media format."""
-    readable = suffixes & MEDIA_SUFFIXES
+    readable = suffixes & MEDIA_SUFFIXES.union(RARE_VIDEO_SUFFIXES)
     if not readable:
         readable = suffixes.difference(COMPRESSION_SUFFIXES)
     if not readable:
