@@ -14,6 +14,7 @@ from ..errors import MediaError
 from ..extraction.sampling.frame_sampler import FrameSampler
 from ..extraction.sampling.visual_sampler import FrameSource
 from ..media import Frame, FrameTrack, MediaSource
+from ..media.containers.container import get_time_base
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..media.encoding.audio_encoder import AudioCodec, AudioEncoder, choose_audio_codec
 from ..media.encoding.remuxing import get_pixel_aspect
@@ -96,7 +97,7 @@ class VideoClipEncoder:
         raise_if_stopped()
         if self._output is None:
             formatter = self._create_formatter(frame)
-            self._output = _Output(self._path, frame, formatter, self.sampler.fps, self._settings, self._audio_reader)
+            self._output = _Output(self._path, frame, formatter, self.sampler, self._settings, self._audio_reader)
         self._warn_about_losses(frame, self._output)
         end = frame.end_seconds
         until = self.sampler.segment.end
@@ -148,7 +149,7 @@ class _Output:
         path: Path,
         first: Frame,
         formatter: FrameFormatter,
-        fps: Fraction,
+        sampler: FrameSampler,
         settings: CutSettings,
         audio: AudioReader | None,
     ) -> None:
@@ -156,7 +157,9 @@ class _Output:
         self.start = self.end = first.seconds
         self.frames = 0
         self.formatter = formatter
-        self._fps = fps
+        self._fps = fps = sampler.fps
+        track = sampler.track
+        self._source_tick = get_time_base(track.stream) if isinstance(track, VideoFileTrack) else Fraction(0)
         template = formatter.convert(first)
         video_options = {"crf": f"{settings.crf:g}", "preset": settings.preset}
         audio_codec = "aac" if audio is None else choose_audio_codec(audio.track, has_video=True)
@@ -173,7 +176,9 @@ class _Output:
         return self._audio is not None and self._audio.encoder.has_clipped
 
     def write(self, frame: Frame, end: Fraction) -> None:
-        self._video.write(self.formatter.convert(frame), self._to_clip_time(frame.seconds), self._to_clip_time(end))
+        duration = frame.end_seconds - frame.seconds
+        clip_start, clip_end = (self._to_clip_time(seconds, duration) for seconds in (frame.seconds, end))
+        self._video.write(self.formatter.convert(frame), clip_start, clip_end)
         self.end = max(self.end, end)
         self.frames += 1
         # Let the audio catch up with the video, in whole seconds. `finish` writes the rest.
@@ -187,14 +192,18 @@ class _Output:
             self._audio.encoder.finish()
         self.container.close()
 
-    def _to_clip_time(self, seconds: Fraction) -> Fraction:
+    def _to_clip_time(self, seconds: Fraction, frame_duration: Fraction) -> Fraction:
         """Convert a time in the source to a time in the clip, snapped to a multiple of 1/fps if it is very close.
 
         Matroska rounds timestamps to milliseconds. Without snapping, a constant frame rate would become variable.
         """
         time = seconds - self.start
         on_grid = round(time * self._fps) / self._fps
-        return on_grid if abs(on_grid - time) <= ROUNDING_SECONDS else time
+        error = abs(on_grid - time)
+        # In high-speed video, that tolerance would reach other frames. Undo only what the source can have rounded.
+        if frame_duration <= 2 * ROUNDING_SECONDS and error >= self._source_tick:
+            return time
+        return on_grid if error <= ROUNDING_SECONDS else time
 
 
 class _AudioWriter:

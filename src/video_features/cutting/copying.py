@@ -24,6 +24,7 @@ from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Rem
 from ..media.parsers.h264 import NalParser
 from ..media.seeking.seek import DELIVERY_CODECS, can_start_at, is_seekable
 from ..media.seeking.stream_start import find_first_dependent_keyframe
+from ..media.timeline.timestamps import MIN_AUDIO_GAP_SECONDS
 from ..media.video.video_track import VideoFileTrack
 from .clip import ClipTask, CutResult, WrittenClip
 from .clip_encoder import empty_range_error
@@ -58,7 +59,7 @@ class CopyingPass:
         self._source, self._video, self._audio = source, video, audio
         self._planner = CopyPlanner(video)
         self._create_path = create_path
-        self._suffix = choose_suffix(video, audio, create_path())
+        self._suffix = choose_suffix(video, audio, create_path(), self._planner.list_unfit_suffixes())
         self._waiting: deque[_Copy] = deque()
         self._active: list[_Copy] = []
         self._video_until = Fraction(0)  # how far each stream has been read
@@ -181,21 +182,30 @@ class CopyingPass:
         return self._video_until > limit and self._audio_until <= limit
 
     def _finish(self, copy: _Copy, remuxer: Remuxer) -> WrittenClip:
-        """Close a stream-copied clip's file and describe it. Warns if the clip should have audio but has none."""
+        """Close a stream-copied clip's file, check it and describe it. Warns if the clip lacks audio."""
         if remuxer.missing_packets:
             raise self._error("some packets of this range were not found")
         remuxer.finish()
         span = copy.span
+        fault = remuxer.find_fault()
+        if fault is not None:
+            raise self._error(f"a {self._suffix} copy of this range {fault}")
         audio = self._audio
         expects_audio = audio is not None and audio.start_seconds <= span.start_seconds < (audio.end_seconds or 0)
-        if expects_audio and not remuxer.has_audio:
+        if remuxer.audio_error_seconds >= MIN_AUDIO_GAP_SECONDS:
+            self._source.warnings.add(
+                f"the audio of the clip {copy.task.name} starts {float(remuxer.audio_error_seconds):.2f} s off, "
+                f"because a {self._suffix} file cannot start within an audio packet",
+                hints=[REENCODE_HINT],
+            )
+        elif expects_audio and not remuxer.has_audio:
             self._source.warnings.add(
                 "a copied clip is silent, as no audio has timestamps in its range", hints=[REENCODE_HINT]
             )
         start, end = float(span.start_seconds), float(span.end_seconds)
         # The seconds that stream copying has added before and after the requested range.
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
-        return WrittenClip(copy.path, self._suffix, start, end, span.frames, widened)
+        return WrittenClip(copy.path, self._suffix, start, end, len(span.frame_seconds), widened)
 
     def _error(self, cause: str) -> MediaError:
         return MediaError(f"{self._source.location}: {cause}", hints=[REENCODE_HINT])

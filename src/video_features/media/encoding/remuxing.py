@@ -10,6 +10,7 @@ copied       [-------------------)            back to a keyframe, and on until n
 from __future__ import annotations
 
 import logging
+import re
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
@@ -17,28 +18,32 @@ from dataclasses import dataclass
 from fractions import Fraction
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import av
+import numpy as np
+import numpy.typing as npt
 from av.container import InputContainer, OutputContainer
 from av.error import FFmpegError
 from av.packet import Packet
 from av.video.reformatter import VideoReformatter
 
 from ..._utils.logs import log_and_ignore
-from ...errors import MediaError
+from ...errors import MediaError, pluralize
 from ...messages import Hint
 from ..audio.audio_track import AudioFileTrack
 from ..audio.channel_layouts import detach_custom_layouts
-from ..containers.container import MP4, StreamT, get_same_stream, iter_packets
+from ..containers.container import MATROSKA, MP4, StreamT, get_same_stream, get_time_base, iter_packets
 from ..containers.file_track import MAX_LOST_SECONDS, MAX_MISSING_SECONDS, AnyFileTrack, decode_track
 from ..parsers.container_elements import Element, find_matroska_track, iter_elements, parse_ebml_element, unpack_at
+from ..parsers.edit_lists import write_edit_list_end
 from ..rendering.alpha import has_webm_alpha
 from ..rendering.container_crop import MATROSKA_FIELDS, MATROSKA_VIDEO
 from ..rendering.frame_converter import to_rgb_bt601
 from ..seeking.packet_index import build_packet_index
-from ..timeline.frame_ranges import FrameRange
+from ..timeline.frame_ranges import ROUNDING_SECONDS, FrameRange
 from ..timeline.segments import Segment
+from ..video.decoding_times import FORMATS_WITHOUT_PTS
 from ..video.video_track import VideoFileTrack
 from .video_encoder import DISK_ERRNOS, open_output
 
@@ -61,10 +66,13 @@ SOURCE_SUFFIXES = {
     "mpegts": [".ts", ".m2ts"],
     "rm": [".rm"],
 }
+EDIT_LIST_SUFFIXES = (".mp4", ".mov")  # only these containers can hide what precedes or follows the range
+MILLISECOND_SUFFIXES = (".mkv", ".wmv", ".flv", ".rm")  # these containers round timestamps to milliseconds
 TRIAL_PACKETS = 16  # per stream; enough for FFmpeg to detect the format of the copy
 MAX_SEARCHED_PACKETS = 2000
 # The decoders of these codecs take the pixel format or the profile from the container's FourCC.
 TAG_DEPENDENT_CODECS = {"hap", "magicyuv", "prores", "rawvideo", "speedhq", "utvideo"}
+PLAIN_PCM = re.compile(r"pcm_(?:[fsu](\d+)(?:le|be)?|alaw|mulaw)")  # interleaved samples, without headers
 KEPT_TAGS = {"alpha_mode", "language", "stereo_mode"}
 # Matroska's element IDs.
 TRACK_NAME = bytes.fromhex("536E")
@@ -85,13 +93,15 @@ class CopyRange:
     Attributes:
         packets: `{PTS: DTS}` in decoding order. The first is a keyframe.
         first_pts: The PTS of the first displayed frame.
-        frames: The number of displayed frames.
+        frame_seconds: The start of each displayed frame, counted from the first.
+        hidden_pts: The PTS of the first frame after the range that B-frames need, but the source's edit list hides.
         widened_seconds: How much is added before the range's first frame, and after its last frame.
     """
 
     packets: dict[int, int]
     first_pts: int
-    frames: int
+    frame_seconds: npt.NDArray[np.float64]
+    hidden_pts: int | None
     start_seconds: Fraction
     end_seconds: Fraction
     widened_seconds: tuple[Fraction, Fraction]
@@ -110,6 +120,14 @@ class CopyPlanner:
         self._index = index
         self._times = index.frame_times(track)
         self._rank = {packet: rank for rank, packet in enumerate(index.display_order)}  # {packet: display index}
+
+    def list_unfit_suffixes(self) -> list[str]:
+        """Return the containers that would change the times of some frames."""
+        suffixes = [".avi"] if self._track.stream.codec_context.has_b_frames else []  # AVI would delay the frames
+        intervals = np.diff(self._times.edges[:-1]).round(9)  # without the error of floating point
+        if np.any(intervals < float(ROUNDING_SECONDS)):
+            suffixes += MILLISECOND_SUFFIXES
+        return suffixes
 
     def plan(self, segment: Segment) -> CopyRange | None:
         """Return the packets to copy for a segment, or None if it is empty or ends before the first keyframe.
@@ -135,10 +153,12 @@ class CopyPlanner:
         # A copy must start at a keyframe and include the frames that B-frames need, so it may exceed the segment.
         added_before = max(Fraction(0), times.starts[wanted[0]] - start)
         added_after = end - times.start_of(wanted.stop)
+        last_pts = index.pts[index.display_order[stop - 1]]
         return CopyRange(
             packets=dict(zip(pts, _derive_dts(pts), strict=True)),
             first_pts=index.pts[index.display_order[first]],
-            frames=stop - first,
+            frame_seconds=times.edges[first:stop] - times.edges[first],
+            hidden_pts=min((ticks for ticks in pts if ticks > last_pts), default=None),
             start_seconds=start,
             end_seconds=end,
             widened_seconds=(added_before, added_after),
@@ -188,7 +208,16 @@ class Remuxer:
         self._pixel_aspect = get_pixel_aspect(video) if _needs_display_size(video, suffix) else None
         self._container = open_output(path, suffix)
         self._streams = _add_streams(self._container, suffix, video, audio)
+        self._has_edit_list = suffix in EDIT_LIST_SUFFIXES
+        # Matroska can hide the encoder's delay at the very start of the audio, but nothing else.
+        starts_with_audio = audio is not None and audio.start_seconds >= span.start_seconds
+        keeps_codec_delay = starts_with_audio and suffix == ".mkv" and video.container.format == MATROSKA
+        self._hides_early_audio = self._has_edit_list or keeps_codec_delay
+        self._sample_bytes = None if audio is None else _get_pcm_sample_bytes(audio)
+        self._time_base = get_time_base(video.stream)
         self._last_pts = max(span.packets)
+        self._end_ticks = round((span.end_seconds - span.start_seconds) / self._time_base)
+        self.audio_error_seconds = Fraction(0)  # between the first frame and an audio packet that cannot be trimmed
         self.missing_packets = len(span.packets)
         self.has_audio = False
 
@@ -198,40 +227,98 @@ class Remuxer:
             return
         pts = packet.pts - self._span.first_pts
         dts = self._span.packets[packet.pts] - self._span.first_pts
-        duration = packet.duration or 0
-        if packet.pts == self._last_pts:
-            duration = round((self._span.end_seconds - self._span.start_seconds) / packet.time_base) - pts
+        # No frame may outlast the range. With B-frames, MP4 can store a long last frame's duration in another packet.
+        remaining = self._end_ticks - pts
+        duration = remaining if packet.pts == self._last_pts else min(remaining, packet.duration or 0)
         self._write("video", packet, pts, dts, max(1, duration))
         self.missing_packets -= 1
 
     def add_audio(self, packet: Packet[Stream]) -> None:
-        """Write a packet if it overlaps the range or directly precedes it, since the decoder needs that packet too."""
+        """Write a packet if it overlaps the range or directly precedes it, since the decoder needs that packet too.
+
+        A container without edit lists would delay the video to make room for audio that starts before the range. There,
+        PCM is trimmed to the range, and other audio starts with its first packet within the range.
+        """
         if packet.pts is None:
             return
         start = self._source.to_seconds(packet.stream, packet.pts)
         length = (packet.duration or 0) * packet.time_base
         next_packet_end = start + 2 * length
-        if self._span.start_seconds <= next_packet_end and start < self._span.end_seconds:
-            pts = round((start - self._span.start_seconds) / packet.time_base)
+        if next_packet_end < self._span.start_seconds or start >= self._span.end_seconds:
+            return
+        pts = round((start - self._span.start_seconds) / packet.time_base)
+        if self._sample_bytes and not self._has_edit_list:
+            self._add_trimmed_pcm(packet, start, self._sample_bytes)
+        elif start >= self._span.start_seconds or self._hides_early_audio:
             self._write("audio", packet, pts, pts, packet.duration or 0)
-            self.has_audio = True
+        elif pts == 0:  # AVI counts time in whole packets, and this packet's start is the nearest
+            self._write("audio", packet, 0, 0, packet.duration or 0)
+            self.audio_error_seconds = self._span.start_seconds - start
+        else:
+            self.audio_error_seconds = start + length - self._span.start_seconds
+
+    def _add_trimmed_pcm(self, packet: Packet[Stream], start: Fraction, sample_bytes: int) -> None:
+        """Write the samples within the range, of a packet that starts at `start` seconds."""
+        rate = cast("AudioStream", packet.stream).sample_rate
+        first = max(0, round((self._span.start_seconds - start) * rate))
+        stop = min(packet.size // sample_bytes, round((self._span.end_seconds - start) * rate))
+        if first < stop:
+            pts = round(max(Fraction(0), start - self._span.start_seconds) / packet.time_base)
+            duration = round(Fraction(stop - first, rate) / packet.time_base)
+            self._write("audio", packet, pts, pts, duration, bytes(packet)[first * sample_bytes : stop * sample_bytes])
 
     def finish(self) -> None:
         """Complete the file after the last packet."""
         self.close()
         if self._pixel_aspect is not None:
             _write_display_size(self._path, self._pixel_aspect)
+        if self._span.hidden_pts is not None and self._has_edit_list:
+            ticks = min(self._end_ticks, self._span.hidden_pts - self._span.first_pts)
+            with self._path.open("r+b") as file:
+                write_edit_list_end(file, ticks * self._time_base)
+
+    def find_fault(self) -> str | None:
+        """Read the finished file back, and describe how its displayed frames differ from the source's, if they do."""
+        span = self._span
+        decoder_delay = (span.first_pts - span.packets[span.first_pts]) * self._time_base
+        times = _read_displayed_times(self._path, float(decoder_delay))
+        if len(times) != len(span.frame_seconds):
+            return f"would show {pluralize(len(times), 'frame')} instead of {len(span.frame_seconds)}"
+        if np.any(np.diff(times) == 0):
+            return "would give several frames the same timestamp"
+        error = np.abs(times - span.frame_seconds).max()
+        return f"would move frames by up to {error:.3f} s" if error > float(ROUNDING_SECONDS) else None
 
     def close(self) -> None:
         self._container.close()
 
-    def _write(self, kind: str, packet: Packet[Stream], pts: int, dts: int, duration: int) -> None:
-        copy = Packet(bytes(packet))  # do not modify the packet, because overlapping ranges also write it
+    def _write(self, kind: str, packet: Packet[Stream], pts: int, dts: int, duration: int, data: bytes = b"") -> None:
+        copy = Packet(data or bytes(packet))  # do not modify the packet, because overlapping ranges also write it
         copy.stream, copy.time_base, copy.is_keyframe = self._streams[kind], packet.time_base, packet.is_keyframe
         copy.pts, copy.dts, copy.duration = pts, dts, duration
         for side_data in packet.iter_sidedata():  # such as WebM's alpha channel
             copy.set_sidedata(side_data)
         self._container.mux(copy)
+        self.has_audio |= kind == "audio"
+
+
+def _read_displayed_times(path: Path, decoder_delay: float) -> npt.NDArray[np.float64]:
+    """Return the ascending times of a file's displayed video packets, in seconds from the start of its first stream.
+
+    If the container stores no PTS, frames are displayed `decoder_delay` seconds after their DTS.
+    """
+    # Without decoders and probing, opening the file costs little. `genpts` derives the PTS that a program stream omits.
+    options = {"codec_whitelist": "none", "max_probe_packets": "1", "fflags": "+genpts"}
+    with av.open(f"file:{path}", metadata_errors="replace", container_options=options) as copy:
+        detach_custom_layouts(copy)
+        video = copy.streams.video[0]
+        uses_dts = copy.format.name in FORMATS_WITHOUT_PTS
+        displayed = (packet for packet in iter_packets(copy, video) if packet.size and not packet.is_discard)
+        ticks = [packet.dts if uses_dts or packet.pts is None else packet.pts for packet in displayed]
+        times = np.sort(np.array(ticks, np.float64)) * float(get_time_base(video)) + (decoder_delay if uses_dts else 0)
+        audio = [stream for stream in copy.streams.audio if stream.start_time is not None]
+        starts = [*times[:1], *(float(get_time_base(stream) * stream.start_time) for stream in audio)]
+    return times - min(starts, default=0.0)
 
 
 def get_pixel_aspect(track: VideoFileTrack) -> Fraction:
@@ -244,7 +331,7 @@ def has_container_aspect(track: VideoFileTrack) -> bool:
     return get_pixel_aspect(track) != (track.stream.codec_context.sample_aspect_ratio or Fraction(1))
 
 
-def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: Path) -> str:
+def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: Path, unfit: Sequence[str]) -> str:
     """Return the suffix of the most common container that holds these tracks. Trial copies are written to `scratch`.
 
     Raises:
@@ -259,6 +346,7 @@ def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: 
     else:
         suffixes = [".mov", ".mkv"] if source.format == MP4 else [".mkv", ".mov"]
         suffixes += [*SOURCE_SUFFIXES.get(source.format, ()), ".nut", ".avi"]
+        suffixes.sort(key=lambda suffix: suffix in unfit)  # try these last
     try:
         for suffix in dict.fromkeys(suffixes):
             if _survives_copy(video, audio, suffix, scratch):
@@ -270,6 +358,12 @@ def choose_suffix(video: VideoFileTrack, audio: AudioFileTrack | None, scratch: 
     finally:
         scratch.unlink(missing_ok=True)
     raise MediaError(f"{source.location}: no container holds a copy of {' with '.join(codecs)}", hints=[REENCODE_HINT])
+
+
+def _get_pcm_sample_bytes(audio: AudioFileTrack) -> int | None:
+    """Return the size of one sample of all channels, or None if the codec's packets cannot be split."""
+    match = PLAIN_PCM.fullmatch(audio.stream.codec_context.codec.canonical_name)
+    return None if match is None else audio.channels * int(match[1] or 8) // 8
 
 
 def _timestamp_error(track: VideoFileTrack) -> MediaError:

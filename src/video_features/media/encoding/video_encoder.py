@@ -49,6 +49,7 @@ Size = tuple[int, int]  # width, height
 # Matrix coefficients, as numbered in ITU-T H.273.
 BT601 = 6
 INTERLACED_HEIGHT_STEP = 4  # each field of a 4:2:0 frame needs an even height
+MAX_SHAPE_ERROR = Fraction(1, 200)  # aspect ratios this close differ only by rounding, as 854×480 and 640×360 do
 
 
 def open_output(path: Path, suffix: str = ".mp4") -> OutputContainer:
@@ -119,8 +120,9 @@ class VideoEncoder:
 
 
 class FrameFormatter:
-    """Converts all frames to one format, chosen for the `first` frame. Frames of another shape are center-cropped.
+    """Converts all frames to one format, chosen for the `first` frame.
 
+    Frames of another shape get black bars, unless `size` is a width and height, to which all frames are center-cropped.
     Sources with more than 8 bits per sample are converted to 10 bits, so HDR is preserved. Interlaced frames stay
     interlaced unless their lines are resampled or reordered.
 
@@ -153,6 +155,7 @@ class FrameFormatter:
         self.source_size = _upright_size(decoded)
         self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
         self._keeps_size = size is None
+        self._crops = isinstance(size, tuple)
         self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
         is_upside_down = 0 in decoded.mirrored  # `mirrored` lists the flipped axes
         # The two fields of an interlaced frame survive only if even lines stay even, and odd lines stay odd.
@@ -207,18 +210,22 @@ class FrameFormatter:
     def _build_graph(self, decoded: DecodedFrame) -> Graph:
         """Build the filters that rotate, crop, resize and convert frames like this one."""
         pixels = decoded.pixels
-        width, height = self.size
         filters = [create_hiding_filter(hides_matrix=FrameTags.read(pixels).is_matrix_refused)]
         if decoded.is_transposed:
             filters.append(("transpose", "cclock_flip"))
         for axis in decoded.mirrored:
             filters.append(("vflip" if axis == 0 else "hflip", ""))
-        filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
+        width, height = self._choose_scaled_size(*_upright_size(decoded))
+        has_bars = (width, height) != self.size
+        if not has_bars:
+            filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
         if not self.keeps_fields:
             filters.append(("setfield", "prog"))
         # interl=-1 converts the chroma of each field separately if the frame is interlaced.
         filters.append(("scale", f"{width}:{height}:interl=-1:flags=bicubic+accurate_rnd:{self._colors}"))
         filters.append(("format", self._format))
+        if has_bars:
+            filters.append(("pad", "{}:{}:(ow-iw)/2:(oh-ih)/2".format(*self.size)))
         graph = Graph()
         graph.threads = 1
         source = graph.add(
@@ -229,6 +236,18 @@ class FrameFormatter:
         nodes = [graph.add(name, options) for name, options in filters]
         graph.link_nodes(source, *nodes, graph.add("buffersink")).configure()
         return graph
+
+    def _choose_scaled_size(self, width: int, height: int) -> Size:
+        """Return the part of the output that a frame of this size fills: all of it, unless the shape has changed."""
+        if self._crops:
+            return self.size
+        stretch = Fraction(width, height) / Fraction(*self.source_size)  # above 1 if wider than the first frame
+        if abs(stretch - 1) <= MAX_SHAPE_ERROR:
+            return self.size
+        full_width, full_height = self.size
+        if stretch > 1:
+            return full_width, _round_to_even(full_height / stretch)
+        return _round_to_even(full_width * stretch), full_height
 
     def _choose_crop(self, width: int, height: int) -> str:
         """Return the options of FFmpeg's crop filter for the largest area that has the output's shape."""
