@@ -170,7 +170,7 @@ def classify(
         raise SettingsError(Message("{balance} needs {method}", method="linear"))
     _require_scikit_learn()
     index = load_index(folder)
-    feature_sets = index.select_embeddings(feature)
+    feature_sets = index.select_embeddings(feature, key)
     index.warn_about_missing()
     index.warn_about_changed()
     known_labels = Labels(index)

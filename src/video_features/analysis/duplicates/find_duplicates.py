@@ -107,7 +107,7 @@ def find_duplicates(
             Message("{prefer} does not apply with {against}, whose videos are always kept", against=against),
             hints=["omit one of them"],
         )
-    feature_set, other = _open_sets(folder, against, feature)
+    feature_set, other = _open_sets(folder, against, feature, key)
     result = find_duplicates_in(
         feature_set,
         threshold,
@@ -228,18 +228,18 @@ def _check_fraction(name: str, value: float) -> None:
 
 
 def _open_sets(
-    path: str | PathLike[str], against: str | PathLike[str] | None, feature: str | None
+    path: str | PathLike[str], against: str | PathLike[str] | None, feature: str | None, key: str | None
 ) -> tuple[FeatureSet, FeatureSet | None]:
     """Return the features of one model from the folder `path`, and from the folder `against` if it is given."""
     index = load_index(path).without_stray_arrays()
-    checked_sets = index.select_embeddings(feature)
+    checked_sets = index.select_embeddings(feature, key)
     index.warn_about_missing()
     index.warn_about_changed()
     if against is None:
         return get_single_feature_set(checked_sets), None
     check_not_empty(Setting("against"), fspath(against))
     other_index = load_index(against).without_stray_arrays()
-    against_sets = other_index.select_embeddings(feature)
+    against_sets = other_index.select_embeddings(feature, key)
     other_index.warn_about_missing()
     # If a folder has several models, prefer the model that both folders have.
     checked_set = get_single_feature_set(checked_sets, among=against_sets)

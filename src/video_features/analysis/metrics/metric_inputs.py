@@ -108,7 +108,7 @@ def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None
     summaries = {path: _load_summary(parse_location(path)) for path in paths if fspath(path).endswith(SUMMARY_SUFFIX)}
     indexes = {path: load_index(path) for path in paths if path not in summaries}
     # {path: {model: its features}}
-    folders = {path: index.select_embeddings(feature) for path, index in indexes.items()}
+    folders = {path: index.select_embeddings(feature, key) for path, index in indexes.items()}
     for index in indexes.values():
         index.warn_about_missing()
     summary_models = ({summary.metadata.made_by[0].model_label} for summary in summaries.values())
