@@ -128,6 +128,28 @@ def test_layers_before_a_length_adapter(is_base):
         architecture.check(trained, "tuned", layer=2)
 
 
+def test_pooler_is_required_if_it_is_read():
+    architecture = ARCHITECTURES["vivit"]
+    model = architecture.build("VivitModel")
+    weights = save_state({name: tensor for name, tensor in model.state_dict().items() if "pooler" not in name})
+    architecture.extract(architecture.save("base", model), weights=weights)
+    with pytest.raises(WeightsError, match=r"missing: pooler\.dense"):
+        architecture.extract("base", weights=weights, modules="pooler")
+
+
+def test_final_norm_beside_a_renamed_backbone_is_named(caplog):
+    trained = VIDEOMAE.build(VIDEOMAE.classifier, use_mean_pooling=True)
+    state = {name.replace("videomae.", "backbone."): tensor for name, tensor in trained.state_dict().items()}
+    VIDEOMAE.extract(save_base(VIDEOMAE, use_mean_pooling=True), weights=save_state(state))
+    assert_warnings(get_warnings(caplog), "fc_norm is not used")
+
+
+def test_head_that_is_named_like_a_part_of_the_encoder_is_left_out():
+    architecture = ARCHITECTURES["wav2vec2"]
+    trained = architecture.build("Wav2Vec2ForXVector")
+    architecture.check(trained, save_base(architecture), weights=save_state(trained.state_dict()))
+
+
 def test_subclass_names_its_unused_tensors_and_the_class_that_uses_them(caplog):
     trained = VIDEOMAE.build(VIDEOMAE.classifier, use_mean_pooling=True)
     config = Path(VIDEOMAE.save("tuned", trained), "config.json")

@@ -53,7 +53,8 @@ def test_run_is_loaded_only_on_request(caplog):
     assert list_warnings(caplog) == [
         "last.pth: loaded 10 tensors by order, from backbone.0.weight as conv.weight to backbone.2.1.bias as "
         "blocks.1.bias; names, strides, pooling, padding and temporal shifts were not checked, and change the values "
-        "if they differ"
+        "if they differ; the "
+        "tensors from head.weight on are not used"
     ]
     with pytest.raises(WeightsError, match="classifier is absent"):
         load_saved(saved, by_order=True, predicts=True)

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
-from ..messages import Hint, Message, Setting
+from ..messages import Hint, Message, Setting, either
 from .feature_settings import FeatureSettings, OutputSettings, check_stream_selector, processing_setting, setting
 from .shared import Group, get_shared, is_set, is_shadowed, is_shared, list_settings, shared_settings
 from .validation import (
@@ -379,7 +379,12 @@ def check_covers(resize: tuple[int, ...], crop: tuple[int, ...]) -> None:
         size = "x".join(map(str, reversed(resize)))
         raise SettingsError(
             Message("{resize}: smaller than the crop of {}x{} pixels", crop[1], crop[0], resize=size),
-            hints=[Hint("give a larger size, such as {resize}", resize=suggested_size)],
+            hints=[
+                either(
+                    Hint("give a larger size, such as {resize}", resize=suggested_size),
+                    Hint("the {crop_size} that the model was trained with"),
+                )
+            ],
         )
 
 

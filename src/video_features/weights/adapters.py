@@ -12,6 +12,7 @@ from ..storage.paths.locations import glob_user_files
 ADAPTER_CONFIG = "adapter_config.json"
 ADAPTER_STEM = "adapter_model"
 DISTRIBUTED_SUFFIX, DISTRIBUTED_INDEX = ".distcp", ".metadata"
+TRAINER_SHARDS = "pytorch_model_fsdp_0"  # in a checkpoint folder of transformers' `Trainer`
 
 
 def check_not_adapter(path: Path, name: str | None = None) -> None:
@@ -37,6 +38,8 @@ def check_not_distributed(path: Path) -> None:
         hint = "convert it with the zero_to_fp32.py that DeepSpeed has saved, and use the result as the weights"
         raise WeightsError(f"{path}: a distributed checkpoint of DeepSpeed", hints=[hint])
     folder = path.parent if path.suffix == DISTRIBUTED_SUFFIX or path.name == DISTRIBUTED_INDEX else path
+    if os.path.isdir(folder / TRAINER_SHARDS):  # noqa: PTH112
+        folder /= TRAINER_SHARDS
     if os.path.isdir(folder) and glob_user_files(folder, f"*{DISTRIBUTED_SUFFIX}"):  # noqa: PTH112
         command = f"python -m torch.distributed.checkpoint.format_utils dcp_to_torch {shell_quote(str(folder))} last.pt"
         raise WeightsError(

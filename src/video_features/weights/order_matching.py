@@ -81,6 +81,9 @@ class OrderMatcher:
             pairs[-1],
             f"names, {UNCHECKED}",
         )
+        following = self._get_following(run)
+        if following is not None:
+            warning = Message("{}; the tensors from {} on are not used", warning, following)
         warn_about_checkpoint(path, warning)
         return {name: self._state[saved] for name, saved in run.items()}
 

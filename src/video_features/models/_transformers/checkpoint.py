@@ -315,10 +315,11 @@ class TransformersCheckpoint:
     def display_name(self) -> str:
         """The repository, or the last component of the folder's path. Used in metadata and messages.
 
-        A folder that has only configs keeps its whole path, because the weights' path does not lead to it.
+        A folder that has only configs keeps its whole path, unless the weights lie in it and so lead to it.
         """
         folder = Path(self.name).expanduser()
-        if _has_only_configs(folder):
+        has_weights = self.weights.path is not None and Path(self.weights.path).parent.resolve() == folder.resolve()
+        if _has_only_configs(folder) and not has_weights:
             return str(folder.resolve())
         return folder.resolve().name if folder.is_dir() else self.name
 

@@ -38,6 +38,7 @@ from ...weights.load_warnings import warn_about_checkpoint
 from ...weights.order_matching import OrderMatcher
 from ...weights.selection import (
     check_classifier_unused,
+    get_load_options,
     has_component,
     is_within,
     remove_compile_wrappers,
@@ -54,7 +55,7 @@ MAX_LISTED_TENSORS = 3  # in an error message
 # wav2vec 2.0's mask embedding, and the step counter of batch normalization
 TRAINING_ONLY_TENSORS = re.compile(r"(^|\.)(masked_spec_embed|num_batches_tracked)$")
 CLASSIFIER_MODULES = ("classifier", "lm_head")
-# Model types whose pooler weights may be missing from a checkpoint, because we never use the pooler's output.
+# Model types whose pooler weights may be missing from a checkpoint, because only `modules` can read the pooler.
 UNUSED_POOLER_TYPES = ("vit", "deit", "beit", "dinov2", "vivit")
 ENCODER_ONLY_TYPES = ("whisper", "vjepa2")  # of their base models, only the submodule `encoder` runs
 TEXT_PREFIXES = ("text_", "logit_", "prompts_")  # of the parts of a base model that only texts need
@@ -230,7 +231,8 @@ def _warn_about_dropped_modules(model: Any, names: Sequence[str], path: Path) ->
     cause = f"{', '.join(names[:MAX_LISTED_TENSORS])} is not used, because the model runs as {class_name}"
     if saved_class != class_name:
         cause += f" instead of {saved_class}, which transformers lacks"
-    warn_about_checkpoint(path, Message("{}", cause, hints=[OWN_CONFIG_HINT, OWN_MODEL_HINT]))
+    hints: list[str | Hint] = ["a loss or a head does not change the embeddings", OWN_CONFIG_HINT, OWN_MODEL_HINT]
+    warn_about_checkpoint(path, Message("{}", cause, hints=hints))
 
 
 def _create_order_matcher(model: Any, state: StateDict, optional: OptionalModules) -> OrderMatcher:
@@ -265,14 +267,18 @@ def _select_model_tensors(
     # Training scripts use the name `model` too, and keep their losses and metrics beside it.
     is_script_prefix = own_prefix == "model." and type(model).__name__ in (model.config.architectures or ())
     reported = prefix if is_script_prefix else root
-    parts = {*_list_parts(model), *_list_parts(base)}
+    own_parts = set(_list_parts(model))
+    all_parts = own_parts.union(_list_parts(base))
     kept, dropped = {}, []
     for name, tensor in (state if has_own_prefix else selected).items():
         part = name.removeprefix(prefix if name.startswith(prefix) else root).partition(".")[0]
+        parts = all_parts if name.startswith(prefix) else own_parts  # a head may be named like a part of the encoder
         if name.startswith(prefix + inner) or (name.startswith(removed) and part in parts):
             kept[name.removeprefix(removed)] = tensor
         elif name.startswith(reported) and part not in TASK_HEADS:
             dropped.append(part)
+    if not has_own_prefix and has_component(state.keys() - selected.keys(), "fc_norm"):
+        dropped.append("fc_norm")  # a script has kept it beside its backbone, and it would normalize our embedding
     return kept, list(dict.fromkeys(dropped))
 
 
@@ -570,7 +576,14 @@ def _register_tensor_attributes(model: nn.Module) -> None:
 
 def _is_unused(key: str, model_type: str) -> bool:
     """Return whether a tensor has no effect on the features, so that a checkpoint may omit or add it."""
-    return bool(TRAINING_ONLY_TENSORS.search(key)) or (model_type in UNUSED_POOLER_TYPES and ".pooler." in f".{key}")
+    return bool(TRAINING_ONLY_TENSORS.search(key)) or (model_type in UNUSED_POOLER_TYPES and _is_unread_pooler(key))
+
+
+def _is_unread_pooler(key: str) -> bool:
+    """Return whether a tensor belongs to a pooler, and the setting `modules` names no part of a pooler."""
+    names = get_load_options().modules
+    is_read = any(has_component([name], "pooler") or name in ("dense", "activation") for name in names)
+    return has_component([key], "pooler") and not is_read
 
 
 @contextmanager
