@@ -224,3 +224,35 @@ def test_unusable_protocols_are_refused(dataset, options, message):
     Path("none.csv").write_text("path,label\nunknown.mp4,a\n")
     with pytest.raises(SettingsError, match=message):
         classify("out", **options)
+
+
+def test_test_row_without_a_label_is_not_trained_on(dataset):
+    labels = np.where(np.char.endswith(PATHS, "s5_take0.mp4"), "", LABELS)
+    result = classify("out", path_pattern="{label}/*", test_labels=write_table("test.csv", IS_TEST, label=labels))
+    assert len(result.classifier.training_videos) == (~IS_TEST).sum()
+
+
+def test_pattern_reads_the_path_of_a_listed_link(dataset):
+    links = [Path("by", group, f"{number}.mp4") for number, group in enumerate(GROUPS)]
+    for link, path in zip(links, PATHS, strict=True):
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.symlink_to(Path(path).resolve())
+    table = SegmentTable(
+        SegmentRow(str(link), columns={"label": label}) for link, label in zip(links, LABELS, strict=True)
+    )
+    assert sorted(classify("out", table, path_pattern="{subject}/*", group="subject").folds) == SUBJECTS
+
+
+def test_pattern_that_misses_a_whole_split_is_refused(dataset):
+    train, test = write_table("train.csv", ~IS_TEST, label=LABELS), write_table("test.csv", IS_TEST, label=LABELS)
+    with pytest.raises(SettingsError, match="does not match 12 videos"):
+        classify("out", train, test_labels=test, path_pattern="s[0-3]_{take}.mp4")
+
+
+@pytest.mark.parametrize("suffix", [".wav", ".png"])
+def test_unextracted_inputs_of_another_kind_are_counted(suffix):
+    for path, vector in zip(PATHS, VECTORS, strict=True):
+        save(path.replace(".mp4", suffix), [vector])
+    for path in ("data/demo.mp4", f"data/c/1{suffix}", f"data/c/2{suffix}"):
+        touch(path)
+    assert classify("out", "data").num_missing == 2

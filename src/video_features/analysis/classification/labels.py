@@ -41,7 +41,14 @@ from ...results.time_ranges import TimeRanges, Times, check_timestamps, find_ste
 from ...results.vectors import Vectors
 from ...settings import unknown_name_message
 from ...settings.column_map import parse_column_map
-from ...storage.paths.locations import Location, canonical_location, display_location, parse_location, relative_parent
+from ...storage.paths.locations import (
+    Location,
+    canonical_location,
+    display_location,
+    is_system_file,
+    parse_location,
+    relative_parent,
+)
 from ..progress import with_progress_bar
 from .layer_keys import get_array_key, read_vectors
 from .path_pattern import PathPattern, has_name
@@ -108,6 +115,7 @@ class Labels:
     Attributes:
         groups: The cross-validation group of each file, by path: the path itself, or a value of the group column.
         unmatched: The paths that have no saved features, each with a label.
+        excluded: The videos that a source names without a label, or in a split that is not used.
         held_out_sources: Where the held-out labels come from, for the report.
         split_warnings: Warnings about the validation and test rows of tables. They apply only to training.
     """
@@ -116,6 +124,7 @@ class Labels:
     ranges: dict[SavedVideo, list[LabeledRange]] = field(default_factory=dict)
     groups: dict[str, str] = field(default_factory=dict)
     unmatched: list[tuple[str, LabeledRange]] = field(default_factory=list)
+    excluded: set[SavedVideo] = field(default_factory=set)
     held_out_sources: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     split_warnings: list[str] = field(default_factory=list)
@@ -234,7 +243,7 @@ def read_labels(
             row.is_held_out = row.is_held_out or not held_out.isdisjoint(row.videos)
     if not main_sources and has_name(pattern, label_column):
         _check_only_labels_required(required)
-        rows += _list_other_videos(index, rows)
+        rows += _list_other_videos(labels, rows)
     if pattern is not None:
         rows = _apply_pattern(labels, rows, pattern, label_column.casefold())
     if split_column is None:
@@ -276,9 +285,10 @@ def _check_only_labels_required(required: Mapping[str, str]) -> None:
             raise SettingsError(cause, hints=[either(hint, "use a table with path and label")])
 
 
-def _list_other_videos(index: OutputIndex, rows: Sequence[LabelRow]) -> list[LabelRow]:
+def _list_other_videos(labels: Labels, rows: Sequence[LabelRow]) -> list[LabelRow]:
     """Return a row without cells for each video of the folder's runs that is not in `rows`, even if it has failed."""
-    listed = {video for row in rows for video in row.videos}
+    index = labels.index
+    listed = labels.excluded.union(video for row in rows for video in row.videos)
     others = [LabelRow(video.path, [video], {}) for video in index.videos if video not in listed]
     known = {video.path for video in index.videos} | {canonical_location(row.path) for row in rows if not row.videos}
     return others + [LabelRow(path, [], {}) for path in index.list_unfinished_paths() if path not in known]
@@ -303,8 +313,10 @@ def _apply_pattern(labels: Labels, rows: Sequence[LabelRow], pattern: PathPatter
     if mismatches:
         count = pluralize(len(mismatches), "video")
         problem = Message("{path_pattern} does not match {}, such as {}", count, min(mismatches))
-        if not any(row.videos for row in kept):
-            raise SettingsError(problem, hints=["each part must match a whole folder or file name, with its suffix"])
+        # Without the training videos or the held-out videos, the evaluation would follow another protocol.
+        if {row.is_held_out for row in kept if row.videos} != {row.is_held_out for row in rows if row.videos}:
+            hint = "each part must match a whole folder or file name, with its suffix, in every split"
+            raise SettingsError(problem, hints=[hint])
         labels.warnings.append(to_message(problem, hints=["they are treated as unlabeled"]))
     return kept
 
@@ -530,7 +542,13 @@ def _list_unextracted(index: OutputIndex, root: Location, extracted: Collection[
     if isinstance(root, Path) and root.is_dir():
         # A folder of frames may have been extracted by a template such as `img_%05d.jpg`.
         folders = {os.path.dirname(path) for path in extracted}  # noqa: PTH120  # a Path is slower
-        paths = [path for path in map(str, list_tree_quietly(root)) if path not in folders]
+        files = list_tree_quietly(root)
+        # A scan takes only one kind of input, so add any other kind that was extracted, such as audio or images.
+        suffixes = {os.path.splitext(path)[1] for path in extracted} - {file.suffix for file in files}  # noqa: PTH122
+        if suffixes:
+            suffixes &= {Path(path).suffix for path in extracted if Path(path).is_file()}  # not frames or templates
+            files += [file for file in walk_files(root) if file.suffix in suffixes and not is_system_file(file.name)]
+        paths = [path for path in map(str, files) if path not in folders]
     else:  # an archive or a URL
         paths = index.list_unfinished_paths()
     return [path for path in paths if path not in extracted and canonical_location(path) not in extracted]
@@ -558,6 +576,7 @@ def _select_split_folders(labels: Labels, root: Location, rows: Sequence[LabelRo
         count = pluralize(splits.count(intended), "video")
         labels.warnings.append(f"no saved features for the {count} in {intended}/CLASS, so that split is not evaluated")
     used_videos = {video for row in kept for video in row.videos}
+    labels.excluded.update(video for row in rows for video in row.videos if video not in used_videos)
     used_folders = " or ".join(f"{split}/CLASS" for split in (TRAIN_SPLIT, held_out) if split in splits)
     for video in labels.index.videos:
         if video not in used_videos and _get_subfolders(root, video.path):
@@ -690,6 +709,7 @@ def _read_table(
         cells = {column.casefold(): _read_cell_as_written(row, column) for column in used_columns}
         if label_column and is_missing_cell(label_column, cells[label_column.casefold()]):
             unlabeled_cells.append(cells[label_column.casefold()])
+            labels.excluded.update(videos_by_path[row.path])
         elif group_column and is_missing_cell(group_column, cells[group_column.casefold()]):
             raise SettingsError(
                 f"{name}: a row of {row.path} has no {group_column} "
@@ -700,10 +720,19 @@ def _read_table(
             start = -math.inf if row.start_seconds is None else row.start_seconds
             end = math.inf if row.end_seconds is None else row.end_seconds
             videos = videos_by_path[row.path]
-            rows.append(LabelRow(videos[0].path if videos else row.path, videos, cells, start, end))
+            path = _choose_path(row.path, videos[0].path) if videos else row.path
+            rows.append(LabelRow(path, videos, cells, start, end))
     if label_column and unlabeled_cells:
         labels.warnings.append(_describe_unlabeled_rows(name, label_column, unlabeled_cells))
     return rows
+
+
+def _choose_path(listed: str, extracted: str) -> str:
+    """Return the path for a pattern to match: a listed link's own path, or else the path that was extracted."""
+    absolute = os.path.abspath(listed)  # noqa: PTH100  # a Path is slower
+    if absolute == extracted or not os.path.lexists(absolute):
+        return extracted
+    return absolute if os.path.realpath(absolute) == os.path.realpath(extracted) else extracted
 
 
 def _iter_split_warnings(rows: Sequence[LabelRow], label_column: str) -> Iterator[str]:

@@ -225,11 +225,14 @@ def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems], model: 
     if first.output.metadata.provenance.get_fingerprint() == second.output.metadata.provenance.get_fingerprint():
         shapes = " and ".join(f"{item.output.metadata.shapes} for {item.output.name}" for item in (first, second))
         return SettingsError(f"{folder}: the shapes of {models[0]} differ, {shapes}", hints=[VARYING_SHAPES_HINT])
-    folders = " or ".join(display_location(split_location(space.first.output.files[0])[0]) for space in spaces)
+    folders = [display_location(split_location(space.first.output.files[0])[0]) for space in spaces]
+    advice = f"search one of {' or '.join(folders)}"
+    if len(set(folders)) < len(folders):
+        advice = "extract all videos with the same settings"
     differences = find_differences(first.output.metadata.provenance, second.output.metadata.provenance)
     details = ", ".join(f"{name}: {one} and {other}" for name, (one, other) in differences.items())
     cause = f"{folder} has {models[0]} with different weights or settings ({details})"
-    return SettingsError(cause, hints=[f"search one of {folders}"])
+    return SettingsError(cause, hints=[advice])
 
 
 @lru_cache(maxsize=256)
