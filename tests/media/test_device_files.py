@@ -14,7 +14,7 @@ from support.media.device_files import BAYER_GBRG, lengthen_last_sample, trim_wi
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import load, open_video
+from video_features import SegmentRow, cut, extract, load, open_video
 from video_features.media import open_source
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -47,6 +47,19 @@ def test_a_live_photo_ends_with_its_edit_list(b_frames: int, tmp_path: Path) -> 
     assert load("colour", fps=2).extract(video).start_seconds.tolist() == [0, 0.5]
     with open_video(video) as reader:
         assert reader.duration_seconds == 1.2
+
+
+def test_copy_of_a_range_on_the_last_frame(tmp_path: Path) -> None:
+    video = trim_with_edit_list(write_screen_recording(tmp_path / "a.mov", f"{H264} -bf 0"), 3)
+    (clip,) = cut([SegmentRow(str(video), 2.5)], output=tmp_path / "clips", copy=True)
+    assert (clip.status, clip.end_seconds) == ("done", 3)
+
+
+def test_folder_of_cine_files_names_a_pattern_that_works(tmp_path: Path) -> None:
+    (tmp_path / "a.cine").touch()
+    (outcome,) = extract(tmp_path, "colour")
+    assert 'pattern="**/*.cine"' in outcome.reason
+    assert [Path(outcome.location).name for outcome in extract(tmp_path, "colour", pattern="**/*.cine")] == ["a.cine"]
 
 
 def test_an_edit_list_that_ends_within_an_ordinary_frame_changes_nothing(tmp_path: Path) -> None:

@@ -137,6 +137,12 @@ class VideoClipEncoder:
                 "progressive, so motion looks combed or blurred",
                 hints=[Hint("{deinterlace} avoids that", deinterlace=True)],
             )
+        if output.formatter.has_added_bars:  # the decoder does not report the shape of each frame's pixels
+            self._source.warnings.add(
+                "the frames change their shape within a clip, and get black bars; if the shape of the pixels changes "
+                "too, as in TV recordings, they are distorted",
+                hints=["end the clip where the shape changes"],
+            )
         if output.frames % ALPHA_CHECK_INTERVAL == 0 and _has_alpha(frame):
             _ = frame.rgb  # converting to RGB has the side effect of warning if transparency is lost
 

@@ -266,7 +266,7 @@ def _render_metadata(entries: Iterable[FileEntry]) -> bytes:
             user_cells = {_escape_column(name): _format_cell(value) for name, value in cells.items()}
             lines.append(user_cells | clip_cells)
     columns = dict.fromkeys(chain(SEGMENT_COLUMNS, CLIP_COLUMNS, *lines))
-    rows = [list(columns), *([line.get(column) for column in columns] for line in lines)]
+    rows: list[list[Any]] = [list(columns), *([line.get(column) for column in columns] for line in lines)]
     text = "".join(f"{format_csv_row(row)}\r\n" for row in rows)
     return text.encode(errors="backslashreplace")  # file names need not be UTF-8
 

@@ -75,10 +75,13 @@ def warn_if_beyond_end(
     ]
     if not far_beyond_end:
         return
+    last = max(map(_get_last_time, far_beyond_end))
+    container = getattr(track, "container", None)  # of a file, whose header may declare too short a duration
+    if container is not None and (container.end_seconds or 0) < last <= (container.checked_end_seconds or 0):
+        return
     is_minority = len(far_beyond_end) < len(segments) / 2
     if is_minority and all(segment.start >= duration for segment in far_beyond_end):
         return  # a few late segments do not suggest a wrong unit, and another warning reports them
-    last = max(map(_get_last_time, far_beyond_end))
     cause = _suggest_time_unit(track, last, duration)
     source.warnings.add(
         f"a time range reaches {format_seconds(last)}, far beyond the end at {format_seconds(duration)}; {cause}"

@@ -139,6 +139,10 @@ class CopyPlanner:
         times = self._times
         self._check_not_truncated(segment)
         wanted = FrameRange(segment, self._track.fps).indices(len(times.starts), times.start_of)  # display indices
+        video_end = times.start_of(len(times.starts))
+        if not wanted and segment.start < video_end:  # the last frame may fill what the video has of the segment
+            clamped = Segment(segment.start, min(segment.end or video_end, video_end))
+            wanted = FrameRange(clamped, self._track.fps).indices(len(times.starts), times.start_of)
         if not wanted:
             return None
         first_pts = index.pts[index.display_order[wanted[0]]]
@@ -247,7 +251,8 @@ class Remuxer:
         if next_packet_end < self._span.start_seconds or start >= self._span.end_seconds:
             return
         pts = round((start - self._span.start_seconds) / packet.time_base)
-        if self._sample_bytes and not self._has_edit_list:
+        is_at_edge = pts <= 0 or not length or next_packet_end > self._span.end_seconds
+        if self._sample_bytes and not self._has_edit_list and is_at_edge:
             self._add_trimmed_pcm(packet, start, self._sample_bytes)
         elif start >= self._span.start_seconds or self._hides_early_audio:
             self._write("audio", packet, pts, pts, packet.duration or 0)

@@ -156,6 +156,7 @@ class FrameFormatter:
         self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
         self._keeps_size = size is None
         self._crops = isinstance(size, tuple)
+        self.has_added_bars = False
         self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
         is_upside_down = 0 in decoded.mirrored  # `mirrored` lists the flipped axes
         # The two fields of an interlaced frame survive only if even lines stay even, and odd lines stay odd.
@@ -217,6 +218,7 @@ class FrameFormatter:
             filters.append(("vflip" if axis == 0 else "hflip", ""))
         width, height = self._choose_scaled_size(*_upright_size(decoded))
         has_bars = (width, height) != self.size
+        self.has_added_bars |= has_bars
         if not has_bars:
             filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
         if not self.keeps_fields:

@@ -21,6 +21,7 @@ from ..file_kinds import (
     IMAGE_SUFFIXES,
     PLAYLIST_SUFFIXES,
     PREVIEW_SUFFIXES,
+    RARE_VIDEO_SUFFIXES,
     UNSUPPORTED_ARCHIVE_SUFFIXES,
     UNSUPPORTED_IMAGE_SUFFIXES,
     VIDEO_SUFFIXES,
@@ -162,6 +163,10 @@ def _suggest_inputs(folder: Path) -> Hint:
     suffixes = {path.suffix.lower() for path in paths if not is_system_file(path.relative_to(folder))}
     if suffixes.isdisjoint((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *PREVIEW_SUFFIXES)) and suffixes & {*IMAGE_SUFFIXES}:
         return Hint("for the folders of frames in it, pass {pattern}", pattern="**/")
+    top_suffixes = {path.suffix.lower() for path in _list_files(folder)}
+    rare_suffixes = sorted((suffixes | top_suffixes).intersection(RARE_VIDEO_SUFFIXES))
+    if rare_suffixes and suffixes.isdisjoint((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES)):
+        return Hint("for the {} files in it, pass {pattern}", rare_suffixes[0], pattern=f"**/*{rare_suffixes[0]}")
     return Hint("for the videos or audio files in it, pass {recursive}", recursive=True)
 
 

@@ -177,7 +177,9 @@ class VideoTrackMetadata(FileTrack[Frame, "VideoStream"]):
         edit_end = self._edit_list_end
         if edit_end is None or edit_end <= start or abs(edit_end - end) < self._usual_frame_seconds:
             return end
-        return edit_end if precedes_hidden else min(end, edit_end)
+        # If the edit starts within a sample, FFmpeg drops that sample and moves the rest, so `edit_end` is too late.
+        may_be_too_short = precedes_hidden and not self.stream.index_entries[0].is_discard
+        return edit_end if may_be_too_short else min(end, edit_end)
 
     def _precedes_hidden_samples(self, start: Fraction) -> bool:
         """Return whether only hidden samples follow the frame at `start` seconds. False if decoding has ended early."""
