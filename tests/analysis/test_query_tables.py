@@ -17,7 +17,8 @@ from video_features.analysis.search.query_parsing import read_queries
         (["[id]", "query"], ["1", "a dog"], 0),
         (["query", "who; when; why"], ["a dog", "me"], 0),
         (["notes\n(optional)", "query"], ["none", "a dog"], 0),
-        (["query", "expected"], ["a dog", "a.mp4\nb.mp4"], 1),
+        (["query", "expected"], ["a dog", "a.mp4\nb.mp4"], 0),
+        (["query", "expected"], ["a dog", "a.mp4\na cat,b.mp4\tc.mp4"], 1),  # perhaps a row, after a stray quote
         (["query", "query"], ["a dog", "a cat"], 1),
     ],
 )
