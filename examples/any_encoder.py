@@ -24,7 +24,9 @@ class AnyEncoder(VideoModel):
 
     def load_model(self, device):
         from sentence_transformers import SentenceTransformer
+        from transformers import logging
 
+        logging.disable_progress_bar()
         return SentenceTransformer(self.settings.model_name, device=device)
 
     def read(self, video):  # a generator, so that only one clip is in memory

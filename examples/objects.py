@@ -24,9 +24,15 @@ class Objects(VideoModel):
         fps: float = setting(1.0, "Frames sampled per second.", bounds=Bounds(0.001, 1000, "a usual frame rate"))
 
     def load_model(self, device):
-        from transformers import pipeline
+        from transformers import AutoModelForObjectDetection, logging, pipeline
 
-        detector = pipeline("object-detection", self.settings.detector, device=device)
+        logging.set_verbosity_error()  # hides the load report, so missing weights are checked below
+        logging.disable_progress_bar()
+        name = self.settings.detector
+        model, report = AutoModelForObjectDetection.from_pretrained(name, output_loading_info=True)
+        if report["missing_keys"]:
+            raise ValueError(f"{name} lacks weights, such as {min(report['missing_keys'])}")
+        detector = pipeline("object-detection", model, image_processor=name, device=device)
         return detector, video_features.load("clip", pad_to_square=True, runtime="torch", device=device)
 
     def read(self, video):  # a generator, so that only one frame is in memory

@@ -14,6 +14,13 @@ from video_features.models.base import VideoModel
 from video_features.settings import Bounds, VideoModelSettings, setting
 
 
+def load_complete(model_class, name):
+    model, report = model_class.from_pretrained(name, output_loading_info=True)
+    if report["missing_keys"]:
+        raise ValueError(f"{name} lacks weights, such as {min(report['missing_keys'])}")
+    return model
+
+
 class Poses(VideoModel):
     name = "poses"
 
@@ -24,13 +31,16 @@ class Poses(VideoModel):
         fps: float = setting(1.0, "Frames sampled per second.", bounds=Bounds(0.001, 1000, "a usual frame rate"))
 
     def load_model(self, device):
-        from transformers import AutoProcessor, VitPoseForPoseEstimation, pipeline
+        from transformers import AutoModelForObjectDetection, AutoProcessor, VitPoseForPoseEstimation, logging, pipeline
 
-        detector = pipeline("object-detection", self.settings.detector, device=device)
+        logging.set_verbosity_error()  # hides the load report, so `load_complete` checks for missing weights
+        logging.disable_progress_bar()
+        model = load_complete(AutoModelForObjectDetection, self.settings.detector)
+        detector = pipeline("object-detection", model, image_processor=self.settings.detector, device=device)
         if "person" not in detector.model.config.id2label.values():
             raise ValueError(f"{self.settings.detector} has no class named person")
         processor = AutoProcessor.from_pretrained(self.settings.estimator)
-        return detector, processor, VitPoseForPoseEstimation.from_pretrained(self.settings.estimator).to(device)
+        return detector, processor, load_complete(VitPoseForPoseEstimation, self.settings.estimator).to(device)
 
     def read(self, video):  # a generator, so that only one frame is in memory
         num_steps = max(1, round(video.duration_seconds * self.settings.fps))
