@@ -23,7 +23,7 @@ from ..messages import Message
 from .features import Array, Features, Outcome
 from .lazy_arrays import LazyArrays
 from .selectors import matches_selector
-from .time_ranges import NANOSECONDS, Times, check_timestamps, has_uneven_steps, to_nanosecond_ranges
+from .time_ranges import NANOSECONDS, Times, check_timestamps, find_simultaneous, has_uneven_steps, to_nanosecond_ranges
 
 Method = Literal["mean", "nearest"]
 Missing = Literal["error", "drop", "nan", "nearest"]
@@ -45,7 +45,8 @@ def align(
     """Put several features of one video on one time grid, such as its frame and audio embeddings.
 
     A feature covers a cell of the grid if one of its time steps overlaps the cell, however briefly. Features that
-    already have the same time steps need no `step_seconds`, `steps` or `like`, and keep their values.
+    already have the same time steps need no `step_seconds`, `steps` or `like`, and keep their values. Time steps
+    with the same start and end, such as the objects of a frame, are averaged wherever a single step would be taken.
 
     Args:
         features: The features, or the outcomes of `extract` for one video. All items must have the same `source` or the
@@ -199,7 +200,7 @@ class _Resampler:
         """Find the time steps of `features` that overlap each cell of the target grid. Times are in nanoseconds."""
         self._by_start = by_start
         starts, ends = to_nanosecond_ranges(features.start_seconds, features.end_seconds)
-        self._order = np.argsort(starts, kind="stable")
+        self._order = np.lexsort((ends, starts))
         self._starts, self._ends = starts[self._order], ends[self._order]
         self._tolerance = MILLISECOND if _are_rounded(self._starts) else EDGE_TOLERANCE
         self._cell_starts, self._cell_ends = cell_starts, cell_ends
@@ -227,15 +228,19 @@ class _Resampler:
             steps = steps[self._ends[steps] > start]
             if not len(steps):
                 if missing == "nearest":
-                    result[row] = array[self._order[self._find_neighbor(cell)]]
+                    result[row] = self._read_step(array, self._find_neighbor(cell))
             elif method == "nearest":
-                result[row] = array[self._order[self._find_nearest(steps, start, end)]]
+                result[row] = self._read_step(array, self._find_nearest(steps, start, end))
             elif self._by_start:  # the plain mean of the steps that start in the cell
                 result[row] = array[self._order[self._find_starting(steps, start, end)]].mean(axis=0, dtype=np.float64)
             else:  # the mean, weighted by overlap
                 overlaps = np.minimum(self._ends[steps], end) - np.maximum(self._starts[steps], start)
                 result[row] = np.einsum("n,n...->...", overlaps / overlaps.sum(), array[self._order[steps]])
         return result
+
+    def _read_step(self, array: npt.NDArray[np.float32], step: int) -> npt.NDArray[np.float64]:
+        """Return a step's embedding, or the mean of all steps that have its times."""
+        return array[self._order[find_simultaneous(self._starts, self._ends, step)]].mean(axis=0, dtype=np.float64)
 
     def _find_nearest(self, steps: npt.NDArray[np.intp], start: float, end: float) -> int:
         """Among the steps that overlap a cell, return the step that is closest to the cell's center."""
@@ -251,7 +256,7 @@ class _Resampler:
         if len(inside):
             return inside
         latest = max(0, int(starts.searchsorted(start)) - 1)
-        return steps[latest : latest + 1]
+        return steps[find_simultaneous(self._starts[steps], self._ends[steps], latest)]
 
     def _find_neighbor(self, cell: int) -> int:
         """Return the step with the shortest gap to a cell that no step overlaps."""
@@ -330,7 +335,7 @@ def _check_same_steps(named: dict[str, Features]) -> None:
 
 def _are_rounded(starts: Times) -> bool:
     """Return whether evenly spaced times were rounded to milliseconds, as by Matroska: 0, 33, 67, 100."""
-    intervals = np.diff(starts)
+    intervals = np.diff(np.unique(starts))
     return len(intervals) > 1 and bool(np.ptp(intervals) == MILLISECOND)
 
 

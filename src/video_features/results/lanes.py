@@ -5,6 +5,8 @@ A lane has a limited number of bins, so a long video puts several time steps int
     steps     0 1 2 | 3 4 5 | 6 7 8 9
     bounds   0      3       6         10     step indices
     edges    0.0    1.5     3.0       5.0    seconds
+
+Steps with the same start and end, such as the objects of a frame, count as one step, whose embedding is their mean.
 """
 
 from __future__ import annotations
@@ -49,6 +51,8 @@ ROUNDING_MARGIN = 1e-6  # subtracted before `ceil`, so that 2.0000001 gives 2 in
 # embeddings would be drawn in vivid colors.
 MIN_COLOR_RANGE = 1e-4
 COLOR_MIDDLE, COLOR_SPAN = 136, 176  # channels from 48 to 224: black and white would look like gaps
+MAX_POOLED_STEPS = 4096  # embeddings per lane that are read to average steps with the same times
+MIN_POOLED_STEPS = 4  # per bin
 FLOW_STRIDE = 8  # in pixels; optical flow is smooth, so a subsample gives its mean magnitude
 
 
@@ -87,8 +91,22 @@ class LaneBuilder:
         if SPEECH in self._measurements and not features.texts:
             raise ValueError("no speech was detected")
         self._features = features
-        self._edges = compute_step_edges(features.start_seconds, features.end_seconds)
+        # The steps that count as step k are `_order[_firsts[k] : _firsts[k + 1]]`.
+        self._order, self._firsts = np.arange(len(features)), np.arange(len(features) + 1)
+        if not (self._measurements & {SPEECH, QUALITY} or features.predictions):  # their curves have a value per step
+            self._group_by_time()
+        distinct = self._order[self._firsts[:-1]]
+        self._starts, self._ends = features.start_seconds[distinct], features.end_seconds[distinct]
+        self._edges = compute_step_edges(self._starts, self._ends)
         self._segments = features.record.get("source", {}).get("segments")
+
+    def _group_by_time(self) -> None:
+        starts, ends = self._features.start_seconds, self._features.end_seconds
+        order = np.lexsort((ends, starts))
+        is_new = (np.diff(starts[order]) != 0) | (np.diff(ends[order]) != 0)
+        if not is_new.all():
+            self._order = order
+            self._firsts = np.concatenate([[0], np.flatnonzero(is_new) + 1, [len(order)]])
 
     @property
     def end_seconds(self) -> float:
@@ -132,7 +150,7 @@ class LaneBuilder:
     def compute_similarity(self, key: str, max_bins: int) -> tuple[Seconds, npt.NDArray[np.float64]]:
         """Return the (M + 1,) bin edges and the (M, M) cosine similarity of the bins."""
         bounds = np.linspace(0, len(self._edges) - 1, min(max_bins, len(self._edges) - 1) + 1).astype(np.intp)
-        return self._edges[bounds], cosine_similarity_matrix(self._get_unit_vectors(key, _get_middle_steps(bounds)))
+        return self._edges[bounds], cosine_similarity_matrix(l2_normalize(self._pool(key, _get_middle_steps(bounds))))
 
     def _find_step(self, seconds: float) -> int:
         return int(np.searchsorted(self._edges[1:-1], seconds, "right"))
@@ -151,7 +169,7 @@ class LaneBuilder:
 
     def _iter_window_lanes(self, first: int, stop: int) -> Iterator[Lane]:
         """Yield a lane that shows the time range of each step, but only if the ranges overlap or leave gaps."""
-        starts, ends = self._features.start_seconds, self._features.end_seconds
+        starts, ends = self._starts, self._ends
         if any(self._is_flow(values) for values in self._features.values.values()):  # frame pairs always overlap
             return
         if self._segments and len(starts) == len(self._segments):  # the lane of segments already shows the steps
@@ -168,9 +186,9 @@ class LaneBuilder:
         for key, values in self._features.values.items():
             if not self._is_flow(values):
                 if key not in palettes:
-                    sample = self._get_unit_vectors(key, sample_evenly(len(values), PALETTE_SAMPLE_SIZE))
+                    sample = l2_normalize(self._pool(key, sample_evenly(len(self._starts), PALETTE_SAMPLE_SIZE)))
                     palettes[key] = Palette(sample, compute_principal_axes(sample, 3))
-                vectors = to_vectors(self._features, key, _get_middle_steps(bounds))
+                vectors = self._pool(key, _get_middle_steps(bounds))
                 colors = palettes[key].colorize(l2_normalize(vectors))
                 colors[np.isnan(vectors).any(axis=1)] = 0
                 yield Lane(key, self._edges[bounds], colors)
@@ -185,7 +203,7 @@ class LaneBuilder:
         edges = self._edges[bounds]
         is_exact = bool(np.diff(bounds).max() == 1)  # every bin has a single time step
         if self._is_flow(values):
-            motion = _mean_flow_magnitude(values, _get_middle_steps(bounds))
+            motion = _mean_flow_magnitude(values, self._order[self._firsts[_get_middle_steps(bounds)]])
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
         elif key == QUALITY and QUALITY in self._measurements:
             measures = split_measures(values[bounds[0] : bounds[-1]], self._features.record)
@@ -198,8 +216,19 @@ class LaneBuilder:
             peaks = self._classes[key].get_peaks(bounds, max_classes)
             yield Lane(key, edges, curves=peaks, unit="probability", is_exact=is_exact)
 
-    def _get_unit_vectors(self, key: str, steps: Indices) -> Vectors:
-        return l2_normalize(to_vectors(self._features, key, steps))
+    def _pool(self, key: str, steps: Indices) -> Vectors:
+        """Return (n, D) vectors with the mean direction of each step's embeddings, or NaN if none was measured."""
+        if len(self._starts) == len(self._order):  # no steps share their times
+            return to_vectors(self._features, key, steps)
+        sizes = np.diff(self._firsts)[steps]
+        counts = sizes.clip(max=max(MIN_POOLED_STEPS, MAX_POOLED_STEPS // len(steps)))
+        offsets = np.cumsum(counts) - counts
+        owners = np.repeat(np.arange(len(steps)), counts)  # for each embedding that is read, its position in `steps`
+        ranks = (np.arange(len(owners)) - offsets[owners]) * sizes[owners] // counts[owners]  # evenly spaced
+        vectors = to_vectors(self._features, key, self._order[self._firsts[steps][owners] + ranks])
+        sums = np.add.reduceat(l2_normalize(vectors), offsets)
+        sums[np.logical_and.reduceat(np.isnan(vectors).any(axis=1), offsets)] = np.nan
+        return sums
 
     @cached_property
     def _classes(self) -> dict[str, _ClassProbabilities]:

@@ -141,7 +141,7 @@ def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
 
 
 def _fill_empty_ranges(lookup: StepLookup, ranges: TimeRanges, times: Times, starts: Times, ends: Times) -> StepLookup:
-    """Give each range without steps the neighboring step that overlaps it most, if there is any overlap.
+    """Give each range without steps the neighboring step that overlaps it most, and all steps with its times.
 
     `starts` and `ends` bound the steps, and `lookup` has sorted the steps by their `times`. All are in nanoseconds.
     """
@@ -149,14 +149,25 @@ def _fill_empty_ranges(lookup: StepLookup, ranges: TimeRanges, times: Times, sta
     # Range r covers the sorted steps `firsts[r]:stops[r]`.
     firsts, stops = lookup.firsts.copy(), lookup.stops.copy()
     order = np.argsort(times, kind="stable")
+    starts, ends = starts[order], ends[order]
     for empty in np.flatnonzero(firsts == stops):
         before = max(0, firsts[empty] - 1)
-        neighbors = order[before : firsts[empty] + 1]  # the steps just before and just after the range
+        neighbors = slice(before, firsts[empty] + 1)  # the steps just before and just after the range
         overlaps = np.minimum(ends[neighbors], range_ends[empty]) - np.maximum(starts[neighbors], range_starts[empty])
         if overlaps.max(initial=0) > 0:
-            firsts[empty] = before + overlaps.argmax()
-            stops[empty] = firsts[empty] + 1
+            chosen = find_simultaneous(starts, ends, before + overlaps.argmax())
+            firsts[empty], stops[empty] = chosen.start, chosen.stop
     return replace(lookup, firsts=firsts, stops=stops)
+
+
+def find_simultaneous(starts: Times, ends: Times, step: int) -> slice:
+    """Return the run of steps around `step` that have its start and end, such as the boxes of one frame."""
+    first, stop = step, step + 1
+    while first > 0 and (starts[first - 1], ends[first - 1]) == (starts[step], ends[step]):
+        first -= 1
+    while stop < len(starts) and (starts[stop], ends[stop]) == (starts[step], ends[step]):
+        stop += 1
+    return slice(first, stop)
 
 
 def _identity_lookup(count: int) -> StepLookup:
