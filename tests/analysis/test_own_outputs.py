@@ -35,7 +35,7 @@ def test_search_prefers_the_embedding_and_takes_a_key(folder, caplog):
     for _ in range(2):  # each key has its own cached index
         assert search_scores(folder) == [1, 1, 0.6]
         assert search_scores(folder, key="person") == [1, 1, 1, 1, 0]
-    assert caplog.text.count("using embedding out of") == 2
+    assert_warnings(get_warnings(caplog))
     with pytest.raises(vf.SettingsError, match="person"):
         search_scores(folder, key="persons")
     with pytest.raises(vf.SettingsError, match="zero or NaN"):
@@ -71,13 +71,13 @@ def test_compare_skips_nan(folder, tmp_path, caplog):
     with np.load(tmp_path / "summary.npz") as summary:
         np.testing.assert_allclose(summary["count"] @ summary["mean"], [2.6, 0.8], rtol=1e-6)
     skipped = "skipped 2 time steps with NaN in embedding, in 2 videos"
-    assert_warnings(get_warnings(caplog), "declares no weights", "using embedding", skipped)
+    assert_warnings(get_warnings(caplog), "declares no weights", skipped)
 
 
 def test_duplicates_keeps_a_video_that_was_not_measured(folder, caplog):
     duplicates = vf.find_duplicates(folder, threshold=0.9, with_flat=True)
     assert (len(duplicates.pairs), len(duplicates.keep)) == (0, 3)
-    assert "using embedding out of" in caplog.text and "skipped 2 time steps" in caplog.text
+    assert "skipped 2 time steps" in caplog.text
 
 
 @pytest.mark.slow

@@ -15,7 +15,6 @@ import numpy.typing as npt
 from ...errors import SettingsError
 from ...inputs.segment_tables import read_segment_table
 from ...messages import Hint, name_choices
-from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...results import Features
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
@@ -147,26 +146,26 @@ def find_number_columns(run: SavedRun, other_columns: Iterable[str]) -> Iterator
         if not outputs[0].metadata.is_from_own_model or model_label in NON_EMBEDDING_FEATURES:
             continue
         keys_by_column = {}
-        for key in _list_number_keys(model_label, outputs):
+        for key in _list_number_keys(run, model_label):
             column = key
             while column.lower() in taken:
                 column = f"{outputs[0].feature}_{column}"
             taken.add(column.lower())
             keys_by_column[column] = key
         if keys_by_column:
-            run.warn_if_incomplete(model_label, "their numbers are empty")
+            run.warn_about_columns(model_label, keys_by_column, "their numbers are empty")
             yield NumberColumns(model_label, keys_by_column)
 
 
-def _list_number_keys(label: str, outputs: Sequence[SavedOutput]) -> list[str]:
+def _list_number_keys(run: SavedRun, label: str) -> list[str]:
     """Return the keys that have one number per time step in all outputs, and log the other keys."""
     sizes = defaultdict[str, set[int]](set)
-    for output in outputs:
+    for output in run.by_label[label]:
         if output.num_steps:
             for key, shape in output.metadata.shapes.items():
                 sizes[key].add(math.prod(shape[1:]))
     others = [key for key in sizes if sizes[key] != {1}]
-    if others:
+    if others and label in run.reported_labels:
         log.info("%s: no column for %s, since a column needs one number per time step", label, ", ".join(others))
     return [key for key in sizes if key not in others]
 
@@ -219,8 +218,9 @@ def find_prediction_columns(run: SavedRun, feature: str | None) -> Iterator[Pred
     for label, name in zip(labels, features, strict=True):
         same_feature = [other for other in labels if run.by_label[other][0].feature == name]
         run.choose_label(same_feature, "predictions")  # raises for two models, whose columns would have the same name
-        run.warn_if_incomplete(label, "their predictions are empty")
-        yield PredictionColumns(label, f"{name}_" if len(labels) > 1 else "")
+        columns = PredictionColumns(label, f"{name}_" if len(labels) > 1 else "")
+        run.warn_about_columns(label, columns.types, "their predictions are empty")
+        yield columns
 
 
 class TranscriptColumn:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Iterable
 from functools import cached_property
 
@@ -58,9 +59,10 @@ class SavedRun:
 
     Attributes:
         by_label: The outputs of each feature and model, such as `clip ViT-B/32`.
+        reported_labels: The labels that warnings are about: those of `feature`, and any that the rows depend on.
     """
 
-    def __init__(self, index: OutputIndex) -> None:
+    def __init__(self, index: OutputIndex, feature: str | None, where: str | None) -> None:
         """Group the outputs by model, such as `clip ViT-B/32`. Raises OutputError if no output has metadata."""
         # Ignore arrays without metadata, provided that some output has metadata.
         self.index = index.without_stray_arrays(of_any_model=True)
@@ -75,6 +77,8 @@ class SavedRun:
         if not self.by_label:
             advice = self.suggest_extraction("shots,quality", "run")
             raise OutputError(f"{self.name}: no saved features; if these are videos, {advice}")
+        self.reported_labels = set(self.find_labels(feature))
+        self._where = where or ""
 
     @property
     def name(self) -> str:
@@ -101,7 +105,14 @@ class SavedRun:
     def suggest_extraction(self, features: str, folder: str | None = None) -> str:
         return f"first run `video-features extract {features} VIDEOS -o {shell_quote(folder or self.name)}`"
 
+    def warn_about_columns(self, label: str, columns: Iterable[str], consequence: str) -> None:
+        """Like `warn_if_incomplete`, unless the user has chosen another feature and filters by none of `columns`."""
+        is_filtered = any(re.search(rf"(?<!\w){re.escape(name)}(?!\w)", self._where, re.IGNORECASE) for name in columns)
+        if is_filtered or label in self.reported_labels:
+            self.warn_if_incomplete(label, consequence)
+
     def warn_if_incomplete(self, label: str, consequence: str) -> None:
+        self.reported_labels.add(label)
         missing = len(self.index.videos) - len(self.by_label[label])
         if missing:
             videos = pluralize(len(self.index.videos), "video")

@@ -152,7 +152,7 @@ def open_table(
         segments = SegmentTable(segments)
     pairs_file = None if duplicates is None else os.fspath(duplicates)
     selector, query_model = open_query_model(feature, folder)
-    run = SavedRun(load_index(folder))
+    run = SavedRun(load_index(folder), selector, where)
     builder = TableBuilder(run, per or "video", segments, texts, selector, pairs_file, query_model)
     with closing(RowStore(builder.columns, where, builder.explain_optional_columns())) as rows:
         rows.fill(builder.iter_rows(progress))

@@ -113,13 +113,13 @@ class TableBuilder:
         yield SourceColumns()
         if QUALITY in run.by_label:
             if self._rows_label != QUALITY:
-                run.warn_if_incomplete(QUALITY, "their measures are empty")
+                run.warn_about_columns(QUALITY, MEASURE_UNITS, "their measures are empty")
             yield QualityColumns()
         yield from find_prediction_columns(run, feature)
         if labels := run.find_labels(SPEECH):
             label = run.choose_label(run.narrow_labels(labels, feature), "transcripts")
             if self._rows_label != label:
-                run.warn_if_incomplete(label, "their transcripts are empty")
+                run.warn_about_columns(label, ["transcript"], "their transcripts are empty")
             yield TranscriptColumn(label)
         if pairs_file is not None:
             yield DuplicateColumns(run.index, pairs_file)
@@ -149,7 +149,7 @@ class TableBuilder:
 
     def iter_rows(self, progress: bool) -> Iterator[SegmentRow]:
         """Yield one row per given segment, per video, or per time step of the feature `_rows_label`."""
-        self._run.index.warn_about_unfinished()
+        self._run.index.warn_about_unfinished(self._run.reported_labels)
         self._run.index.warn_about_missing()
         self._run.index.warn_about_changed()
         if self._segments is not None:

@@ -93,8 +93,11 @@ def report_averaged_layers(output: SavedOutput) -> None:
 
 
 def describe_default_key(keys: Collection[str], key: str) -> list[str]:
-    """Return a message that names the array in use, if an output has several arrays, the `keys`."""
-    if len(keys) == 1:
+    """Return a message that names the array in use, if an output has several arrays, the `keys`.
+
+    An array named `embedding` is the choice that users expect, and gets no message.
+    """
+    if len(keys) == 1 or key == "embedding":
         return []
     return [Message("using {} out of {}", key, " and ".join(keys), hints=[Hint("choose another with {key}")])]
 
