@@ -23,7 +23,7 @@ from ..errors import MediaError, SettingsError, VideoFeaturesError
 from ..outputs.segments import SegmentTable, render_segments
 from .downloads import cut_into_archive, parse_rows
 from .payloads import ViewerApi
-from .thumbnails import render_filmstrip, render_flow, render_frame, render_lanes
+from .thumbnails import render_boxed_frame, render_filmstrip, render_flow, render_frame, render_lanes
 from .transcoding import PreviewTranscoder, get_browser_media_type
 
 STATIC = Path(__file__).parent / "static"
@@ -105,6 +105,9 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         feature_item = api.contents.get_features(id)
         return Response(render_lanes(feature_item, api.palettes(feature_item), format), media_type=FIGURE_TYPES[format])
 
+    def boxed_frame(request: Request, id: int, step: int) -> Response:
+        return _jpeg(render_boxed_frame(api.contents.get_features(id), step, _get_seconds(request)))
+
     @lru_cache(THUMBNAIL_CACHE_SIZE)
     def frame(id: int, seconds: float) -> bytes:
         return render_frame(api.contents.get_video(id), seconds)
@@ -126,6 +129,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/api/features/{id:int}/similarity", lambda request, id: api.similarity(id)),
         _route("/api/features/{id:int}/transcript", lambda request, id: api.transcript(id)),
         _route("/api/features/{id:int}/values", lambda request, id: api.values(id, _get_seconds(request))),
+        _route("/api/features/{id:int}/detections", lambda request, id: api.detections(id, _get_seconds(request))),
         _route("/api/features/{id:int}/overview", lambda request, id: api.overview(id)),
         _route("/api/features/{id:int}/duplicates", duplicates),
         _route("/api/features/{id:int}/region", region),
@@ -137,6 +141,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/media/{id:int}", media),
         _route("/previews/{id:int}", preview_file),
         _route("/frames/{id:int}.jpg", lambda request, id: _jpeg(frame(id, round(_get_seconds(request), 3)))),
+        _route("/boxes/{id:int}/{step:int}.jpg", boxed_frame),
         _route("/strips/{id:int}.jpg", lambda request, id: _jpeg(filmstrip(id))),
         _route("/flow/{id:int}.jpg", lambda request, id: _jpeg(render_flow(api.flow_at(id, _get_seconds(request))))),
         _route("/figures/{id:int}.{format}", figure),

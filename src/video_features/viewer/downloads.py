@@ -18,7 +18,7 @@ from .folder_contents import FolderContents
 
 # Maps the JSON keys of a search hit to the column names that the `search` command writes.
 HIT_COLUMNS = {"query": "query", "rank": "rank", "score": "score", "best": "best_seconds"}
-HIT_COLUMNS |= {name: name for name in ("probability", "sentence", "label")}
+HIT_COLUMNS |= {name: name for name in ("probability", "sentence", "label", "step")}
 FAILURES_FILE = "failed.txt"
 
 

@@ -48,8 +48,13 @@ def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequenc
         is_inside = ((sketch.coordinates[:, :2] >= low) & (sketch.coordinates[:, :2] <= high)).all(axis=1)
         is_inside &= entry.is_measured
         boundaries = np.flatnonzero(np.diff(is_inside, prepend=False, append=False))  # entering and leaving alternate
+        hits: dict[tuple[float, float], SearchHit] = {}  # several objects of one frame are one time range
         for first, stop in boundaries.reshape(-1, 2).tolist():
-            yield SearchHit.from_steps(entry, first, stop - 1, (first + stop) // 2)
+            earliest = first + int(entry.starts[first:stop].argmin())
+            latest = first + int(entry.ends[first:stop].argmax())
+            hit = SearchHit.from_steps(entry, earliest, latest, (first + stop) // 2)
+            hits.setdefault((hit.start_seconds, hit.end_seconds), hit)
+        yield from hits.values()
 
 
 @dataclass

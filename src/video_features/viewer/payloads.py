@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import logging
 import secrets
+import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -20,7 +21,7 @@ import numpy.typing as npt
 from .._utils.hints import EXTRACT, render
 from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.search_index import IndexSnapshot
-from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
+from ..errors import MediaError, OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
 from ..inputs.segment_tables import is_missing_cell, read_segment_table
 from ..media.timeline.segments import is_empty_range
 from ..messages import Message
@@ -32,6 +33,7 @@ from ..results.vectors import SPEECH, is_flow
 from ..settings.column_map import ColumnMap, parse_column_map
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import display_location, is_remote
+from .detections import Detections
 from .folder_contents import FolderContents, FolderWatcher
 from .overview import DuplicateSampler, class_totals, find_video_neighbors, map_points, spans_in_region
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
@@ -42,6 +44,7 @@ log = logging.getLogger(__name__)
 
 LANE_BINS = 2400  # about the width of a screen in pixels
 PLAYHEAD_STEPS = 50  # time steps on each side of the playhead whose exact values are sent
+CACHED_DETECTIONS = 16  # outputs; a video has one per model and extracted time range
 MAX_SIMILARITY_SIZE = 300  # side of the self-similarity matrix
 
 LABEL_COLUMNS = ("label", "text")  # a range is labeled with the first of these columns that its table has
@@ -65,6 +68,7 @@ class ViewerApi:
         self._loaded: list[FeatureItem] = []
         self._palettes = defaultdict[str, dict[str, Palette]](dict)  # by embedding space
         self._overview = lru_cache(maxsize=2)(_overview_payload)
+        self._get_detections = lru_cache(CACHED_DETECTIONS)(Detections)
         self._sampler = DuplicateSampler()
         self.search = SearchApi(self._watcher)
         self.close = self._watcher.close
@@ -172,6 +176,15 @@ class ViewerApi:
         """Return the curves of a feature around a time, at full resolution."""
         lanes = self.contents.get_features(feature_id).lanes
         return [_lane_payload(lane) for lane in lanes.iter_curves_around(seconds, PLAYHEAD_STEPS)]
+
+    def detections(self, feature_id: int, seconds: float | None = None) -> JsonObject:
+        """Return a feature's boxes and keypoints near a time, or all of them. `problem` says why none can be drawn."""
+        item = self.contents.get_features(feature_id)
+        try:
+            detections = self._get_detections(item)
+        except (OutputError, MediaError) as error:
+            return {"problem": render(error)}
+        return detections.between(0, sys.float_info.max) if seconds is None else detections.near(seconds)
 
     def similarity(self, feature_id: int) -> JsonObject:
         """Return the matrix of cosine similarities between a video's time steps, quantized to uint8.
@@ -343,6 +356,8 @@ def _feature_summary(item: FeatureItem) -> JsonObject:
         "rows": num_steps,
         "settings": settings,
         "is_transcript": item.output.feature == SPEECH,
+        "is_searchable": item.is_searchable,
+        "has_detections": bool(item.detection_keys and num_steps),
     }
 
 

@@ -10,18 +10,21 @@ from itertools import islice
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 
 from .._utils.hints import render
 from ..analysis.search import queries
 from ..analysis.search.folder_items import FeatureItem
-from ..analysis.search.indexed_output import get_step_times
+from ..analysis.search.indexed_output import Seconds, get_step_times
 from ..analysis.search.query_model import QueryModel
+from ..analysis.search.query_parsing import INSTANT_SECONDS
 from ..analysis.search.ranking import SearchHit, rank_hits
 from ..analysis.search.search_index import IndexEntry
 from ..analysis.search.spoken_words import compile_phrase, find_phrase_in_all
 from ..errors import OutputError, SettingsError, escape_unprintable
 from ..results import Features
-from ..results.vectors import Vectors, l2_normalize
+from ..results.detections import BOX
+from ..results.vectors import Vectors, l2_normalize, to_vectors
 from .folder_contents import FolderWatcher
 
 MAX_DISTINCT_HITS = 24
@@ -65,9 +68,9 @@ class SearchApi:
         response has `is_final`.
 
         Args:
-            params: The URL parameters. The query is `class`, `text`, or a time range `start` to `end` (in seconds) of
-                this feature's video. The parameter `first` marks the client's first request, which gets a quick,
-                approximate response.
+            params: The URL parameters. The query is `class`, `text`, a `step` of this feature, or a time range `start`
+                to `end` (in seconds) of its video. The parameter `first` marks the client's first request, which gets
+                a quick, approximate response.
             image: The content of an image file, to search by instead.
         """
         contents = self._watcher.contents
@@ -119,7 +122,7 @@ class SearchApi:
             islice(find_phrase_in_all(contents.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1)
         )
         problems = [render(error) for error in errors]
-        spans = [{**hit_payload(hit), "sentence": hit.sentence} for hit in hits[:MAX_HITS]]
+        spans = [{**hit_payload(hit), "sentence": hit.sentence, "step": hit.step} for hit in hits[:MAX_HITS]]
         return {
             "spans": spans,
             "has_more": len(hits) > MAX_HITS,
@@ -140,6 +143,8 @@ class SearchApi:
                 embedding = queries.embed_text_queries(item, [params["text"]], model)[0]
                 self._loaded_spaces["text"] = item.space
                 return embedding, [warning] if warning else []
+        if "step" in params:
+            return _embed_step_query(item, int(params["step"]))
         if not {"start", "end"} <= params.keys():
             raise SettingsError("a search needs a text, an image, or the start and end of a segment")
         start, end = float(params["start"]), float(params["end"])
@@ -183,6 +188,18 @@ def _similarity_results_payload(
     return payload
 
 
+def _embed_step_query(item: FeatureItem, step: int) -> tuple[Vectors, list[str]]:
+    """Return the saved embedding of one time step, such as a box, and any warning."""
+    item.check_step(step)
+    key = item.searched_key
+    (vector,) = l2_normalize(to_vectors(item.features, key, slice(step, step + 1)))
+    if not vector.any():
+        raise SettingsError(f"time step {step} has no embedding: its {key} is zero or NaN")
+    if key in item.detection_keys:
+        return vector, [f"The searched array is {key}, so these hits compare positions, not appearance."]
+    return vector, []
+
+
 def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, list[str]]:
     """Return the saved embedding at a time, and any warning.
 
@@ -200,7 +217,7 @@ def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, lis
 
 
 def hit_payload(hit: SearchHit, near_duplicates: Sequence[SearchHit] = ()) -> JsonObject:
-    return {
+    payload: JsonObject = {
         "video": hit.video.id,
         "name": escape_unprintable(hit.video.name),
         "label": hit.label,
@@ -210,6 +227,9 @@ def hit_payload(hit: SearchHit, near_duplicates: Sequence[SearchHit] = ()) -> Js
         "score": round(hit.score, 4),
         "alike": list(map(hit_payload, near_duplicates)),
     }
+    if hit.source is not None and BOX in hit.source.detection_keys:
+        payload["box"] = {"feature": hit.source.id, "title": escape_unprintable(hit.source.title), "step": hit.step}
+    return payload
 
 
 def _group_near_duplicates(ranked: Iterable[SearchHit]) -> list[list[SearchHit]]:
@@ -234,13 +254,42 @@ def _are_alike(hit: SearchHit, other: SearchHit) -> bool:
 def _curve_payload(entry: IndexEntry, query: Vectors, max_bins: int) -> JsonObject:
     """Return the similarity of a video to the query over time, as the highest score in each bin."""
     scores = entry.dot(l2_normalize(query)[:, None])[:, 0]
-    bounds = np.linspace(0, len(scores), min(max_bins, len(scores)) + 1).astype(np.intp)[:-1]
+    if entry.item.output.metadata.is_from_video_model:
+        scores[~entry.is_measured] = -np.inf
+        edges, highest = _find_highest_over_time(entry.starts.round(4), entry.ends.round(4), scores, max_bins)
+    else:
+        bounds = np.linspace(0, len(scores), min(max_bins, len(scores)) + 1).astype(np.intp)[:-1]
+        edges, highest = np.append(entry.starts[bounds], entry.ends[-1]), np.maximum.reduceat(scores, bounds)
+    is_gap = np.isinf(highest)
+    highest[is_gap] = 0 if is_gap.all() else highest[~is_gap].min()  # `scores` has only numbers
     return {
         "video": entry.video.id,
         "name": escape_unprintable(entry.video.name),
-        "edges": np.append(entry.starts[bounds], entry.ends[-1]).round(4).tolist(),
-        "scores": np.maximum.reduceat(scores, bounds).astype(np.float64).round(4).tolist(),
+        "edges": edges.round(4).tolist(),
+        "scores": highest.astype(np.float64).round(4).tolist(),
+        **({"gaps": np.flatnonzero(is_gap).tolist()} if is_gap.any() else {}),
     }
+
+
+def _find_highest_over_time(
+    starts: Seconds, ends: Seconds, scores: npt.NDArray[np.float32], max_bins: int
+) -> tuple[Seconds, npt.NDArray[np.float32]]:
+    """Return (M + 1,) bin edges, and the highest score of the steps that overlap each bin, or −inf without any.
+
+    The steps may share times, overlap, and come in any order. A step without a duration counts for the bin after it.
+    """
+    times = np.unique(np.concatenate([starts, ends]))
+    if starts.max() == times[-1]:  # the last step has no duration, and needs a bin
+        times = np.append(times, times[-1] + INSTANT_SECONDS)
+    edges = times[np.linspace(0, len(times) - 1, min(max_bins + 1, len(times))).astype(np.intp)]
+    firsts = np.searchsorted(edges, starts, "right") - 1
+    stops = np.searchsorted(edges, ends, "left")
+    highest = np.full(len(edges) - 1, -np.inf, np.float32)
+    np.maximum.at(highest, firsts, scores)
+    for step in np.flatnonzero(stops > firsts + 1):
+        bins = slice(firsts[step], stops[step])
+        highest[bins] = np.maximum(highest[bins], scores[step])
+    return edges, highest
 
 
 def _match_labels(labels: set[str], text: str) -> set[str]:

@@ -12,6 +12,7 @@ from PIL import Image
 
 from .._utils.logs import log_and_ignore
 from ..analysis.search.folder_items import FeatureItem, VideoItem
+from ..analysis.search.hit_boxes import SavedBox
 from ..errors import (
     MediaError,
     NotApplicableError,
@@ -23,6 +24,7 @@ from ..errors import (
 from ..media import RGB, open_source
 from ..media.seeking.range_readers import read_frame_at
 from ..media.source import PLAYBACK_READ_OPTIONS
+from ..results.detections import BOX
 from ..results.flow_image import flow_to_image
 from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
@@ -38,6 +40,16 @@ STRIP_FRAMES = 6
 def render_frame(video: VideoItem, seconds: float) -> bytes:
     """Return the frame displayed at a time, as JPEG. Raises MediaError if the video cannot be read."""
     return _to_jpeg(_resize(read_frame_at(video.location, seconds), FRAME_HEIGHT))
+
+
+def render_boxed_frame(item: FeatureItem, step: int, seconds: float) -> bytes:
+    """Like `render_frame`, with the box of one time step outlined."""
+    item.check_step(step)
+    if BOX not in item.detection_keys:
+        raise SettingsError(f"{item.title} has no boxes")
+    image = Image.fromarray(_resize(read_frame_at(item.video.location, seconds), FRAME_HEIGHT))
+    SavedBox.read(item, step).draw(image, item.video.location)
+    return _to_jpeg(np.asarray(image))
 
 
 def render_filmstrip(video: VideoItem) -> bytes:

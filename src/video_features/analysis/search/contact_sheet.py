@@ -17,6 +17,7 @@ from ...messages import Hint
 from ...outputs.segments import SegmentRow
 from ...storage.paths.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
+from .hit_boxes import HitBoxes
 from .queries import MATCH_PROBABILITY
 
 log = logging.getLogger(__name__)
@@ -38,7 +39,7 @@ def check_contact_sheet_path(location: str | PathLike[str]) -> None:
 
 
 def write_contact_sheet(
-    hits: Sequence[tuple[str, Sequence[SegmentRow]]], location: str | PathLike[str], guard: WriteGuard
+    hits: Sequence[tuple[str, Sequence[SegmentRow]]], location: str | PathLike[str], guard: WriteGuard, boxes: HitBoxes
 ) -> None:
     """Write the hits of each query to a path or URL, atomically."""
     columns = min(MAX_COLUMNS, max(2, *(len(rows) for _, rows in hits)))
@@ -55,7 +56,7 @@ def write_contact_sheet(
         top += HEADING_HEIGHT
         for index, hit in enumerate(rows):
             row, column = divmod(index, columns)
-            _draw_hit(sheet, hit, MARGIN + column * CELL_WIDTH, top + row * CELL_HEIGHT)
+            _draw_hit(sheet, hit, boxes, MARGIN + column * CELL_WIDTH, top + row * CELL_HEIGHT)
         top += count * CELL_HEIGHT
     with guard.write(location) as path:
         sheet.save(path, _get_image_format(location), quality=90)
@@ -67,12 +68,13 @@ def _format_heading(query: str, rows: Sequence[SegmentRow]) -> str:
     return f"{query}: no confident match" if rows[0].columns.get("probability", 1) < MATCH_PROBABILITY else query
 
 
-def _draw_hit(sheet: Image.Image, hit: SegmentRow, left: int, top: int) -> None:
+def _draw_hit(sheet: Image.Image, hit: SegmentRow, boxes: HitBoxes, left: int, top: int) -> None:
     from ...media.seeking.range_readers import read_frame_at  # most searches need no PyAV
 
     size = FRAME_WIDTH, FRAME_HEIGHT
     try:
-        frame = Image.fromarray(read_frame_at(hit.path, hit.best_seconds))
+        frame = ImageOps.contain(Image.fromarray(read_frame_at(hit.path, hit.best_seconds)), size)
+        boxes.draw(hit, frame)
         sheet.paste(ImageOps.pad(frame, size, color="black"), (left, top))
     except MediaError as error:
         is_audio = isinstance(error, NotApplicableError)

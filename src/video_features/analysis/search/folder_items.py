@@ -11,7 +11,7 @@ from itertools import chain
 from pathlib import Path, PurePath
 
 from ..._utils.logs import log_and_ignore
-from ...errors import OutputError
+from ...errors import OutputError, SettingsError
 from ...media.sources.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...outputs.comparability import changes_embedding_space
@@ -20,6 +20,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo, drop_copies
 from ...results import Features
+from ...results.detections import list_detection_keys
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title, name_model
 from ...results.time_ranges import starts_with_frame
@@ -123,6 +124,11 @@ class FeatureItem:
         """Whether the model embeds single frames, as opposed to clips or audio."""
         return self.metadata is not None and self.is_visual and "stack_size" not in self.metadata.provenance.settings
 
+    @property
+    def detection_keys(self) -> list[str]:
+        """The keys of the boxes and keypoints that can be drawn."""
+        return list_detection_keys(self.metadata.shapes) if self.metadata else []
+
     @cached_property
     def features(self) -> Features:
         """The loaded features. Raises OutputError if the files are damaged or missing."""
@@ -131,6 +137,10 @@ class FeatureItem:
     @property
     def searched_key(self) -> str:
         return self.array_key or next(iter(self.output.metadata.shapes))
+
+    def check_step(self, step: int) -> None:
+        if not 0 <= step < self.num_steps:
+            raise SettingsError(f"{self.title} has no time step {step}")
 
     def select_searched(self, features: Features) -> Features:
         """Return only the array or layer `array_key`, if it is set. Search reads the first array of the result."""

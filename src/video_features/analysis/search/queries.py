@@ -162,6 +162,8 @@ def select_embeddings(
     if len(usable_groups) > 1 and model is None and TextQuery in map(type, queries):
         # An installed plug-in may have `embed_texts` for its own use, which must not make a search ambiguous.
         usable_groups = [group for group in usable_groups if not _uses_embed_texts(group.first)] or usable_groups
+    if TextQuery in map(type, queries):
+        usable_groups = [group for group in usable_groups if not _is_found_only_by_words(group.first, model)]
     if len(usable_groups) == 1:
         items.index.warn_about_other_settings([usable_groups[0].first.model])
         for warning in check_same_embedding_space(usable_groups[0].outputs, items.index.name):
@@ -169,8 +171,17 @@ def select_embeddings(
         _report_searched_array(usable_groups[0].first, is_default=items.key is None)
         return usable_groups[0]
     if not usable_groups:
-        raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries))
+        raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries, model))
     raise _build_ambiguity_error(items.index.root, usable_groups, model)
+
+
+def _is_found_only_by_words(saved: FeatureItem, model: QueryModel | None) -> bool:
+    """Return whether an output has texts, but no embeddings that a text could be compared with."""
+    if not saved.output.has_texts:
+        return False
+    if model is None and saved.dim > 1:  # the model's file may have `embed_texts`
+        return False
+    return not supports_text_search(saved, model)
 
 
 def _keep_with_key(spaces: Sequence[SpaceItems], key: str) -> list[SpaceItems]:
@@ -203,12 +214,19 @@ def _list_models(spaces: Sequence[SpaceItems]) -> list[str]:
     return name_models(dict.fromkeys(space.first.model for space in spaces))
 
 
-def _explain_unsupported_queries(root: Location, spaces: Sequence[SpaceItems], queries: Sequence[Query]) -> str:
+def _explain_unsupported_queries(
+    root: Location, spaces: Sequence[SpaceItems], queries: Sequence[Query], model: QueryModel | None
+) -> str:
     kinds = {TextQuery: "a text", ImageQuery: "an image"}
     needs = " and ".join(name for kind, name in kinds.items() if kind in map(type, queries))
     models = ", ".join(_list_models(spaces))
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
-    hints = [_suggest_model_file(space.first) for space in spaces if space.first.output.feature not in names()]
+    hints = []
+    for saved in (space.first for space in spaces):
+        if model is None and saved.output.feature not in names() and not _is_found_only_by_words(saved, model):
+            hints.append(_suggest_model_file(saved))
+    if TextQuery in map(type, queries) and any(space.first.output.has_texts for space in spaces):
+        hints.append(Hint("use {said} to find words in the saved texts", said="WORDS"))
     cause = f"{display_location(root)}: none of its models ({models}) can embed {needs}"
     return to_message(cause, hints=[either(*hints, advice)])
 

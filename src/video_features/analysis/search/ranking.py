@@ -37,13 +37,14 @@ class SearchHit:
     label: str = ""
     sentence: str = ""  # in which the words were spoken
     embedding: Vectors | None = field(default=None, compare=False)  # of the best step, from the index
-    step: int | None = None  # the index of the best step in its output
+    step: int | None = None  # the index in `source` of the best step, or of the first matching text
+    source: FeatureItem | None = field(default=None, compare=False)
     text: str = ""  # the saved text of the best step
 
     @classmethod
     def from_steps(cls, entry: IndexEntry, first: int, last: int, best: int, score: float = 0) -> SearchHit:
         start, end = float(entry.starts[first]), float(entry.ends[last])
-        return cls(entry.video, start, end, entry.get_frame_seconds(best), score)
+        return cls(entry.video, start, end, entry.get_frame_seconds(best), score, step=best, source=entry.item)
 
 
 def rank_hits(outputs: Sequence[IndexedOutput], queries: Vectors, *, merge: bool = True) -> list[Iterator[SearchHit]]:
@@ -142,7 +143,7 @@ def _iter_output_hits(output: IndexedOutput, direction: Vectors, merge: bool) ->
         end = float(video.limit_end(start, end))
         hit = SearchHit(video, float(start), end, best_frame_seconds, float(scores[step]))
         text = "" if texts is None else texts[step]
-        yield replace(hit, embedding=output.vector(steps[step]), step=steps[step], text=text)
+        yield replace(hit, embedding=output.vector(steps[step]), step=steps[step], source=output.item, text=text)
 
 
 def _list_best_per_time_range(scored: ScoredSteps) -> list[int]:

@@ -29,6 +29,7 @@ from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
 from .folder_items import FeatureItem, FolderItems, SpaceItems, get_index_key
+from .hit_boxes import HitBoxes
 from .hit_table import Hit, HitTable
 from .indexed_output import CLASSES_CHUNK, ListedOutput
 from .queries import (
@@ -75,6 +76,7 @@ class _Options:
     merge: bool
     pad_seconds: float
     progress: bool
+    boxes: HitBoxes  # filled with the box of each hit
 
 
 @legacy_keywords({"output_path": "folder", "save_to": "output"})
@@ -132,16 +134,18 @@ def search(
             Each video, or each time range that was extracted by itself, is then one hit. By default, hits are moments.
         merge: Merge neighboring time steps into one hit. Otherwise each time step is a hit.
         pad_seconds: Widen each hit by this much on both sides, within its video.
-        contact_sheet: Path or URL of a JPEG or PNG file to write, with one frame per hit.
+        contact_sheet: Path or URL of a JPEG or PNG file to write, with one frame per hit. A hit's saved `box` is
+            outlined.
         output: Path or URL of a table to write, as `SegmentTable.save` does.
         progress: Show a progress bar on a terminal while the index is built.
 
     Returns:
         The hits of each query, best first. Hits of `said` are ordered by video and time instead. Besides `path`,
         `start_seconds` and `end_seconds`, each hit has `query`, `rank`, `score` and `best_seconds`, the time of its
-        best frame. A text's hits have a `probability` if the model is calibrated. Hits of `said` have a `sentence`,
-        and their score is the mean probability of spoken words, or 1 for other texts. If you pass a `VideoModel` as
-        `feature`, its hits have the index of their best time `step`, and that step's `text` if texts were saved.
+        best frame. A text's hits have a `probability` if the model is calibrated. Hits of `said` have a `sentence`
+        and the index of their first time `step`. Their score is the mean probability of spoken words, or 1 for other
+        texts. If you pass a `VideoModel` as `feature`, its hits have the index of their best time `step`, and that
+        step's `text` if texts were saved.
 
     Raises:
         SettingsError: An argument is invalid, or no single feature fits the queries.
@@ -165,15 +169,17 @@ def search(
     selector, query_model = open_query_model(feature, folder)
     items = FolderItems(load_index(folder), is_lazy=True, key=key)
     options = _Options(
-        top, selector, query_model, lowest, min_probability, per == "video", merge, pad_seconds, progress
+        top, selector, query_model, lowest, min_probability, per == "video", merge, pad_seconds, progress, HitBoxes()
     )
     hits_by_query = _search_folder(items, all_queries, options)
     _warn_about_unmatched(all_queries, hits_by_query)
     table = _build_table(all_queries, hits_by_query)
+    table._boxes = options.boxes
     if output is not None:
         save_segments(table, output, table.columns, guard)
     if contact_sheet is not None:
-        write_contact_sheet([(query.label, hits_by_query[query]) for query in all_queries], contact_sheet, guard)
+        labeled_hits = [(query.label, hits_by_query[query]) for query in all_queries]
+        write_contact_sheet(labeled_hits, contact_sheet, guard, options.boxes)
     return protect_inputs(table, guard)
 
 
@@ -209,8 +215,13 @@ def _build_table(queries: Sequence[Query], hits_by_query: dict[Query, list[Hit]]
     rows = []
     for query in queries:
         for hit in hits_by_query[query]:
-            own_columns |= dict.fromkeys(hit.columns)
+            names = list(hit.columns)
+            if isinstance(query, SpokenQuery):
+                names.remove("step")  # it follows the columns of all other hits
+            own_columns |= dict.fromkeys(names)
             rows.append(replace(hit, columns={**hit.columns, **query.columns}, written_as=query.written_as))
+    if any(isinstance(query, SpokenQuery) and hits_by_query[query] for query in queries):
+        own_columns.setdefault("step")
     return HitTable(rows, chain(own_columns, *(query.columns for query in queries)))
 
 
@@ -271,7 +282,9 @@ def _search_transcripts(
     for query, pattern in zip(queries, patterns, strict=True):
         found = find_phrase_in_all(readable, pattern, cache)
         hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
-        rows = [_to_row(query, rank, hit, options, sentence=hit.sentence) for rank, hit in enumerate(hits, 1)]
+        rows = [
+            _to_row(query, rank, hit, options, sentence=hit.sentence, step=hit.step) for rank, hit in enumerate(hits, 1)
+        ]
         yield query, rows
 
 
@@ -397,4 +410,7 @@ def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **extra_
     end = hit.video.limit_end(hit.start_seconds, hit.end_seconds + options.pad_seconds)
     best = round(hit.best_seconds, 6)
     columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **extra_columns}
-    return Hit(hit.video.location, round(start, 6), round(end, 6), columns)
+    row = Hit(hit.video.location, round(start, 6), round(end, 6), columns)
+    if hit.source is not None and hit.step is not None:
+        options.boxes.add(row, hit.source, hit.step)
+    return row

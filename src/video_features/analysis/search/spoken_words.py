@@ -20,7 +20,7 @@ import re
 import unicodedata
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import accumulate, pairwise
 
@@ -211,9 +211,13 @@ def _find_phrase(saved: FeatureItem, patterns: PhrasePatterns, cache: IndexCache
     )
     if features.feature == SPEECH:
         yield from _iter_spoken_hits(saved.video, features, word_ranges)
-    else:
-        # Several time steps may have the same text and times, such as two boxes of one class in a frame.
-        yield from dict.fromkeys(_to_text_hit(saved.video, features, first, last) for first, last in word_ranges)
+        return
+    # Several time steps may have the same text and times, such as two boxes of one class in a frame. They are one hit.
+    first_steps: dict[SearchHit, int] = {}
+    for first, last in word_ranges:
+        first_steps.setdefault(_to_text_hit(saved.video, features, first, last), first)
+    for hit, step in first_steps.items():
+        yield replace(hit, step=step, source=saved)
 
 
 def _to_text_hit(video: VideoItem, features: Features, first: int, last: int) -> SearchHit:
@@ -235,7 +239,7 @@ def _iter_spoken_hits(
         phrase = make_phrase(speech, range(first, last + 1))
         start, end = phrase.start_seconds, phrase.end_seconds
         score = float(to_vectors(speech, SPEECH, slice(first, last + 1)).mean())
-        yield SearchHit(video, start, end, (start + end) / 2, score, sentence=context.text)
+        yield SearchHit(video, start, end, (start + end) / 2, score, sentence=context.text, step=first)
 
 
 def _get_number_style(speech: Features) -> NumberStyle:

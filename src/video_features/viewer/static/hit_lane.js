@@ -45,7 +45,7 @@ class HitLane {
   }
 
   showValues(seconds) {
-    const scores = this.curves.map((curve) => curve.scores[binAt(curve.edges, seconds)]).filter((score) => score !== undefined);
+    const scores = this.curves.map((curve) => scoreIn(curve, binAt(curve.edges, seconds))).filter((score) => score !== undefined);
     this.value.textContent = scores.length ? Math.max(...scores).toFixed(2) : "";
   }
 }

@@ -23,6 +23,9 @@ function shadedHits({ spans, curves }, video) {
   });
 }
 
+/** The score of a curve's bin; undefined if nothing was embedded at that time. */
+const scoreIn = (curve, bin) => (curve.gaps?.includes(bin) ? undefined : curve.scores[bin]);
+
 /** Draw curves on top of their shaded hits. `x` maps seconds to pixels. */
 function drawScores(context, { curves, hits, scale }, x, height) {
   context.fillStyle = cssColor("hit");
@@ -31,7 +34,11 @@ function drawScores(context, { curves, hits, scale }, x, height) {
     context.fillRect(x(start), 0, Math.max(2, x(end) - x(start) - HIT_GAP), height);
   }
   context.globalAlpha = 1;
-  for (const { edges, scores } of curves) drawSteps(context, edges, scores, x, height, scale.high, "", scale.low);
+  for (const { edges, scores, gaps = [] } of curves) {
+    const values = [...scores];
+    for (const bin of gaps) values[bin] = scale.low;
+    drawSteps(context, edges, values, x, height, scale.high, "", scale.low);
+  }
 }
 
 /** The similarity of a video over time. Click to play from a position, or use the arrow keys and Enter. */

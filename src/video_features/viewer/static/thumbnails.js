@@ -46,6 +46,11 @@ const frameUrl = (id, seconds) => `frames/${id}.jpg?seconds=${seconds}`;
 /** The thumbnail of a video's frame at a time. */
 const frameThumbnail = (id, seconds) => thumbnail(videoById.get(id), frameUrl(id, seconds));
 
+/** The thumbnail of a hit's best frame, in which its box is outlined. */
+function hitThumbnail({ video, best, box }) {
+  return box ? thumbnail(videoById.get(video), `boxes/${box.feature}/${box.step}.jpg?seconds=${best}`) : frameThumbnail(video, best);
+}
+
 const SCRUB_POSITIONS = 15; // few, so that the server has them cached; odd, so that the poster is one of them
 
 /** The middle frame of a video. Moving the pointer across it shows the frames from the start to the end. */

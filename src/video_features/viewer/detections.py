@@ -1,0 +1,68 @@
+"""The boxes and keypoints that the player draws. static/detections.js reads their JSON keys."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from ..analysis.search.folder_items import FeatureItem
+from ..analysis.search.hit_boxes import Placement
+from ..results.detections import BOX, KEYPOINTS
+
+# A response reaches this far from the playhead in each direction, by whichever limit comes first.
+NEAR_SECONDS, NEAR_STEPS = 10, 1000
+DEFAULT_FPS = 25
+FRACTION_DECIMALS = 4  # less than a pixel of an 8K frame
+
+
+class Detections:
+    """The detections of one output. Raises OutputError or MediaError if the output or its video is unreadable."""
+
+    def __init__(self, item: FeatureItem) -> None:
+        features = item.features
+        self._placement = Placement.measure(item.video.location, item.output.metadata)
+        self._arrays = {key: features.read_float32(key) for key in item.detection_keys}
+        self._texts = features.texts
+        self._starts = starts = features.start_seconds
+        self._sorted_starts = np.sort(starts)
+        one_frame_later = starts + 1 / (item.video.fps or DEFAULT_FPS)  # a step without a duration would never be seen
+        self._ends = np.where(features.end_seconds > starts, features.end_seconds, one_frame_later)
+
+    @property
+    def needs_preview(self) -> bool:
+        """Whether the original is unsuitable, because browsers differ in whether they apply a container's crop."""
+        return self._placement.has_container_crop
+
+    def near(self, seconds: float) -> dict[str, Any]:
+        """Return the detections of a short time range that contains `seconds`."""
+        start, end = seconds - NEAR_SECONDS, seconds + NEAR_SECONDS
+        position = int(np.searchsorted(self._sorted_starts, seconds, "right"))
+        if position > NEAR_STEPS:
+            start = max(start, float(self._sorted_starts[position - NEAR_STEPS]))
+        if position + NEAR_STEPS < len(self._sorted_starts):
+            end = min(end, float(self._sorted_starts[position + NEAR_STEPS]))
+        return self.between(start, end)
+
+    def between(self, start: float, end: float) -> dict[str, Any]:
+        """Return the steps that overlap a time range, by column. A point is in fractions of the displayed frame."""
+        steps = np.flatnonzero((self._starts < end) & (self._ends > start))
+        payload = {
+            "start": start,
+            "end": end,
+            "needs_preview": self.needs_preview,
+            "steps": steps.tolist(),
+            "starts": self._starts[steps].round(6).tolist(),
+            "ends": self._ends[steps].round(6).tolist(),
+            "texts": None if self._texts is None else [self._texts[step] for step in steps],
+        }
+        if BOX in self._arrays:
+            payload["boxes"] = self._to_json(self._arrays[BOX][steps].reshape(-1, 2, 2))
+        if KEYPOINTS in self._arrays:
+            payload["keypoints"] = self._to_json(self._arrays[KEYPOINTS][steps])
+        return payload
+
+    def _to_json(self, points: npt.NDArray[np.float32]) -> Any:
+        fractions = self._placement.to_fractions(points).round(FRACTION_DECIMALS)
+        return np.where(np.isfinite(fractions), fractions, np.array(None)).tolist()  # JSON has no NaN

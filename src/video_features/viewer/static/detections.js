@@ -1,0 +1,148 @@
+"use strict";
+
+const TIME_MARGIN = 0.0001; // seconds; after a seek, the player may report a slightly earlier time
+const DETECTION_HUES = [160, 310, 200, 15]; // one per feature; amber is for the chosen box
+const KEYPOINT_RADIUS = 3; // pixels
+let areDetectionsShown = true; // in all videos
+
+/** Create an SVG element. Its text is never parsed as markup. */
+function svg(tag, attributes = {}, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  element.append(...presentChildren(children));
+  return element;
+}
+
+/** The detections of one feature near the playhead. See detections.py. */
+class DetectionSource {
+  constructor(feature, onload) {
+    Object.assign(this, { feature, onload });
+  }
+
+  /** The detections at a time, as {feature, step, text, box, points}. Coordinates are fractions of the frame. */
+  at(seconds) {
+    const { start, end, steps = [], starts, ends, texts, boxes, keypoints } = this.loaded ?? {};
+    const isCovered = start <= seconds && seconds < end;
+    const isRunningOut = seconds > (this.fetchedSeconds + end) / 2;
+    if (!isCovered || isRunningOut) this.fetch(seconds);
+    const isMeasured = (point) => !point.includes(null);
+    const found = [];
+    steps.forEach((step, k) => {
+      if (seconds < starts[k] || seconds >= ends[k]) return;
+      const corners = boxes?.[k].every(isMeasured) ? boxes[k] : null;
+      found.push({ feature: this.feature, step, text: texts?.[k], box: corners && boundingBox(corners), points: keypoints?.[k].filter(isMeasured) ?? [] });
+    });
+    return found;
+  }
+
+  /** At most one request is in flight; the latest position wins. */
+  async fetch(seconds) {
+    if (this.isFetching || seconds === this.fetchedSeconds || this.loaded?.problem) return;
+    [this.isFetching, this.fetchedSeconds] = [true, seconds];
+    this.loaded = await fetchJson(`api/features/${this.feature.id}/detections?seconds=${seconds}`).catch(showError);
+    this.isFetching = false;
+    this.onload(this);
+  }
+}
+
+function boundingBox(points) {
+  const [xs, ys] = [points.map(([x]) => x), points.map(([, y]) => y)];
+  const [x, y] = [Math.min(...xs), Math.min(...ys)];
+  return { x, y, width: Math.max(...xs) - x, height: Math.max(...ys) - y };
+}
+
+/** The boxes and keypoints of the current time, on top of the player. Clicks pass through to its controls. */
+class DetectionOverlay {
+  sources = [];
+  visible = [];
+  seconds = 0;
+  element = svg("svg", { class: "detections", role: "img", "aria-label": "Detections at this time" });
+  checkbox = h("input", { type: "checkbox", checked: areDetectionsShown, onchange: () => this.toggle() });
+  note = h("span", { class: "failure" });
+  control = h("div", { class: "tools", hidden: true }, h("label", {}, this.checkbox, "Detections"), this.note);
+
+  /** `chosen` is the box to highlight at first, as {title, step}. `onchange` is called when `selected` changes. */
+  constructor(player, chosen, { onclick, onchange, onneedspreview }) {
+    Object.assign(this, { player, chosen, onclick, onchange, onneedspreview });
+    new ResizeObserver(() => this.place()).observe(player);
+    for (const name of ["resize", "emptied"]) player.addEventListener(name, () => this.place());
+    player.addEventListener("click", (event) => this.click(event));
+    player.addEventListener("pointermove", (event) => player.classList.toggle("on-box", Boolean(this.boxAt(event))));
+  }
+
+  setFeatures(features) {
+    this.sources = features.filter((feature) => feature.has_detections).map((feature) => new DetectionSource(feature, (source) => this.onload(source)));
+    this.control.hidden = !this.sources.length;
+    this.show(this.seconds);
+  }
+
+  onload({ feature, loaded }) {
+    if (loaded?.problem) this.note.textContent = `${feature.title} is not drawn: ${loaded.problem}`;
+    if (loaded?.needs_preview) this.onneedspreview();
+    this.show(this.seconds);
+  }
+
+  /** Cover exactly the frame, which the player centers between black bars. */
+  place() {
+    const { videoWidth, videoHeight } = this.player;
+    const { width, height } = this.player.getBoundingClientRect();
+    const scale = videoWidth ? Math.min(width / videoWidth, height / videoHeight) : 0;
+    Object.assign(this.element.style, { width: `${scale * videoWidth}px`, height: `${scale * videoHeight}px` });
+  }
+
+  toggle() {
+    this.checkbox.checked = areDetectionsShown = !areDetectionsShown;
+    this.show(this.seconds);
+  }
+
+  show(seconds) {
+    this.seconds = seconds;
+    this.visible = areDetectionsShown ? this.sources.flatMap((source) => source.at(Math.max(0, seconds) + TIME_MARGIN)) : [];
+    const selected = this.visible.find(({ feature, step }) => feature.title === this.chosen?.title && step === this.chosen.step);
+    const identify = (detection) => detection && `${detection.feature.id}:${detection.step}`;
+    const hasSelectionChanged = identify(selected) !== identify(this.selected);
+    const key = String(this.visible.map(identify));
+    if (key === this.drawnKey && !hasSelectionChanged) return;
+    [this.drawnKey, this.selected] = [key, selected];
+    const others = this.visible.filter((detection) => detection !== selected);
+    this.element.replaceChildren(...presentChildren([others, selected]).map((detection) => this.draw(detection)));
+    if (hasSelectionChanged) this.onchange();
+  }
+
+  draw(detection) {
+    const { feature, text, box, points } = detection;
+    const share = (fraction) => `${100 * fraction}%`;
+    const corner = box ?? (points.length > 0 && boundingBox(points));
+    const group = svg("g", { class: detection === this.selected ? "chosen" : "" },
+      box && svg("rect", { x: share(box.x), y: share(box.y), width: share(box.width), height: share(box.height) }),
+      points.map(([x, y]) => svg("circle", { cx: share(x), cy: share(y), r: KEYPOINT_RADIUS })),
+      // The label is above its box, unless the frame has no room there.
+      Boolean(text && corner) && svg("text", { x: share(Math.max(0, corner.x)), y: share(Math.max(0, corner.y)), dx: 2, dy: corner.y < 0.06 ? 14 : -4 }, text));
+    const position = this.sources.findIndex((source) => source.feature === feature);
+    group.style.setProperty("--hue", DETECTION_HUES[position % DETECTION_HUES.length]);
+    return group;
+  }
+
+  /** The smallest searchable box under the pointer, since a large box may enclose others. */
+  boxAt(event) {
+    const frame = this.element.getBoundingClientRect();
+    const [x, y] = [(event.clientX - frame.left) / frame.width, (event.clientY - frame.top) / frame.height];
+    const contains = (box) => box && box.x <= x && x <= box.x + box.width && box.y <= y && y <= box.y + box.height;
+    const candidates = this.visible.filter(({ feature, box }) => feature.is_searchable && !exported && contains(box));
+    return candidates.sort((a, b) => a.box.width * a.box.height - b.box.width * b.box.height)[0];
+  }
+
+  click(event) {
+    const detection = this.boxAt(event);
+    if (!detection) return;
+    event.preventDefault(); // the player would start playing
+    this.player.pause();
+    this.onclick();
+    this.choose({ title: detection.feature.title, step: detection.step });
+  }
+
+  choose(chosen) {
+    this.chosen = chosen;
+    this.show(this.seconds);
+  }
+}
