@@ -56,8 +56,9 @@ def test_hits_by_label_have_their_step(objects, tmp_path):
     assert hits.columns[-2:] == ("sentence", "step")
 
 
-def test_text_query_on_texts_suggests_said(tmp_path, caplog):
-    extract_results([timed(texts=["Overview"])], tmp_path)
+@pytest.mark.parametrize("arrays", [{}, {"score": [0.9]}, {"box": [[0, 0, 2, 2]]}])
+def test_text_query_on_texts_suggests_said(arrays, tmp_path, caplog):
+    extract_results([timed(texts=["Overview"], **arrays)], tmp_path)
     caplog.clear()
     with pytest.raises(vf.SettingsError, match="said"):
         vf.search(tmp_path, "overview")

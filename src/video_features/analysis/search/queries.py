@@ -85,6 +85,7 @@ VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinter
 UNSUPPORTED_IMAGE_MESSAGE = "unsupported image format: choose a JPEG, PNG or WebP file"
 # The hint for an unusual query image. The decoder's own hints name options that only `extract` has.
 IMAGE_ADVICE = "convert the image to opaque 8-bit RGB first"
+SAID_HINT = Hint("use {said} to find words in the saved texts", said="WORDS")
 
 
 @dataclass(frozen=True)
@@ -176,12 +177,8 @@ def select_embeddings(
 
 
 def _is_found_only_by_words(saved: FeatureItem, model: QueryModel | None) -> bool:
-    """Return whether an output has texts, but no embeddings that a text could be compared with."""
-    if not saved.output.has_texts:
-        return False
-    if model is None and saved.dim > 1:  # the model's file may have `embed_texts`
-        return False
-    return not supports_text_search(saved, model)
+    """Return whether an output has texts, but only single numbers in place of embeddings."""
+    return saved.output.has_texts and saved.dim == 1 and not supports_text_search(saved, model)
 
 
 def _keep_with_key(spaces: Sequence[SpaceItems], key: str) -> list[SpaceItems]:
@@ -226,7 +223,7 @@ def _explain_unsupported_queries(
         if model is None and saved.output.feature not in names() and not _is_found_only_by_words(saved, model):
             hints.append(_suggest_model_file(saved))
     if TextQuery in map(type, queries) and any(space.first.output.has_texts for space in spaces):
-        hints.append(Hint("use {said} to find words in the saved texts", said="WORDS"))
+        hints.append(SAID_HINT)
     cause = f"{display_location(root)}: none of its models ({models}) can embed {needs}"
     return to_message(cause, hints=[either(*hints, advice)])
 
@@ -310,7 +307,12 @@ def compute_query_vectors(
     vectors: dict[Query, Vectors] = {}
     texts = [query for query in queries if isinstance(query, TextQuery)]
     if texts:
-        vectors.update(zip(texts, embed_text_queries(saved, [query.label for query in texts], model), strict=True))
+        try:
+            vectors.update(zip(texts, embed_text_queries(saved, [query.label for query in texts], model), strict=True))
+        except SettingsError as error:
+            if not saved.output.has_texts:
+                raise
+            raise SettingsError(Message("{}", error, hints=[SAID_HINT])) from error
     for query in queries:
         try:
             if isinstance(query, ImageQuery):

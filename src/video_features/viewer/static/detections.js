@@ -45,6 +45,15 @@ class DetectionSource {
   }
 }
 
+const share = (fraction) => `${100 * fraction}%`;
+
+/** A label above the left corner of an area, unless the frame has no room there. */
+function drawLabel(text, { x, y, width }) {
+  const [isAtTop, isAtRight] = [y < 0.06, x > 0.85];
+  const anchor = clamp(isAtRight ? x + width : x, 0, 1);
+  return svg("text", { x: share(anchor), y: share(Math.max(0, y)), dy: isAtTop ? 14 : -4, "text-anchor": isAtRight ? "end" : "start" }, text);
+}
+
 function boundingBox(points) {
   const [xs, ys] = [points.map(([x]) => x), points.map(([, y]) => y)];
   const [x, y] = [Math.min(...xs), Math.min(...ys)];
@@ -111,13 +120,11 @@ class DetectionOverlay {
 
   draw(detection) {
     const { feature, text, box, points } = detection;
-    const share = (fraction) => `${100 * fraction}%`;
-    const corner = box ?? (points.length > 0 && boundingBox(points));
+    const area = box ?? (points.length > 0 && boundingBox(points));
     const group = svg("g", { class: detection === this.selected ? "chosen" : "" },
       box && svg("rect", { x: share(box.x), y: share(box.y), width: share(box.width), height: share(box.height) }),
       points.map(([x, y]) => svg("circle", { cx: share(x), cy: share(y), r: KEYPOINT_RADIUS })),
-      // The label is above its box, unless the frame has no room there.
-      Boolean(text && corner) && svg("text", { x: share(Math.max(0, corner.x)), y: share(Math.max(0, corner.y)), dx: 2, dy: corner.y < 0.06 ? 14 : -4 }, text));
+      Boolean(text && area) && drawLabel(text, area));
     const position = this.sources.findIndex((source) => source.feature === feature);
     group.style.setProperty("--hue", DETECTION_HUES[position % DETECTION_HUES.length]);
     return group;
