@@ -47,7 +47,7 @@ def assert_outlined(image: Image.Image) -> None:
     assert np.add(outline, [3, 3, -3, -3]) == pytest.approx(find_red(image), abs=2)
 
 
-@pytest.mark.sample(quick=["rotated", "cropped"])
+@pytest.mark.sample(quick=["rotated", "region"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_thumbnails_outline_the_box_of_a_hit(kind: str, tmp_path: Path) -> None:
     out = extract_painted(kind, tmp_path)
@@ -60,6 +60,11 @@ def test_thumbnails_outline_the_box_of_a_hit(kind: str, tmp_path: Path) -> None:
         assert hit["box"] == {"feature": 0, "title": "painted", "step": 2}
         assert_outlined(Image.open(io.BytesIO(fetch(url, f"boxes/0/2.jpg?seconds={hit['best']}")[1])))
         assert [fetch(url, f"boxes/0/{step}.jpg?seconds=1")[0] for step in (3, 4)] == [200, 400]
+
+
+def test_container_crop_is_reported(tmp_path: Path) -> None:
+    with serving(extract_painted("plain", tmp_path, is_cropped=True)) as url:
+        assert "declares a crop" in fetch(url, "api/features/0/detections?seconds=0")[1]["problem"]
 
 
 def test_only_detections_near_the_playhead_are_sent(tmp_path: Path) -> None:
@@ -121,7 +126,7 @@ def assert_drawn_on_the_rectangle(page: Any) -> None:
 def test_player_draws_on_the_rectangle(kind: str, open_page: Any, tmp_path: Path) -> None:
     with serving(extract_painted(kind, tmp_path)) as url:
         page = open_page(url + "#/videos/a.mp4")
-        if kind == "preview" or "crop" in kind:
+        if kind == "preview":
             page.get_by_text("This is a transcoded preview").wait_for()
         for seconds, width, height in [(1.5, 1280, 800), (0.5, 600, 900)]:
             page.set_viewport_size({"width": width, "height": height})
@@ -133,7 +138,7 @@ def test_player_draws_on_the_rectangle(kind: str, open_page: Any, tmp_path: Path
 @needs_chromium
 @pytest.mark.slow
 @pytest.mark.sweep
-@pytest.mark.parametrize("kind", ["rotated", "cropped"])
+@pytest.mark.parametrize("kind", ["rotated", "preview"])
 def test_exported_page_draws_while_playing(kind: str, open_page: Any, tmp_path: Path) -> None:
     page = open_page(export_viewer(extract_painted(kind, tmp_path), tmp_path / "page").as_uri() + "#/videos/a.mp4")
     seek(page, 0.5)

@@ -51,8 +51,7 @@ ROUNDING_MARGIN = 1e-6  # subtracted before `ceil`, so that 2.0000001 gives 2 in
 # embeddings would be drawn in vivid colors.
 MIN_COLOR_RANGE = 1e-4
 COLOR_MIDDLE, COLOR_SPAN = 136, 176  # channels from 48 to 224: black and white would look like gaps
-MAX_POOLED_STEPS = 4096  # embeddings per lane that are read to average steps with the same times
-MIN_POOLED_STEPS = 4  # per bin
+MAX_POOLED_STEPS = 4096  # steps with the same times are sampled, to read about this many per lane
 FLOW_STRIDE = 8  # in pixels; optical flow is smooth, so a subsample gives its mean magnitude
 
 
@@ -221,7 +220,7 @@ class LaneBuilder:
         if len(self._starts) == len(self._order):  # no steps share their times
             return to_vectors(self._features, key, steps)
         sizes = np.diff(self._firsts)[steps]
-        counts = sizes.clip(max=max(MIN_POOLED_STEPS, MAX_POOLED_STEPS // len(steps)))
+        counts = sizes.clip(max=math.ceil(MAX_POOLED_STEPS / len(steps)))
         offsets = np.cumsum(counts) - counts
         owners = np.repeat(np.arange(len(steps)), counts)  # for each embedding that is read, its position in `steps`
         ranks = (np.arange(len(owners)) - offsets[owners]) * sizes[owners] // counts[owners]  # evenly spaced

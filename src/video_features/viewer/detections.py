@@ -7,9 +7,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from ..analysis.search.folder_items import FeatureItem
-from ..analysis.search.hit_boxes import Placement
-from ..results.detections import BOX, KEYPOINTS
+from ..analysis.search.folder_items import BOX, KEYPOINTS, FeatureItem
+from ..analysis.search.hit_boxes import measure_frame
 
 # A response reaches this far from the playhead in each direction, by whichever limit comes first.
 NEAR_SECONDS, NEAR_STEPS = 10, 1000
@@ -22,18 +21,13 @@ class Detections:
 
     def __init__(self, item: FeatureItem) -> None:
         features = item.features
-        self._placement = Placement.measure(item.video.location, item.output.metadata)
+        self._origin, self._size = measure_frame(item.video.location, item.output.metadata)
         self._arrays = {key: features.read_float32(key) for key in item.detection_keys}
         self._texts = features.texts
         self._starts = starts = features.start_seconds
         self._sorted_starts = np.sort(starts)
         one_frame_later = starts + 1 / (item.video.fps or DEFAULT_FPS)  # a step without a duration would never be seen
         self._ends = np.where(features.end_seconds > starts, features.end_seconds, one_frame_later)
-
-    @property
-    def needs_preview(self) -> bool:
-        """Whether the original is unsuitable, because browsers differ in whether they apply a container's crop."""
-        return self._placement.has_container_crop
 
     def near(self, seconds: float) -> dict[str, Any]:
         """Return the detections of a short time range that contains `seconds`."""
@@ -51,7 +45,6 @@ class Detections:
         payload = {
             "start": start,
             "end": end,
-            "needs_preview": self.needs_preview,
             "steps": steps.tolist(),
             "starts": self._starts[steps].round(6).tolist(),
             "ends": self._ends[steps].round(6).tolist(),
@@ -64,5 +57,5 @@ class Detections:
         return payload
 
     def _to_json(self, points: npt.NDArray[np.float32]) -> Any:
-        fractions = self._placement.to_fractions(points).round(FRACTION_DECIMALS)
+        fractions = ((self._origin + points) / self._size).round(FRACTION_DECIMALS)
         return np.where(np.isfinite(fractions), fractions, np.array(None)).tolist()  # JSON has no NaN

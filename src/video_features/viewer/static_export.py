@@ -56,9 +56,6 @@ def export_viewer(
     media_type = get_browser_media_type(video.path) if video.path else None  # None unless browsers can play it
     video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"
     needs_fallback = video.path is not None and media_type is not None and not has_universal_codec(video.path)
-    detections = {item.id: api.detections(item.id) for item in video.features if item.detection_keys}
-    if any(payload.get("needs_preview") for payload in detections.values()):
-        needs_fallback = media_type is not None
     static_files = [path for path in sorted(STATIC.iterdir()) if path.is_file() and not is_system_file(path.name)]
     assets = [f"static/{path.name}" for path in static_files if path.name != PAGE_FILE]
     target = GuardedFolder(output, "view --output", WriteGuard(folder_inputs(folder), *segments), _is_exported)
@@ -68,11 +65,6 @@ def export_viewer(
 
     details = {**api.video(video.id), "location": escape_unprintable(video.name), "folder": ""}  # hide local paths
     responses = _collect_responses(api, video, details)
-    for id, payload in detections.items():
-        if "problem" in payload:  # its message has a local path
-            log.warning("The viewer is exported without detections: %s", payload["problem"])
-            payload["problem"] = "its detections are not included in this export"
-        responses[f"api/features/{id}/detections"] = payload
 
     for asset in assets:
         target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
@@ -106,6 +98,11 @@ def _collect_responses(api: ViewerApi, video: VideoItem, details: dict[str, Any]
     for item in video.features:
         if item.output.feature == SPEECH:
             responses[f"api/features/{item.id}/transcript"] = api.transcript(item.id)
+        if item.detection_keys:
+            responses[f"api/features/{item.id}/detections"] = detections = api.detections(item.id)
+            if "problem" in detections:
+                log.warning("The viewer is exported without detections: %s", detections["problem"])
+                detections["problem"] = "its detections are not included in this export"  # hide local paths
         # This fails for features without embeddings, for which the viewer has no similarity button.
         with log_and_ignore(VideoFeaturesError, log, "Exporting without a similarity matrix"):
             responses[f"api/features/{item.id}/similarity"] = api.similarity(item.id)

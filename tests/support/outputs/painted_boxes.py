@@ -27,8 +27,7 @@ KINDS: dict[str, tuple[str, int, dict[str, Any]]] = {
     "preview": ("4/3", 270, {}),
     "square_pixels": ("3/4", 90, {"square_pixels": True}),
     "region": ("1", 0, {"box": (60, 40, 520, 280)}),
-    "cropped": ("1", 90, {}),
-    "container_crop": ("1", 0, {"container_crop": True}),
+    "upside_down": ("1", 180, {}),
 }
 
 
@@ -64,7 +63,7 @@ class Painted(VideoModel):
         }
 
 
-def extract_painted(kind: str, folder: Path) -> Path:
+def extract_painted(kind: str, folder: Path, *, is_cropped: bool = False) -> Path:
     """Write a video of one of the `KINDS`, and return the output folder with its detections."""
     aspect, rotation, settings = KINDS[kind]
     upright, video = folder / "upright.mp4", folder / "a.mp4"
@@ -74,7 +73,7 @@ def extract_painted(kind: str, folder: Path) -> Path:
         ffmpeg(f"-display_rotation {rotation} -i", upright, "-c copy", video)
     else:  # before FFmpeg 6
         ffmpeg("-i", upright, f"-c copy -metadata:s:v rotate={rotation}", video)
-    if "crop" in kind:  # keeps 560 × 300 pixels, from (60, 20)
+    if is_cropped:  # keeps 560 × 300 pixels, from (60, 20)
         video.write_bytes(with_clean_aperture(video.read_bytes(), 560, 1, 300, 1, 20, 1, -10, 1))
     (outcome,) = vf.extract(video, Painted, output=folder / "out", device="cpu", **settings)
     assert outcome.status == "done", outcome.reason

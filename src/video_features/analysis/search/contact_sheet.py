@@ -17,7 +17,7 @@ from ...messages import Hint
 from ...outputs.segments import SegmentRow
 from ...storage.paths.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
-from .hit_boxes import HitBoxes
+from .hit_boxes import HitBoxes, SavedBox, identify_hit
 from .queries import MATCH_PROBABILITY
 
 log = logging.getLogger(__name__)
@@ -56,7 +56,7 @@ def write_contact_sheet(
         top += HEADING_HEIGHT
         for index, hit in enumerate(rows):
             row, column = divmod(index, columns)
-            _draw_hit(sheet, hit, boxes, MARGIN + column * CELL_WIDTH, top + row * CELL_HEIGHT)
+            _draw_hit(sheet, hit, boxes.get(identify_hit(hit)), MARGIN + column * CELL_WIDTH, top + row * CELL_HEIGHT)
         top += count * CELL_HEIGHT
     with guard.write(location) as path:
         sheet.save(path, _get_image_format(location), quality=90)
@@ -68,13 +68,14 @@ def _format_heading(query: str, rows: Sequence[SegmentRow]) -> str:
     return f"{query}: no confident match" if rows[0].columns.get("probability", 1) < MATCH_PROBABILITY else query
 
 
-def _draw_hit(sheet: Image.Image, hit: SegmentRow, boxes: HitBoxes, left: int, top: int) -> None:
+def _draw_hit(sheet: Image.Image, hit: SegmentRow, box: SavedBox | None, left: int, top: int) -> None:
     from ...media.seeking.range_readers import read_frame_at  # most searches need no PyAV
 
     size = FRAME_WIDTH, FRAME_HEIGHT
     try:
         frame = ImageOps.contain(Image.fromarray(read_frame_at(hit.path, hit.best_seconds)), size)
-        boxes.draw(hit, frame)
+        if box is not None:
+            box.draw(frame, hit.path)
         sheet.paste(ImageOps.pad(frame, size, color="black"), (left, top))
     except MediaError as error:
         is_audio = isinstance(error, NotApplicableError)

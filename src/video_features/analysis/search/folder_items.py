@@ -20,7 +20,6 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo, drop_copies
 from ...results import Features
-from ...results.detections import list_detection_keys
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title, name_model
 from ...results.time_ranges import starts_with_frame
@@ -30,6 +29,8 @@ from ...storage.paths.locations import is_remote
 from ..classification.layer_keys import get_array_key, list_layers, select_array
 
 log = logging.getLogger(__name__)
+
+BOX, KEYPOINTS = "box", "keypoints"
 
 
 @dataclass(frozen=True)
@@ -126,8 +127,13 @@ class FeatureItem:
 
     @property
     def detection_keys(self) -> list[str]:
-        """The keys of the boxes and keypoints that can be drawn."""
-        return list_detection_keys(self.metadata.shapes) if self.metadata else []
+        """The keys of the arrays that are drawn: `box` (N, 4) and `keypoints` (N, K, 2), in pixels."""
+        shapes = self.metadata.shapes if self.metadata else {}
+        is_drawn = {
+            BOX: tuple(shapes.get(BOX, ())[1:]) == (4,),
+            KEYPOINTS: tuple(shapes.get(KEYPOINTS, ())[2:]) == (2,),
+        }
+        return [key for key in is_drawn if is_drawn[key]]
 
     @cached_property
     def features(self) -> Features:

@@ -23,7 +23,7 @@ from ..._utils.text_tables import (
 )
 from ...errors import VideoFeaturesError, escape_unprintable
 from ...outputs.segments import SegmentRow, SegmentTable, format_path
-from .hit_boxes import HitBoxes
+from .hit_boxes import HitBoxes, SavedBox, identify_hit
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ else:
 class HitTable(SegmentTable[Hit]):
     """Search hits, which print as in `video-features search`."""
 
-    _boxes = HitBoxes()  # `search` replaces this empty default
+    _boxes: HitBoxes = {}  # noqa: RUF012 (`search` replaces it)
 
     def __repr__(self) -> str:
         return f"\n{self._describe_gap()}\n".join(map(format_hits, self._list_displayed_parts()))
@@ -81,19 +81,20 @@ def _format_html(hits: HitTable) -> str:
     for query, group in _group_by_query(hits):
         first_hits = group[: min(THUMBNAILS_PER_QUERY, thumbnails_left)]
         thumbnails_left -= len(first_hits)
-        figures = "".join(_format_figure(hit, hits._boxes) for hit in first_hits)
+        figures = "".join(_format_figure(hit, hits._boxes.get(identify_hit(hit))) for hit in first_hits)
         sections.append(f"<p><b>{escape_html(query)}</b></p><div>{figures}</div>{format_html_table(*_tabulate(group))}")
     return "".join(sections) or NO_HITS
 
 
-def _format_figure(hit: Hit, boxes: HitBoxes) -> str:
+def _format_figure(hit: Hit, box: SavedBox | None) -> str:
     """Return the best frame with a caption, as HTML. Returns "" for an audio file or an unreadable video."""
     from ...media.seeking.range_readers import read_frame_at  # most searches need no PyAV
 
     with log_and_ignore(VideoFeaturesError, log, "A hit has no thumbnail"):
         image = Image.fromarray(read_frame_at(hit.path, hit.best_seconds))
         image.thumbnail(THUMBNAIL_SIZE)
-        boxes.draw(hit, image)
+        if box is not None:
+            box.draw(image, hit.path)
         file = io.BytesIO()
         image.save(file, "JPEG")
         caption = f"{hit.rank}. {PurePath(format_path(hit.path)).name} {_format_clock(hit.best_seconds)}"

@@ -172,7 +172,7 @@ def select_embeddings(
         _report_searched_array(usable_groups[0].first, is_default=items.key is None)
         return usable_groups[0]
     if not usable_groups:
-        raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries, model))
+        raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries))
     raise _build_ambiguity_error(items.index.root, usable_groups, model)
 
 
@@ -211,17 +211,13 @@ def _list_models(spaces: Sequence[SpaceItems]) -> list[str]:
     return name_models(dict.fromkeys(space.first.model for space in spaces))
 
 
-def _explain_unsupported_queries(
-    root: Location, spaces: Sequence[SpaceItems], queries: Sequence[Query], model: QueryModel | None
-) -> str:
+def _explain_unsupported_queries(root: Location, spaces: Sequence[SpaceItems], queries: Sequence[Query]) -> str:
     kinds = {TextQuery: "a text", ImageQuery: "an image"}
     needs = " and ".join(name for kind, name in kinds.items() if kind in map(type, queries))
     models = ", ".join(_list_models(spaces))
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
-    hints = []
-    for saved in (space.first for space in spaces):
-        if model is None and saved.output.feature not in names() and not _is_found_only_by_words(saved, model):
-            hints.append(_suggest_model_file(saved))
+    with_vectors = [space.first for space in spaces if not _is_found_only_by_words(space.first, None)]
+    hints = [_suggest_model_file(saved) for saved in with_vectors if saved.output.feature not in names()]
     if TextQuery in map(type, queries) and any(space.first.output.has_texts for space in spaces):
         hints.append(SAID_HINT)
     cause = f"{display_location(root)}: none of its models ({models}) can embed {needs}"

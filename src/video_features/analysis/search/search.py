@@ -28,8 +28,8 @@ from ...storage.paths.locations import Location, display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
-from .folder_items import FeatureItem, FolderItems, SpaceItems, get_index_key
-from .hit_boxes import HitBoxes
+from .folder_items import BOX, FeatureItem, FolderItems, SpaceItems, get_index_key
+from .hit_boxes import HitBoxes, SavedBox, identify_hit
 from .hit_table import Hit, HitTable
 from .indexed_output import CLASSES_CHUNK, ListedOutput
 from .queries import (
@@ -169,7 +169,7 @@ def search(
     selector, query_model = open_query_model(feature, folder)
     items = FolderItems(load_index(folder), is_lazy=True, key=key)
     options = _Options(
-        top, selector, query_model, lowest, min_probability, per == "video", merge, pad_seconds, progress, HitBoxes()
+        top, selector, query_model, lowest, min_probability, per == "video", merge, pad_seconds, progress, boxes={}
     )
     hits_by_query = _search_folder(items, all_queries, options)
     _warn_about_unmatched(all_queries, hits_by_query)
@@ -215,13 +215,10 @@ def _build_table(queries: Sequence[Query], hits_by_query: dict[Query, list[Hit]]
     rows = []
     for query in queries:
         for hit in hits_by_query[query]:
-            names = list(hit.columns)
-            if isinstance(query, SpokenQuery):
-                names.remove("step")  # it follows the columns of all other hits
-            own_columns |= dict.fromkeys(names)
+            own_columns |= dict.fromkeys(["sentence"] if isinstance(query, SpokenQuery) else hit.columns)
             rows.append(replace(hit, columns={**hit.columns, **query.columns}, written_as=query.written_as))
-    if any(isinstance(query, SpokenQuery) and hits_by_query[query] for query in queries):
-        own_columns.setdefault("step")
+    if "sentence" in own_columns:
+        own_columns.setdefault("step")  # after the columns of all other hits
     return HitTable(rows, chain(own_columns, *(query.columns for query in queries)))
 
 
@@ -411,6 +408,6 @@ def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **extra_
     best = round(hit.best_seconds, 6)
     columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **extra_columns}
     row = Hit(hit.video.location, round(start, 6), round(end, 6), columns)
-    if hit.source is not None and hit.step is not None:
-        options.boxes.add(row, hit.source, hit.step)
+    if hit.source is not None and hit.step is not None and BOX in hit.source.detection_keys:
+        options.boxes[identify_hit(row)] = SavedBox.read(hit.source, hit.step)
     return row

@@ -1,7 +1,6 @@
 "use strict";
 
 const TIME_MARGIN = 0.0001; // seconds; after a seek, the player may report a slightly earlier time
-const DETECTION_HUES = [160, 310, 200, 15]; // one per feature; amber is for the chosen box
 const KEYPOINT_RADIUS = 3; // pixels
 let areDetectionsShown = true; // in all videos
 
@@ -70,24 +69,23 @@ class DetectionOverlay {
   note = h("span", { class: "failure" });
   control = h("div", { class: "tools", hidden: true }, h("label", {}, this.checkbox, "Detections"), this.note);
 
-  /** `chosen` is the box to highlight at first, as {title, step}. `onchange` is called when `selected` changes. */
-  constructor(player, chosen, { onclick, onchange, onneedspreview }) {
-    Object.assign(this, { player, chosen, onclick, onchange, onneedspreview });
+  /** `chosen` is the box to highlight at first, as {title, step}. `onclick` precedes a click's choice, and `onchange` follows a change of `selected`. */
+  constructor(player, chosen, onclick, onchange) {
+    Object.assign(this, { player, chosen, onclick, onchange });
     new ResizeObserver(() => this.place()).observe(player);
     for (const name of ["resize", "emptied"]) player.addEventListener(name, () => this.place());
     player.addEventListener("click", (event) => this.click(event));
     player.addEventListener("pointermove", (event) => player.classList.toggle("on-box", Boolean(this.boxAt(event))));
   }
 
-  setFeatures(features) {
-    this.sources = features.filter((feature) => feature.has_detections).map((feature) => new DetectionSource(feature, (source) => this.onload(source)));
+  setVideo({ features, playing }) {
+    this.sources = features.filter((feature) => playing && feature.has_detections).map((feature) => new DetectionSource(feature, (source) => this.onload(source)));
     this.control.hidden = !this.sources.length;
     this.show(this.seconds);
   }
 
   onload({ feature, loaded }) {
     if (loaded?.problem) this.note.textContent = `${feature.title} is not drawn: ${loaded.problem}`;
-    if (loaded?.needs_preview) this.onneedspreview();
     this.show(this.seconds);
   }
 
@@ -119,15 +117,12 @@ class DetectionOverlay {
   }
 
   draw(detection) {
-    const { feature, text, box, points } = detection;
+    const { text, box, points } = detection;
     const area = box ?? (points.length > 0 && boundingBox(points));
-    const group = svg("g", { class: detection === this.selected ? "chosen" : "" },
+    return svg("g", { class: detection === this.selected ? "chosen" : "" },
       box && svg("rect", { x: share(box.x), y: share(box.y), width: share(box.width), height: share(box.height) }),
       points.map(([x, y]) => svg("circle", { cx: share(x), cy: share(y), r: KEYPOINT_RADIUS })),
       Boolean(text && area) && drawLabel(text, area));
-    const position = this.sources.findIndex((source) => source.feature === feature);
-    group.style.setProperty("--hue", DETECTION_HUES[position % DETECTION_HUES.length]);
-    return group;
   }
 
   /** The smallest searchable box under the pointer, since a large box may enclose others. */
