@@ -82,3 +82,6 @@ def test_table_warns_about_another_feature_only_if_rows_depend_on_it(objects, tm
     assert_warnings(get_warnings(caplog))
     assert len(vf.table(tmp_path, feature="slides", per="step", where="size > 0")) == 1
     assert_warnings(get_warnings(caplog), "no mine for 1 of 2 videos")
+    caplog.clear()
+    assert len(vf.table(tmp_path, feature="mine", per="step")) == 5
+    assert_warnings(get_warnings(caplog), "they get no rows")

@@ -79,6 +79,7 @@ class SavedRun:
             raise OutputError(f"{self.name}: no saved features; if these are videos, {advice}")
         self.reported_labels = set(self.find_labels(feature))
         self._where = where or ""
+        self._checked_labels: set[str] = set()
 
     @property
     def name(self) -> str:
@@ -112,8 +113,10 @@ class SavedRun:
             self.warn_if_incomplete(label, consequence)
 
     def warn_if_incomplete(self, label: str, consequence: str) -> None:
-        self.reported_labels.add(label)
+        """Warn, once per label, if some videos lack its feature."""
         missing = len(self.index.videos) - len(self.by_label[label])
-        if missing:
+        if missing and label not in self._checked_labels:
             videos = pluralize(len(self.index.videos), "video")
             log.warning("no %s for %d of %s: %s", name_model(label), missing, videos, consequence)
+        self._checked_labels.add(label)
+        self.reported_labels.add(label)

@@ -104,22 +104,16 @@ class TableBuilder:
     def _choose_groups(
         self, texts: Sequence[str], feature: str | None, pairs_file: str | None, query_model: QueryModel | None
     ) -> Iterator[ColumnGroup]:
-        """Yield a group of columns for each kind of saved feature. Warns if some videos lack the feature.
-
-        The feature that defines the rows (`_rows_label`) is already reported by `_choose_rows_label`, so the quality
-        and transcript columns do not warn about it again.
-        """
+        """Yield a group of columns for each kind of saved feature. Warns if some videos lack the feature."""
         run = self._run
         yield SourceColumns()
         if QUALITY in run.by_label:
-            if self._rows_label != QUALITY:
-                run.warn_about_columns(QUALITY, MEASURE_UNITS, "their measures are empty")
+            run.warn_about_columns(QUALITY, MEASURE_UNITS, "their measures are empty")
             yield QualityColumns()
         yield from find_prediction_columns(run, feature)
         if labels := run.find_labels(SPEECH):
             label = run.choose_label(run.narrow_labels(labels, feature), "transcripts")
-            if self._rows_label != label:
-                run.warn_about_columns(label, ["transcript"], "their transcripts are empty")
+            run.warn_about_columns(label, ["transcript"], "their transcripts are empty")
             yield TranscriptColumn(label)
         if pairs_file is not None:
             yield DuplicateColumns(run.index, pairs_file)
