@@ -232,6 +232,9 @@ class FolderWatcher:
             self._next_scan = time.monotonic() + max(MIN_RESCAN_SECONDS, RESCAN_BACKOFF * (time.monotonic() - started))
             self._scanning.release()
 
+    def has_index(self, space: str) -> bool:
+        return space in self._indexes
+
     def get_index(self, space: str) -> SearchIndex:
         """Return the index of an embedding space. The first call starts building it."""
         with self._lock:

@@ -44,6 +44,7 @@ log = logging.getLogger(__name__)
 
 LANE_BINS = 2400  # about the width of a screen in pixels
 PLAYHEAD_STEPS = 50  # time steps on each side of the playhead whose exact values are sent
+MAX_EAGERLY_INDEXED_STEPS = 50_000  # indexing a larger output for its colors would slow down the video's page
 CACHED_DETECTIONS = 16  # outputs; a video has one per model and extracted time range
 MAX_SIMILARITY_SIZE = 300  # side of the self-similarity matrix
 
@@ -167,6 +168,8 @@ class ViewerApi:
         if not item.metadata:
             return {}
         palettes = self._palettes[item.space]
+        if item.num_steps > MAX_EAGERLY_INDEXED_STEPS and not self._watcher.has_index(item.space):
+            return palettes
         snapshot = self._watcher.get_index(item.space).snapshot
         if snapshot:
             palettes[item.searched_key] = snapshot.palette
