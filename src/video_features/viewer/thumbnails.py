@@ -11,7 +11,8 @@ import numpy.typing as npt
 from PIL import Image
 
 from .._utils.logs import log_and_ignore
-from ..analysis.search.folder_items import FeatureItem, VideoItem
+from ..analysis.search.folder_items import BOX, FeatureItem, VideoItem
+from ..analysis.search.hit_boxes import SavedBox
 from ..errors import (
     MediaError,
     NotApplicableError,
@@ -38,6 +39,16 @@ STRIP_FRAMES = 6
 def render_frame(video: VideoItem, seconds: float) -> bytes:
     """Return the frame displayed at a time, as JPEG. Raises MediaError if the video cannot be read."""
     return _to_jpeg(_resize(read_frame_at(video.location, seconds), FRAME_HEIGHT))
+
+
+def render_boxed_frame(item: FeatureItem, step: int, seconds: float) -> bytes:
+    """Like `render_frame`, with the box of one time step outlined."""
+    item.check_step(step)
+    if BOX not in item.detection_keys:
+        raise SettingsError(f"{item.title} has no boxes")
+    image = Image.fromarray(_resize(read_frame_at(item.video.location, seconds), FRAME_HEIGHT))
+    SavedBox.read(item, step).draw(image, item.video.location)
+    return _to_jpeg(np.asarray(image))
 
 
 def render_filmstrip(video: VideoItem) -> bytes:

@@ -11,7 +11,7 @@ from itertools import chain
 from pathlib import Path, PurePath
 
 from ..._utils.logs import log_and_ignore
-from ...errors import OutputError
+from ...errors import OutputError, SettingsError
 from ...media.sources.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...outputs.comparability import changes_embedding_space
@@ -29,6 +29,8 @@ from ...storage.paths.locations import is_remote
 from ..classification.layer_keys import get_array_key, list_layers, select_array
 
 log = logging.getLogger(__name__)
+
+BOX, KEYPOINTS = "box", "keypoints"
 
 
 @dataclass(frozen=True)
@@ -123,6 +125,16 @@ class FeatureItem:
         """Whether the model embeds single frames, as opposed to clips or audio."""
         return self.metadata is not None and self.is_visual and "stack_size" not in self.metadata.provenance.settings
 
+    @property
+    def detection_keys(self) -> list[str]:
+        """The keys of the arrays that are drawn: `box` (N, 4) and `keypoints` (N, K, 2), in pixels."""
+        shapes = self.metadata.shapes if self.metadata else {}
+        is_drawn = {
+            BOX: tuple(shapes.get(BOX, ())[1:]) == (4,),
+            KEYPOINTS: tuple(shapes.get(KEYPOINTS, ())[2:]) == (2,),
+        }
+        return [key for key in is_drawn if is_drawn[key]]
+
     @cached_property
     def features(self) -> Features:
         """The loaded features. Raises OutputError if the files are damaged or missing."""
@@ -131,6 +143,10 @@ class FeatureItem:
     @property
     def searched_key(self) -> str:
         return self.array_key or next(iter(self.output.metadata.shapes))
+
+    def check_step(self, step: int) -> None:
+        if not 0 <= step < self.num_steps:
+            raise SettingsError(f"{self.title} has no time step {step}")
 
     def select_searched(self, features: Features) -> Features:
         """Return only the array or layer `array_key`, if it is set. Search reads the first array of the result."""

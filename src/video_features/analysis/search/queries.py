@@ -85,6 +85,7 @@ VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinter
 UNSUPPORTED_IMAGE_MESSAGE = "unsupported image format: choose a JPEG, PNG or WebP file"
 # The hint for an unusual query image. The decoder's own hints name options that only `extract` has.
 IMAGE_ADVICE = "convert the image to opaque 8-bit RGB first"
+SAID_HINT = Hint("use {said} to find words in the saved texts", said="WORDS")
 
 
 @dataclass(frozen=True)
@@ -162,6 +163,8 @@ def select_embeddings(
     if len(usable_groups) > 1 and model is None and TextQuery in map(type, queries):
         # An installed plug-in may have `embed_texts` for its own use, which must not make a search ambiguous.
         usable_groups = [group for group in usable_groups if not _uses_embed_texts(group.first)] or usable_groups
+    if TextQuery in map(type, queries):
+        usable_groups = [group for group in usable_groups if not _is_found_only_by_words(group.first, model)]
     if len(usable_groups) == 1:
         items.index.warn_about_other_settings([usable_groups[0].first.model])
         for warning in check_same_embedding_space(usable_groups[0].outputs, items.index.name):
@@ -171,6 +174,11 @@ def select_embeddings(
     if not usable_groups:
         raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries))
     raise _build_ambiguity_error(items.index.root, usable_groups, model)
+
+
+def _is_found_only_by_words(saved: FeatureItem, model: QueryModel | None) -> bool:
+    """Return whether an output has texts, but only single numbers in place of embeddings."""
+    return saved.output.has_texts and saved.dim == 1 and not supports_text_search(saved, model)
 
 
 def _keep_with_key(spaces: Sequence[SpaceItems], key: str) -> list[SpaceItems]:
@@ -208,7 +216,10 @@ def _explain_unsupported_queries(root: Location, spaces: Sequence[SpaceItems], q
     needs = " and ".join(name for kind, name in kinds.items() if kind in map(type, queries))
     models = ", ".join(_list_models(spaces))
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
-    hints = [_suggest_model_file(space.first) for space in spaces if space.first.output.feature not in names()]
+    with_vectors = [space.first for space in spaces if not _is_found_only_by_words(space.first, None)]
+    hints = [_suggest_model_file(saved) for saved in with_vectors if saved.output.feature not in names()]
+    if TextQuery in map(type, queries) and any(space.first.output.has_texts for space in spaces):
+        hints.append(SAID_HINT)
     cause = f"{display_location(root)}: none of its models ({models}) can embed {needs}"
     return to_message(cause, hints=[either(*hints, advice)])
 
@@ -295,7 +306,12 @@ def compute_query_vectors(
     vectors: dict[Query, Vectors] = {}
     texts = [query for query in queries if isinstance(query, TextQuery)]
     if texts:
-        vectors.update(zip(texts, embed_text_queries(saved, [query.label for query in texts], model), strict=True))
+        try:
+            vectors.update(zip(texts, embed_text_queries(saved, [query.label for query in texts], model), strict=True))
+        except SettingsError as error:
+            if not saved.output.has_texts:
+                raise
+            raise SettingsError(Message("{}", error, hints=[SAID_HINT])) from error
     for query in queries:
         try:
             if isinstance(query, ImageQuery):

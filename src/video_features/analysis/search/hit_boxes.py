@@ -1,0 +1,89 @@
+"""Locates saved boxes and keypoints in the displayed frame, and outlines a hit's box in its thumbnail."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+from functools import lru_cache
+
+import numpy as np
+import numpy.typing as npt
+from PIL import Image, ImageDraw
+
+from ...errors import MediaError
+from ...media import iter_samples, open_source
+from ...media.source import ReadOptions
+from ...outputs.provenance import OutputMetadata
+from ...outputs.segments import SegmentRow
+from ...storage.paths.locations import display_location
+from .folder_items import BOX, FeatureItem
+
+log = logging.getLogger(__name__)
+
+Pair = npt.NDArray[np.float64]  # x and y
+BOX_COLOR = "#ffc400"
+HitBoxes = dict[tuple[object, ...], "SavedBox"]  # by `identify_hit`
+
+
+def identify_hit(hit: SegmentRow) -> tuple[object, ...]:
+    return hit.query, hit.rank, hit.path, hit.score
+
+
+def measure_frame(location: str, metadata: OutputMetadata) -> tuple[Pair, Pair]:
+    """Return the `origin` and `size` for which `(origin + point) / size` is a fraction of the displayed frame.
+
+    Fractions hold at any size and pixel aspect ratio. Raises MediaError if a player may display other content.
+    """
+    settings = metadata.provenance.settings
+    with open_source(location, fps=1) as source:
+        source.warnings.is_quiet = True  # the extraction has reported them
+        track = source.frame_track(ReadOptions(square_pixels=settings.get("square_pixels") is True))
+        if settings.get("video_stream") is not None and track.describe().stream != metadata.source.stream:
+            raise MediaError(f"{display_location(location)}: the model has read another video stream")
+        if _has_container_crop(track):
+            raise MediaError(
+                f"{display_location(location)}: the container declares a crop, which only some players apply"
+            )
+        height, width, _ = next(iter_samples(source, track)).rgb.shape
+    region = settings.get("box")
+    origin = region[:2] if isinstance(region, list | tuple) else (0, 0)
+    return np.array(origin, float), np.array([width, height], float)
+
+
+def _has_container_crop(track: object) -> bool:
+    from ...media.rendering.container_crop import choose_crop  # most searches need no PyAV
+    from ...media.video.video_track import VideoFileTrack
+
+    return isinstance(track, VideoFileTrack) and choose_crop(track.container, track.stream, apply=True) is not None
+
+
+@dataclass(frozen=True)
+class SavedBox:
+    """The box of one time step, as left, top, right and bottom, with the metadata of its output."""
+
+    edges: list[float]
+    metadata: OutputMetadata
+
+    @classmethod
+    def read(cls, saved: FeatureItem, step: int) -> SavedBox:
+        return cls(_read_boxes(saved)[step].tolist(), saved.output.metadata)
+
+    def draw(self, image: Image.Image, location: str) -> None:
+        """Outline the box in a displayed frame of any size. A box with NaN is skipped."""
+        if np.isnan(self.edges).any():
+            return
+        try:
+            origin, size = measure_frame(location, self.metadata)
+        except MediaError as error:
+            log.warning("a hit's box is not drawn: %s", error)
+            return
+        corners = (origin + np.reshape(self.edges, (2, 2))) / size * image.size
+        left, top, right, bottom = np.sort(corners, axis=0).round().ravel().tolist()
+        canvas = ImageDraw.Draw(image)
+        canvas.rectangle((left - 2, top - 2, right + 1, bottom + 1), outline="black", width=4)  # for bright frames
+        canvas.rectangle((left - 1, top - 1, right, bottom), outline=BOX_COLOR, width=2)
+
+
+@lru_cache(maxsize=1)  # successive hits are often in the same output
+def _read_boxes(saved: FeatureItem) -> npt.NDArray[np.float32]:
+    return saved.output.load().read_float32(BOX)
