@@ -50,7 +50,12 @@ def test_lanes_have_one_bin_per_time_whatever_the_order(objects):
     assert similarity[0, 1] == pytest.approx(1 / np.sqrt(3))  # of (1, 1, 1) and (0, 1, 0)
 
 
-def test_hits_by_label_have_their_step(objects, tmp_path):
+def test_hits_in_texts_without_boxes_keep_their_columns(objects, tmp_path):
+    assert vf.search(tmp_path, said="dog").columns[-2:] == ("best_seconds", "sentence")
+
+
+def test_hits_by_label_have_their_step(tmp_path):
+    extract_results([{**OBJECTS, "box": np.zeros((5, 4))}], tmp_path)
     hits = vf.search(tmp_path, said=["dog", "person"])
     assert [hit.step for hit in hits] == [2, 1, 3]  # the two people of one frame are one hit
     assert hits.columns[-2:] == ("sentence", "step")

@@ -86,7 +86,7 @@ def test_all_matches_are_listed_and_new_transcripts_are_seen(tmp_path: Path) -> 
     assert len(search(tmp_path, said="yes")) == 30 and not search(tmp_path, said="no")
     write_transcript(tmp_path, tmp_path / "a.mp4", ["No\x1b[2J"])
     printed = CliRunner().invoke(cli, ["search", str(tmp_path), "--said", "no"], color=True).stdout
-    assert printed.split()[-2] == "No\\x1b[2J"
+    assert printed.rstrip().endswith("No\\x1b[2J")
     with pytest.raises(SettingsError, match="expected a word"):
         search(tmp_path, said="?!")
 

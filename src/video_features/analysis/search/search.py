@@ -142,10 +142,10 @@ def search(
     Returns:
         The hits of each query, best first. Hits of `said` are ordered by video and time instead. Besides `path`,
         `start_seconds` and `end_seconds`, each hit has `query`, `rank`, `score` and `best_seconds`, the time of its
-        best frame. A text's hits have a `probability` if the model is calibrated. Hits of `said` have a `sentence`
-        and the index of their first time `step`. Their score is the mean probability of spoken words, or 1 for other
-        texts. If you pass a `VideoModel` as `feature`, its hits have the index of their best time `step`, and that
-        step's `text` if texts were saved.
+        best frame. A text's hits have a `probability` if the model is calibrated. Hits of `said` have a `sentence`,
+        and their score is the mean probability of spoken words, or 1 for other texts. If you pass a `VideoModel` as
+        `feature`, its hits have the index of their best time `step`, and that step's `text` if texts were saved. Hits
+        of `said` then have their first `step`, as they always do in outputs with a `box` or `keypoints`.
 
     Raises:
         SettingsError: An argument is invalid, or no single feature fits the queries.
@@ -217,7 +217,7 @@ def _build_table(queries: Sequence[Query], hits_by_query: dict[Query, list[Hit]]
         for hit in hits_by_query[query]:
             own_columns |= dict.fromkeys(["sentence"] if isinstance(query, SpokenQuery) else hit.columns)
             rows.append(replace(hit, columns={**hit.columns, **query.columns}, written_as=query.written_as))
-    if "sentence" in own_columns:
+    if any("step" in row.columns for row in rows):
         own_columns.setdefault("step")  # after the columns of all other hits
     return HitTable(rows, chain(own_columns, *(query.columns for query in queries)))
 
@@ -279,10 +279,15 @@ def _search_transcripts(
     for query, pattern in zip(queries, patterns, strict=True):
         found = find_phrase_in_all(readable, pattern, cache)
         hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
-        rows = [
-            _to_row(query, rank, hit, options, sentence=hit.sentence, step=hit.step) for rank, hit in enumerate(hits, 1)
-        ]
-        yield query, rows
+        yield query, [_to_said_row(query, rank, hit, options) for rank, hit in enumerate(hits, 1)]
+
+
+def _to_said_row(query: Query, rank: int, hit: SearchHit, options: _Options) -> Hit:
+    """Add `step` where it leads to a detection, or the user has passed a model. Other hits keep their columns."""
+    has_detections = hit.source is not None and bool(hit.source.detection_keys)
+    if has_detections or options.query_model is not None:
+        return _to_row(query, rank, hit, options, sentence=hit.sentence, step=hit.step)
+    return _to_row(query, rank, hit, options, sentence=hit.sentence)
 
 
 def _search_embeddings(
