@@ -41,6 +41,14 @@ def test_align_fills_a_gap_with_all_objects_of_the_nearest_frame(objects):
     assert aligned["first"].tolist() == [3, 3]
 
 
+def test_steps_that_share_only_their_start_keep_their_order(tmp_path):
+    (outcome,) = extract_results(
+        [{"start_seconds": [0, 0, 2], "end_seconds": [2, 1, 5], "size": [10.0, 20, 30]}], tmp_path
+    )
+    (aligned,) = vf.align([outcome.features], step_seconds=0.5, method="nearest").values.values()
+    assert aligned[:4].tolist() == [20, 10, 10, 10]  # as in 0.7.0: of two equally near steps, the first
+
+
 def test_lanes_have_one_bin_per_time_whatever_the_order(objects):
     (lane,) = LaneBuilder(objects.select("embedding")).build(100)
     (shuffled,) = LaneBuilder(objects[[4, 2, 0, 3, 1]].select("embedding")).build(100)

@@ -23,7 +23,7 @@ from ..messages import Message
 from .features import Array, Features, Outcome
 from .lazy_arrays import LazyArrays
 from .selectors import matches_selector
-from .time_ranges import NANOSECONDS, Times, check_timestamps, find_simultaneous, has_uneven_steps, to_nanosecond_ranges
+from .time_ranges import NANOSECONDS, Times, check_timestamps, has_uneven_steps, to_nanosecond_ranges
 
 Method = Literal["mean", "nearest"]
 Missing = Literal["error", "drop", "nan", "nearest"]
@@ -200,7 +200,7 @@ class _Resampler:
         """Find the time steps of `features` that overlap each cell of the target grid. Times are in nanoseconds."""
         self._by_start = by_start
         starts, ends = to_nanosecond_ranges(features.start_seconds, features.end_seconds)
-        self._order = np.lexsort((ends, starts))
+        self._order = np.argsort(starts, kind="stable")
         self._starts, self._ends = starts[self._order], ends[self._order]
         self._tolerance = MILLISECOND if _are_rounded(self._starts) else EDGE_TOLERANCE
         self._cell_starts, self._cell_ends = cell_starts, cell_ends
@@ -240,7 +240,13 @@ class _Resampler:
 
     def _read_step(self, array: npt.NDArray[np.float32], step: int) -> npt.NDArray[np.float64]:
         """Return a step's embedding, or the mean of all steps that have its times."""
-        return array[self._order[find_simultaneous(self._starts, self._ends, step)]].mean(axis=0, dtype=np.float64)
+        return array[self._order[self._find_simultaneous(step)]].mean(axis=0, dtype=np.float64)
+
+    def _find_simultaneous(self, step: int) -> npt.NDArray[np.intp]:
+        """Return the steps with this step's start and end. Steps with the same start are not sorted by their ends."""
+        first = self._starts.searchsorted(self._starts[step])
+        stop = self._starts.searchsorted(self._starts[step], side="right")
+        return first + np.flatnonzero(self._ends[first:stop] == self._ends[step])
 
     def _find_nearest(self, steps: npt.NDArray[np.intp], start: float, end: float) -> int:
         """Among the steps that overlap a cell, return the step that is closest to the cell's center."""
@@ -256,7 +262,7 @@ class _Resampler:
         if len(inside):
             return inside
         latest = max(0, int(starts.searchsorted(start)) - 1)
-        return steps[find_simultaneous(self._starts[steps], self._ends[steps], latest)]
+        return self._find_simultaneous(steps[latest])
 
     def _find_neighbor(self, cell: int) -> int:
         """Return the step with the shortest gap to a cell that no step overlaps."""

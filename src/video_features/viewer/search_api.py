@@ -121,7 +121,12 @@ class SearchApi:
             islice(find_phrase_in_all(contents.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1)
         )
         problems = [render(error) for error in errors]
-        spans = [{**hit_payload(hit), "sentence": hit.sentence, "step": hit.step} for hit in hits[:MAX_HITS]]
+        spans = []
+        for hit in hits[:MAX_HITS]:
+            span = {**hit_payload(hit), "sentence": hit.sentence}
+            if hit.source is not None and hit.source.detection_keys:
+                span["step"] = hit.step
+            spans.append(span)
         return {
             "spans": spans,
             "has_more": len(hits) > MAX_HITS,

@@ -23,6 +23,7 @@ log = logging.getLogger(__name__)
 Pair = npt.NDArray[np.float64]  # x and y
 BOX_COLOR = "#ffc400"
 HitBoxes = dict[tuple[object, ...], "SavedBox"]  # by `identify_hit`
+BoxSteps = dict[tuple[object, ...], tuple[FeatureItem, int]]  # likewise, the output and the time step of each box
 
 
 def identify_hit(hit: SegmentRow) -> tuple[object, ...]:
@@ -46,7 +47,8 @@ def measure_frame(location: str, metadata: OutputMetadata) -> tuple[Pair, Pair]:
             )
         height, width, _ = next(iter_samples(source, track)).rgb.shape
     region = settings.get("box")
-    origin = region[:2] if isinstance(region, list | tuple) else (0, 0)
+    is_region = isinstance(region, list | tuple) and len(region) == 4  # a model's own setting may have this name
+    origin = region[:2] if region and is_region else (0, 0)
     return np.array(origin, float), np.array([width, height], float)
 
 
@@ -84,6 +86,12 @@ class SavedBox:
         canvas.rectangle((left - 1, top - 1, right, bottom), outline=BOX_COLOR, width=2)
 
 
-@lru_cache(maxsize=1)  # successive hits are often in the same output
+def read_hit_boxes(steps: BoxSteps) -> HitBoxes:
+    """Read the boxes output by output, because ranked hits alternate between outputs."""
+    by_output = sorted(steps.items(), key=lambda item: item[1][0].version)
+    return {hit: SavedBox.read(saved, step) for hit, (saved, step) in by_output}
+
+
+@lru_cache(maxsize=1)
 def _read_boxes(saved: FeatureItem) -> npt.NDArray[np.float32]:
     return saved.output.load().read_float32(BOX)

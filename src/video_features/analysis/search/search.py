@@ -29,7 +29,7 @@ from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
 from .folder_items import BOX, FeatureItem, FolderItems, SpaceItems, get_index_key
-from .hit_boxes import HitBoxes, SavedBox, identify_hit
+from .hit_boxes import BoxSteps, identify_hit, read_hit_boxes
 from .hit_table import Hit, HitTable
 from .indexed_output import CLASSES_CHUNK, ListedOutput
 from .queries import (
@@ -76,7 +76,7 @@ class _Options:
     merge: bool
     pad_seconds: float
     progress: bool
-    boxes: HitBoxes  # filled with the box of each hit
+    boxes: BoxSteps  # filled with the box of each hit
 
 
 @legacy_keywords({"output_path": "folder", "save_to": "output"})
@@ -174,12 +174,12 @@ def search(
     hits_by_query = _search_folder(items, all_queries, options)
     _warn_about_unmatched(all_queries, hits_by_query)
     table = _build_table(all_queries, hits_by_query)
-    table._boxes = options.boxes
+    table._boxes = read_hit_boxes(options.boxes)
     if output is not None:
         save_segments(table, output, table.columns, guard)
     if contact_sheet is not None:
         labeled_hits = [(query.label, hits_by_query[query]) for query in all_queries]
-        write_contact_sheet(labeled_hits, contact_sheet, guard, options.boxes)
+        write_contact_sheet(labeled_hits, contact_sheet, guard, table._boxes)
     return protect_inputs(table, guard)
 
 
@@ -414,5 +414,5 @@ def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **extra_
     columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **extra_columns}
     row = Hit(hit.video.location, round(start, 6), round(end, 6), columns)
     if hit.source is not None and hit.step is not None and BOX in hit.source.detection_keys:
-        options.boxes[identify_hit(row)] = SavedBox.read(hit.source, hit.step)
+        options.boxes[identify_hit(row)] = hit.source, hit.step
     return row
