@@ -46,7 +46,7 @@ def test_timestamps_follow_convolution_strides(tmp_path: Path) -> None:
     folder = save_random(
         tmp_path / "adapter", transformers.Wav2Vec2Model(adapter), transformers.Wav2Vec2FeatureExtractor()
     )
-    with pytest.raises(SettingsError, match="this model has an adapter"):
+    with pytest.raises(SettingsError, match="ends with a length adapter"):
         load("hf_audio", model=str(folder), device="cpu")
 
 

@@ -166,7 +166,7 @@ def test_predictions_match_library(checkpoint: Callable[[str], Path], frames: np
             lambda state: state.pop("videomae.encoder.layer.0.attention.attention.query.weight"),
             "missing: .*query.weight",
         ),
-        (lambda state: state.update(extra=torch.ones(2)), "unexpected: extra"),
+        (lambda state: state.update({"videomae.extra": torch.ones(2)}), "unexpected: .*extra"),
         (
             lambda state: state.update({"videomae.embeddings.patch_embeddings.projection.bias": torch.ones(7)}),
             "wrong shape: .*projection.bias",

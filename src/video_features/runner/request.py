@@ -404,11 +404,13 @@ def _report_partial_use(
     """
     left_out = [feature for feature in _list_features_with(name, classes) if feature not in owners]
     unset = [feature for feature in left_out if name not in values[feature]]
-    if str(value).lower() != "true":  # such a value cannot turn on a flag that has the name of a model's own setting
+    is_true = value is True or (isinstance(value, str) and value.lower() == "true")
+    if not is_true:  # such a value cannot turn on a flag that has the name of a model's own setting
         unset = [feature for feature in unset if getattr(classes[feature], name, None) is not False]
     for feature in unset.copy():  # nor can a model's own value be given to a shared setting with other choices
         choices = list_choices(classes[feature], name)
-        if choices and str(value) not in choices and not any(is_shared(classes[owner], name) for owner in owners):
+        is_choice = isinstance(value, str) and value in choices
+        if choices and not is_choice and not any(is_shared(classes[owner], name) for owner in owners):
             unset.remove(feature)
     # Frame rate settings need no warning: they skip a feature only if the user gave that feature its own rate.
     if unset and name not in RATE_SETTINGS:
