@@ -6,6 +6,7 @@ import os
 import random
 import signal
 import sys
+import threading
 from pathlib import Path
 
 import pytest
@@ -88,8 +89,8 @@ def test_fork_server_that_dies_during_a_request_is_restarted(monkeypatch):
             return send(*arguments)
         killed.append(multiprocessing.forkserver._forkserver._forkserver_pid)
         os.kill(killed[0], signal.SIGSTOP)  # so that it cannot answer
-        send(*arguments)
-        return kill_and_wait(killed[0])
+        threading.Timer(0.1, kill_and_wait, killed).start()  # newer Pythons wait for an answer within `send`
+        return send(*arguments)
 
     monkeypatch.setattr(multiprocessing.reduction, "sendfds", send_and_kill)
     assert extract_two_videos() == ["done", "done"] and killed

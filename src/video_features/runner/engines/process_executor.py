@@ -564,7 +564,7 @@ def _start_process() -> _Child:
     while True:
         try:
             return _try_to_start_process()
-        except (ConnectionError, EOFError) as error:
+        except (ConnectionError, EOFError, RuntimeError) as error:  # the last since Python 3.14
             attempts += 1
             if attempts == MAX_STARTS:
                 raise _create_start_error(format_exception(error)) from error
