@@ -58,7 +58,7 @@ def _has_length(segment: Segment, duration: float) -> bool:
 
 
 def get_duration(source: MediaSource) -> float | None:
-    """Return the duration in seconds, without selecting a stream: as declared, unless the packets go on longer."""
+    """Return the declared duration in seconds, or the end of the packets if that is later. Selects no stream."""
     from ...media.containers.media_file import MediaFile  # imports the FFmpeg libraries
 
     end = source.container.checked_end_seconds if isinstance(source, MediaFile) else source.video.end_seconds

@@ -243,13 +243,13 @@ class FrameFormatter:
         """Return the part of the output that a frame of this size fills: all of it, unless the shape has changed."""
         if self._crops:
             return self.size
-        stretch = Fraction(width, height) / Fraction(*self.source_size)  # above 1 if wider than the first frame
-        if abs(stretch - 1) <= MAX_SHAPE_ERROR:
+        aspect_change = Fraction(width, height) / Fraction(*self.source_size)  # above 1 if wider than at first
+        if abs(aspect_change - 1) <= MAX_SHAPE_ERROR:
             return self.size
         full_width, full_height = self.size
-        if stretch > 1:
-            return full_width, _round_to_even(full_height / stretch)
-        return _round_to_even(full_width * stretch), full_height
+        if aspect_change > 1:
+            return full_width, _round_to_even(full_height / aspect_change)
+        return _round_to_even(full_width * aspect_change), full_height
 
     def _choose_crop(self, width: int, height: int) -> str:
         """Return the options of FFmpeg's crop filter for the largest area that has the output's shape."""

@@ -347,9 +347,11 @@ class _Child(NamedTuple):
         self.channel.close()
         if self.process.is_alive():
             self.process.kill()
-        elif self.process.exitcode == ORPHAN_EXIT_CODE and sys.platform == "linux" and not wait([self.liveness], 0):
-            with suppress(ProcessLookupError):
-                os.kill(self.process.pid, signal.SIGKILL)
+        elif self.process.exitcode == ORPHAN_EXIT_CODE and sys.platform == "linux":
+            has_ended = wait([self.liveness], 0)
+            if not has_ended:
+                with suppress(ProcessLookupError):
+                    os.kill(self.process.pid, signal.SIGKILL)
         self.process.join()
         if self.process.exitcode == ORPHAN_EXIT_CODE:  # `join` has not waited
             wait([self.liveness], SHUTDOWN_SECONDS)
@@ -564,7 +566,7 @@ def _start_process() -> _Child:
     while True:
         try:
             return _try_to_start_process()
-        except (ConnectionError, EOFError, RuntimeError) as error:  # the last since Python 3.14
+        except (ConnectionError, EOFError, RuntimeError) as error:  # RuntimeError since Python 3.14
             attempts += 1
             if attempts == MAX_STARTS:
                 raise _create_start_error(format_exception(error)) from error
