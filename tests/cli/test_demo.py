@@ -78,12 +78,12 @@ def test_without_clip_the_demo_says_why_and_searches_by_example(joined, tmp_path
     assert (shaded[0], shaded[-1]) == pytest.approx((0.5, 1.0), abs=0.01)
 
 
-def test_first_demo_converts_nothing_although_another_model_is_converted(tmp_path, monkeypatch):
+def test_first_demo_converts_nothing_although_another_model_is_converted(joined, tmp_path, monkeypatch):
     monkeypatch.setenv("TORCH_HOME", str(tmp_path))
     (tmp_path / "hub/video_features/openvino/another_model").mkdir(parents=True)
-    monkeypatch.setattr(demo_runner, "extract", lambda *arguments, **settings: settings)
-    _, settings = demo_runner._prepare_extraction([], tmp_path / "out")
-    assert settings["runtime"] == "torch"
+    demo, run = demo_runner._prepare_extraction([joined], tmp_path / "out")
+    assert demo.extractor.settings.runtime == "torch"
+    assert run.run(progress=False).done == 1
 
 
 @pytest.mark.slow
@@ -171,6 +171,7 @@ def test_clip_finds_each_sentence(tmp_path):
     assert_within(hits['"a taxi sign on the roof of a car"'], "bikes.mp4", 1.2, 3.04)
     assert_within(hits['"a bicycle leaning against a wall"'], "bikes.mp4", 7.48, 9.68)
     assert_within(hits['"a cartoon rabbit in a meadow"'], "bigbuckbunny.mp4", 0, 5.28)
+    assert not list((tmp_path / "empty").rglob("*.xml"))  # the first demo converts neither encoder to OpenVINO
     assert "leaked" not in done.stderr  # nanobind's report, if objects of Triton are not collected at exit
 
 

@@ -6,13 +6,14 @@ import logging
 import shutil
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 
 from ..._utils.text_tables import format_full_table
-from ...api import extract
+from ...api import extract, load
 from ...errors import WeightsError, missing_extra_message
 from ...messages import Message, shell_quote
 from ...runner.lazy_run import Run
@@ -72,12 +73,14 @@ def _prepare_extraction(videos: Sequence[Path], output: Path) -> tuple[DemoSearc
 
     Returns the demo's queries for the chosen model, and the run, which has not started yet.
     """
-    # The first demo skips the conversion to OpenVINO, which takes longer than it saves on these few frames.
-    runtime = "auto" if _has_demo_run() else "torch"
-    settings: dict[str, Any] = {"fps": FPS, "batch_size": BATCH_SIZE, "runtime": runtime}
+    settings: dict[str, Any] = {"fps": FPS, "batch_size": BATCH_SIZE}
 
     def prepare(demo: DemoSearch) -> tuple[DemoSearch, Run]:
-        return demo, extract(videos, demo.feature, model=demo.model, output=output, **settings)
+        if _has_demo_run():
+            return demo, extract(videos, demo.feature, model=demo.model, output=output, **settings)
+        # The first demo skips the conversion to OpenVINO, which takes longer than it saves on a few frames and queries.
+        extractor = load(demo.feature, model=demo.model, runtime="torch", **settings)
+        return replace(demo, extractor=extractor), extract(videos, extractor, output=output)
 
     try:
         return prepare(TEXT_SEARCH)

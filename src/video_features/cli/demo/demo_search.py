@@ -6,9 +6,13 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ...analysis.search.hit_table import Hit
 from ...analysis.search.search import search
+
+if TYPE_CHECKING:
+    from ...extraction import Extractor
 
 
 @dataclass(frozen=True)
@@ -18,6 +22,7 @@ class DemoSearch:
     Attributes:
         title: The model's display name in the demo's output.
         queries: Text queries if `is_by_text`. Otherwise, example frames as VIDEO@SECONDS, such as `a.mp4@2.5`.
+        extractor: The loaded model that embeds the queries. By default, `search` loads the model.
     """
 
     title: str
@@ -25,6 +30,7 @@ class DemoSearch:
     model: str
     queries: tuple[str, ...]
     is_by_text: bool
+    extractor: Extractor | None = None
 
     def describe_query(self, query: str) -> str:
         if self.is_by_text:
@@ -79,7 +85,7 @@ def run_query(demo: DemoSearch, query: str, folder: Path, videos: Sequence[Path]
 
     def find_all(*, merge: bool) -> list[tuple[Path, Hit]]:
         """Return each hit with its video, best first."""
-        hits = search(folder, text, like=example, feature=demo.model, top=sys.maxsize, merge=merge)
+        hits = search(folder, text, like=example, feature=demo.extractor or demo.model, top=sys.maxsize, merge=merge)
         paths = [Path(hit.path).resolve() for hit in hits]
         return [(by_path[path], hit) for path, hit in zip(paths, hits, strict=True) if path in by_path]
 
