@@ -17,14 +17,19 @@ from typing import Generic, Protocol, TypeVar
 
 from ...media import MediaSource
 from ...media.audio.shared_pass import SharedPasses
+from ...media.containers.media_file import MediaFile
 from ...results import Features
 from ...results.vectors import SEGMENTING_FEATURES, SHOTS
+from ...runtimes.memory_budget import get_memory_budget
 from ..segments.shot_follower import ShotFollower
 from .base import Pipeline
 from .feature_pipeline import FeaturePipeline, feed_pipelines
 
 # The key of the first pass. Later passes are keyed by the feature that supplies their segments, such as "shots".
 FIRST_PASS = ""
+# A video that must be decoded for its timestamps keeps its frames for the first pass, if they fit into both limits.
+MAX_KEPT_BYTES = 256 * 10**6  # 20 s of 640 × 480 at 25 fps
+MAX_KEPT_SHARE = 1 / 8  # of the memory limit
 
 
 class PlannedExtractor(Protocol):
@@ -98,6 +103,8 @@ class PassPlanner(Generic[ExtractorT]):
         on_progress: Callable[[str, float], object] = lambda key, seconds: None,
         audio_passes: SharedPasses | None = None,
     ) -> None:
+        if isinstance(source, MediaFile) and source.segment is None:  # a time range seeks instead
+            source.container.max_kept_bytes = min(MAX_KEPT_BYTES, int(MAX_KEPT_SHARE * get_memory_budget().limit))
         self._source = source
         self._create_pipeline = create_pipeline
         self._on_progress = on_progress

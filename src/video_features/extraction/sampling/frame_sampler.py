@@ -171,6 +171,8 @@ class FrameSampler(VisualSampler):
             video_start = sample.seconds if self._fallback is None else self._fallback.seconds
             self._fallback = sample.retimed(video_start, end)
         self._has_all_ticks = frame_ticks.stop >= self._ticks.stop
+        if not ticks and not self._early_ticks and end == sample.end_seconds:  # true for most frames at a low rate
+            return
         # Copy the grid for this frame, because the code below may move the origin for later frames.
         grid = ConstantRate(rate.fps, rate.origin)
         # With extraction_total, no tick may be lost in a timestamp gap, so shift the later ticks past the gap.

@@ -73,6 +73,7 @@ class Container:
         self.warnings = warnings or SourceWarnings(identity.location)
         self.live_faults = LiveFaults(self.warnings.add)
         self.source_fps = source_fps  # the user's frame rate, for a video stream that has no timestamps
+        self.max_kept_bytes = 0  # how much memory a scan may fill with decoded frames for the next pass
         self._file = file
         _avoid_logging_deadlock()
         self.handle = self._open(hwaccel)
@@ -296,6 +297,11 @@ def iter_packets(
                 end = packet.pts + (packet.duration or 0)
                 ends[packet.stream] = max(ends.get(packet.stream, end), end)
             yield packet
+
+
+def has_side_data(packet: Packet[Stream]) -> bool:
+    """Return whether a packet has any side data, which is rare. PyAV's check for one type is much slower."""
+    return bool(list(packet.iter_sidedata()))
 
 
 def _avoid_logging_deadlock() -> None:

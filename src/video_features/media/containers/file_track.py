@@ -19,7 +19,7 @@ from ...errors import MediaError
 from ..checks.encryption import EncryptionGuard
 from ..checks.truncation import can_prove_truncation, is_truncated
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, SourceWarnings, Track, TrackMetadata
-from .container import MP4, Container, get_same_stream, get_time_base, iter_packets
+from .container import MP4, Container, get_same_stream, get_time_base, has_side_data, iter_packets
 from .ffmpeg_calls import FFMPEG_ERRORS, decoding_error, ffmpeg_error_text
 
 if TYPE_CHECKING:
@@ -175,7 +175,7 @@ class FileTrack(Generic[S, StreamT_co]):
             self._last_packet = packet
             if packet.pts is not None and self._has_timestamps:
                 self._last_tick = max(self._last_tick, packet.pts + (packet.duration or 0))
-        may_be_encrypted = self.encryption_guard.spans or packet.has_sidedata("encryption_info")
+        may_be_encrypted = self.encryption_guard.spans or has_side_data(packet)
         if may_be_encrypted:
             yield from self._raise_if_encrypted(packet)
         if self.container.is_live and packet.is_corrupt and self.container.format in BROADCAST_FORMATS:

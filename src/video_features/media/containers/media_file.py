@@ -70,6 +70,8 @@ class MediaFile:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
+        for track in self._video_tracks.values():
+            track.kept_frames.clear()
         self.container.close()
 
     @property

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Hashable
 from dataclasses import replace
 from functools import wraps
-from typing import Generic, TypeVar
+from typing import Concatenate, Generic, ParamSpec, TypeVar
 
 from ..._utils.process import on_fork
 from ..source import SourceWarnings
@@ -15,6 +15,8 @@ from .file_track import AnyFileTrack
 
 T = TypeVar("T")
 AnyTrack = TypeVar("AnyTrack", bound=AnyFileTrack)
+P = ParamSpec("P")
+Scan = Callable[Concatenate[AnyTrack, P], T]
 
 MAX_TRACKS = 1024
 MAX_MINUTES = 60  # a longer track, or one of unknown length, counts for this much
@@ -79,23 +81,24 @@ def get_track_key(track: AnyFileTrack) -> Hashable:
     return identity, identity.inode, identity.changed_ns, track.stream.index, track.options, track.container.source_fps
 
 
-def cached_scan(*, max_hours: int) -> Callable[[Callable[[AnyTrack], T]], Callable[[AnyTrack], T]]:
+def cached_scan(*, max_hours: int) -> Callable[[Scan[AnyTrack, P, T]], Scan[AnyTrack, P, T]]:
     """Decorate a function that reads a track from its start. The function gets a reopened copy of the caller's track.
 
     Every caller gets the scan's warnings, also with a cached result. Exceptions are not cached.
+    The result must not depend on any further arguments.
     """
 
-    def decorate(scan: Callable[[AnyTrack], T]) -> Callable[[AnyTrack], T]:
+    def decorate(scan: Scan[AnyTrack, P, T]) -> Scan[AnyTrack, P, T]:
         cache = ScanCache[tuple[T, tuple[str, ...]]](max_hours)
 
         @wraps(scan)
-        def get_result(track: AnyTrack) -> T:
+        def get_result(track: AnyTrack, /, *args: P.args, **kwargs: P.kwargs) -> T:
             cached = cache.get(track)
             if cached is None:
                 warnings = SourceWarnings(track.container.location)
                 warnings.is_quiet = True
                 with track.reopen(warnings) as reopened:
-                    cached = scan(reopened), warnings.texts()
+                    cached = scan(reopened, *args, **kwargs), warnings.texts()
                 cache.put(track, cached)
             result, texts = cached
             for text in texts:

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 CUDA_FORMAT = "cuda"  # FFmpeg's pixel format for frames in GPU memory
 YUV420_FORMATS = ("yuv420p", "yuvj420p")
 Orientation = tuple[bool, tuple[int, ...]]  # whether to transpose a frame, and which axes to flip afterward
+MAX_SINGLE_THREAD_PIXELS = 640 * 480  # converting such a frame is quicker than handing it to threads
 SIDE_DATA_TYPES = 64  # an upper bound: FFmpeg 8 has 32 types
 PAIRWISE_FORMATS = ("yuv420p", "yuvj420p", "yuva420p", "yuv422p", "yuvj422p")  # see `_fill_odd_column`
 # The color matrices that FFmpeg's scaler cannot apply, by their ITU-T H.273 code.
@@ -198,8 +199,9 @@ def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str
 
     This matches OpenCV before version 4.13, which the reference tool uses. PyAV's default varies by version.
     """
+    threads = 1 if decoded.width * decoded.height <= MAX_SINGLE_THREAD_PIXELS else 0  # with 0, FFmpeg chooses
     converted = reformatter.reformat(
-        decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601
+        decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601, threads=threads
     )
     return _fill_odd_column(converted, decoded)
 

@@ -20,13 +20,13 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ..containers.container import MP4, get_time_base, iter_packets
+from ..containers.container import MP4, get_time_base, has_side_data, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_track
 from ..containers.scan_cache import cached_scan
 from ..parsers.h264 import NalParser
 from ..source import Frame
-from ..timeline.timestamps import MAX_GAP_SECONDS, FrameTimes
+from ..timeline.timestamps import MAX_GAP_SECONDS, FrameTimes, ticks_to_seconds
 from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
 
@@ -130,7 +130,7 @@ class _LazyFrameStarts(Sequence[Fraction]):
         if isinstance(index, slice):
             return [self[k] for k in range(*index.indices(len(self)))]
         ticks = self._ticks[self._packets.display_order[index]] - self._start_ticks
-        return Fraction(ticks * self._time_base.numerator, self._time_base.denominator)  # faster than a product
+        return ticks_to_seconds(ticks, self._time_base)
 
 
 def read_frame_times(track: VideoFileTrack) -> FrameTimes:
@@ -226,15 +226,16 @@ def _has_intact_ends(track: VideoFileTrack, packets: PacketIndex) -> bool:
 def decode_frame_times(track: VideoFileTrack, until: Fraction | None = None) -> ReadableFrames:
     """Find the frame times by decoding. Without `until`, this also checks the header, and corrects `track.fps`."""
     if until is None:
-        readable, track.fps = _decode_all_frame_times(track)
+        readable, track.fps = _decode_all_frame_times(track, original=track)
         return ReadableFrames(readable.times, copy.copy(readable.error))  # raising the cached error would change it
     with track.reopen() as reopened:
         return collect_frame_times(decode_track(reopened), until)
 
 
 @cached_scan(max_hours=4)  # an hour of video takes about 12 MB
-def _decode_all_frame_times(track: VideoFileTrack) -> tuple[ReadableFrames, Fraction]:
-    """Return the times of all frames, and the corrected frame rate."""
+def _decode_all_frame_times(track: VideoFileTrack, *, original: VideoFileTrack) -> tuple[ReadableFrames, Fraction]:
+    """Return the times of all frames, and the corrected frame rate. `track` is a reopened copy of `original`."""
+    original.keep_frames_from(track)
     times, error = collect_frame_times(decode_track(track), None)
     return ReadableFrames(times, copy.copy(error)), track.fps
 
@@ -322,9 +323,8 @@ class _IndexBuilder:
 
     def try_add(self, packet: Packet[Stream]) -> bool:
         """Add a packet, or return False if the packet shows that an index would be unreliable."""
-        # Side data is rare, and one check for any side data is much faster than a check for each type.
-        has_side_data = bool(list(packet.iter_sidedata()))
-        may_be_encrypted = has_side_data or self._encryption_guard.spans
+        has_any_side_data = has_side_data(packet)
+        may_be_encrypted = has_any_side_data or self._encryption_guard.spans
         if may_be_encrypted and self._encryption_guard.error_message(packet) is not None:
             return False
         size, pts = packet.size, packet.pts
@@ -335,7 +335,7 @@ class _IndexBuilder:
             return not is_repeat_packet(packet)
         if self._has_ended or pts is None or packet.is_corrupt:
             return False
-        if has_side_data and packet.has_sidedata("new_extradata"):  # the codec's parameters change
+        if has_any_side_data and packet.has_sidedata("new_extradata"):  # the codec's parameters change
             return False
         self._append(packet, pts, size)
         return True

@@ -27,8 +27,12 @@ def rate_for_total(total: int, fps: Fraction, frame_count: Fraction | int) -> Fr
 
 def round_half_away(value: Fraction) -> int:
     """Return the nearest integer, rounding halves away from zero (FFmpeg's AV_ROUND_NEAR_INF)."""
-    nearest = math.floor(abs(value) + Fraction(1, 2))
-    return nearest if value >= 0 else -nearest
+    return _round_quotient(*value.as_integer_ratio())
+
+
+def _round_quotient(numerator: int, denominator: int) -> int:
+    nearest = (2 * abs(numerator) + denominator) // (2 * denominator)
+    return nearest if numerator >= 0 else -nearest
 
 
 class ConstantRate:
@@ -73,7 +77,10 @@ class ConstantRate:
 
     def _to_tick(self, seconds: Fraction) -> int:
         """Return the first tick that a frame which starts at this time can fill."""
-        return round_half_away((seconds - self.origin) * self.fps)
+        if self.origin:
+            seconds -= self.origin
+        # This runs twice per frame, and integers multiply much faster than fractions.
+        return _round_quotient(seconds.numerator * self.fps.numerator, seconds.denominator * self.fps.denominator)
 
 
 class DisplayedRate(ConstantRate):

@@ -30,6 +30,10 @@ LONG_HOLD_RATIO = 10
 MAX_HOLD_SECONDS = Fraction(60)
 
 
+def ticks_to_seconds(ticks: int, time_base: Fraction) -> Fraction:
+    return Fraction(ticks * time_base.numerator, time_base.denominator)  # faster than a product
+
+
 class GapFinder:
     """Finds gaps, where frames are missing, among frames in display order.
 
@@ -176,10 +180,11 @@ class PresentationClock:
         else:
             if known is not None:
                 ticks = known
-            start = self._time_base * (ticks - self._start_ticks)
+            start = ticks_to_seconds(ticks - self._start_ticks, self._time_base)
             if self._correct is not None:
                 start = self._correct(start)
-            start += self._clock_offset  # compensates for previous clock resets
+            if self._clock_offset:  # compensates for previous clock resets
+                start += self._clock_offset
             if start < self._last:
                 start = self._repair_backward_step(start, expected)
         previous_duration = start - self._last

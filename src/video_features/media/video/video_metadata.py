@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from fractions import Fraction
 from functools import cached_property
 from itertools import islice, pairwise
@@ -21,7 +22,7 @@ from ..containers.file_track import FileTrack
 from ..file_kinds import IMAGE_SUFFIXES
 from ..parsers.edit_lists import read_edit_list_end
 from ..parsers.h264 import FieldCoding
-from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, TrackMetadata
+from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions, SourceWarnings, TrackMetadata
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import MAX_SECONDS
 from ..timeline.timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExtent
@@ -29,6 +30,7 @@ from ..timeline.timestamps import DEFAULT_FPS, FRAME_COUNT_TOLERANCE, VideoExten
 if TYPE_CHECKING:
     from av.stream import Stream
     from av.video.stream import VideoStream
+    from typing_extensions import Self
 
 log = logging.getLogger(__name__)
 
@@ -73,6 +75,14 @@ class VideoTrackMetadata(FileTrack[Frame, "VideoStream"]):
         else:
             self.fps = as_fraction(self.container.source_fps)
             self.time_scale = DEFAULT_FPS / self.fps
+
+    @contextmanager
+    def reopen(self, warnings: SourceWarnings | None = None) -> Iterator[Self]:
+        indexed_end = self._indexed_end
+        with super().reopen(warnings) as reopened:
+            if indexed_end is not None:  # finding the end again would open the file once more
+                reopened._indexed_end = indexed_end
+            yield reopened
 
     @property
     def packets_per_frame(self) -> Fraction:

@@ -23,8 +23,9 @@ from ..rendering.frame_converter import FrameConverter, frame_to_cpu
 from ..rendering.frame_filters import Deinterlacer
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions
 from ..timeline.live_clocks import LiveVideoClock
-from ..timeline.timestamps import MAX_GAP_SECONDS, PresentationClock
+from ..timeline.timestamps import MAX_GAP_SECONDS, PresentationClock, ticks_to_seconds
 from .decoding_times import MAX_DELAYED_FRAMES, DecodingTimes
+from .kept_frames import DecoderCall, RecordingDecoder, ReplayingDecoder, count_fitting_frames
 from .nvdec import create_gpu_decoder
 from .video_metadata import FORMATS_WITHOUT_DECLARED_END, VideoTrackMetadata
 
@@ -61,6 +62,7 @@ class VideoFileTrack(VideoTrackMetadata):
         self._repeated_until = Fraction(0)  # the end of the latest repeat packet, in seconds
         self._incomplete: set[int | None] = set()  # PTS of packets with missing data
         self._keyframe_pts: deque[int | None] = deque(maxlen=MAX_DELAYED_FRAMES)  # of the latest keyframe packets
+        self.kept_frames: deque[DecoderCall] = deque()  # see `keep_frames_from`
         _limit_decoder_threads(stream.codec_context)
 
     @property
@@ -77,9 +79,25 @@ class VideoFileTrack(VideoTrackMetadata):
     def decoder(self) -> Any:
         if self._converter.needs_alpha_decoder:
             return create_webm_alpha_decoder(self.container, self.stream)
+        if self.kept_frames:
+            return ReplayingDecoder(self.stream.codec_context, self.kept_frames)
         if self.options.gpu is None:
             return self.stream.codec_context
         return create_gpu_decoder(self.options.gpu, self.container, self.stream) or self.stream.codec_context
+
+    def keep_frames_from(self, reopened: VideoFileTrack) -> None:
+        """Keep the frames that an unread copy of this track is about to decode, if the video is small enough.
+
+        This track then replays the frames. The container's `max_kept_bytes` goes to the first track that uses it.
+        """
+        # The deinterlacer modifies its frames, and a GPU decoder has only a few buffers.
+        if self.options.deinterlace or self.options.gpu is not None or self._converter.needs_alpha_decoder:
+            return
+        max_frames = count_fitting_frames(self.stream, self.container.max_kept_bytes)
+        is_declared_longer = self.end_seconds is not None and self.frame_count() > max_frames
+        if max_frames and not is_declared_longer:
+            self.container.max_kept_bytes = 0
+            reopened.decoder = RecordingDecoder(reopened.decoder, self.kept_frames, max_frames)
 
     def _decode_packet(self, packet: Packet[Stream]) -> Iterable[VideoFrame]:
         """Decode a packet. Record its timestamps and flags, because the decoder may return its frame much later."""
@@ -129,7 +147,7 @@ class VideoFileTrack(VideoTrackMetadata):
 
     def _duration(self, ticks: int | None) -> Fraction:
         """Return a frame's duration in seconds: as declared, else from the frame rate."""
-        declared = (ticks or 0) * self._time_base
+        declared = ticks_to_seconds(ticks or 0, self._time_base)
         if self.fields is not None:  # the declared duration may cover only one of the frame's two fields
             return max(declared, 1 / self.fps)
         return declared or 1 / self.fps
