@@ -70,13 +70,16 @@ nav:
           - reference/runs.md
   - Project:
       - changelog.md
-      - reference/upgrading.md
       - security.md
       - contributing.md
       - architecture.md
       - benchmarks.md
       - tests.md
       - parity-tests.md
+
+# Only the changelog links to the notes of older releases.
+not_in_nav: |
+  /changelogs/
 
 theme:
   name: material

@@ -88,6 +88,7 @@ def test_the_sdist_contains_what_the_tests_need(dist: Path) -> None:
     with tarfile.open(path) as archive:
         names = {name.partition("/")[2] for name in archive.getnames()}
     needed = ("LICENSE", "README.md", "CONTRIBUTING.md", "main.py", "pyproject.toml", "tests/conftest.py")
+    assert "changelogs/0.1.0.md" in names  # the changelog links to it
     assert ".gitattributes" in names  # for a repository that is made from the sdist
     assert names.issuperset(needed) and any(name.startswith("tests/golden/") for name in names)
     assert not [name for name in names if name.startswith((".venv", "dist", "output", "shared"))]
@@ -99,7 +100,7 @@ def test_extras_are_documented_under_their_names(metadata: Message) -> None:
     for page in (ROOT / "docs" / "install.md", ROOT / "CONTRIBUTING.md"):
         section = page.read_text(encoding="utf-8").partition("## Extras")[2].partition("\n## ")[0]
         documented.update(re.findall(r"^\| `(\w+)` \|", section, flags=re.MULTILINE))
-    assert documented == extras
+    assert documented == extras - {"index"}  # empty, and kept for old install commands
     named = {
         extra
         for path in (ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("src/**/*.py"))

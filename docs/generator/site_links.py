@@ -16,6 +16,7 @@ OUTSIDE_PAGES = {
     "benchmarks/README.md": "benchmarks.md",
     "tests/PARITY.md": "parity-tests.md",
     "tests/README.md": "tests.md",
+    **{f"changelogs/{page.name}": f"changelogs/{page.name}" for page in sorted(ROOT.glob("changelogs/*.md"))},
 }
 RELATIVE_LINK = re.compile(r"\]\((?!\w+:)([^)#\s]+)")  # up to its anchor
 EXAMPLE_LINK = re.compile(r"^Source: \[(examples/\w+\.py)\]\(.*\)$", flags=re.MULTILINE)

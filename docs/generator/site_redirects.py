@@ -12,6 +12,7 @@ REDIRECTS = {
     "feature-settings": "crops-and-colors/",
     "hugging-face": "reference/models/#hugging-face-models",
     "measurements": "speed/#measurements",
+    "reference/upgrading": "changelog/#older-versions",
     "scores": "evaluate/",
     "training-set": "quality/",
     "updating": "runs/#keep-an-index-up-to-date",
@@ -28,5 +29,6 @@ PAGE = """<!doctype html>
 
 def write_redirects(site: Path) -> None:
     for name, target in REDIRECTS.items():
-        (site / name).mkdir(exist_ok=True)
-        (site / name / "index.html").write_text(PAGE.format(url=f"../{target}"), encoding="utf-8")
+        to_root = "../" * len(name.split("/"))
+        (site / name).mkdir(parents=True, exist_ok=True)
+        (site / name / "index.html").write_text(PAGE.format(url=to_root + target), encoding="utf-8")
