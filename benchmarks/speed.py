@@ -1,4 +1,4 @@
-"""Times whole commands against other tools, and prints the speed tables of docs/speed.md.
+"""Times whole commands against other tools, and prints the speed tables of benchmarks/README.md.
 
     python benchmarks/speed.py [CASE ...] [--repeats 3]
 

@@ -11,7 +11,7 @@ REDIRECTS = {
     "edge-cases": "contents/#look-up",
     "feature-settings": "crops-and-colors/",
     "hugging-face": "reference/models/#hugging-face-models",
-    "measurements": "speed/#measurements",
+    "measurements": "benchmarks/#speed",
     "reference/upgrading": "changelog/#older-versions",
     "scores": "evaluate/",
     "training-set": "quality/",
