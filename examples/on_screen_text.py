@@ -1,6 +1,6 @@
 """On-screen text: the text of slides and signs, with the time range in which it is displayed.
 
-Needs `pip install rapidocr onnxruntime`. The models are part of rapidocr, and run on the CPU.
+Needs `pip install rapidocr onnxruntime` and Python 3.14 or older. The models are part of rapidocr, and run on the CPU.
 
     video-features extract on_screen_text.py videos/ -o index
 """
