@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import cycle, pairwise
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import click
 import numpy as np
@@ -19,6 +20,7 @@ import pytest
 
 from plugins import dictation
 from support.media.media_files import gray_frames, tones, write_audio
+from support.outputs.viewer_run import fetch, serving
 from video_features.cli import reference
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
@@ -29,10 +31,19 @@ from video_features.models import registry
 from video_features.runtimes.base import Placement
 from video_features.weights import LocalWeights, Weights
 
-# Skipped commands need clusters, object storage, GPUs, downloads or real weights, and are tested elsewhere.
-# `view --open` ends only when it is interrupted.
-SKIPPED_WORDS = ("://", "cuda", "ray", "/shared", "devices", "demo", "fetch", "hf_", "pe_av", "embed-text", "--open")
-SKIPPED_WORDS += ("embeddinggemma", "doctor", "clear")
+SKETCH = re.compile(r"# Sketch: \S")  # the first line of a block that no test runs
+# These lines install the package or start the tests, so the Makefile's targets cover them instead of a test.
+SETUP_LINES = (
+    "make demo",
+    "make test",
+    "python -m venv .venv",
+    ". .venv/bin/activate",
+    "pip install .[demo,transformers]",
+    "video-features demo",
+)
+FILE_PRINTERS = ("cat", "head")
+CODE_LANGUAGES = ("python", "sh", "console")
+DATA_LANGUAGES = ("text", "csv", "yaml", "toml")
 FRAMES = 100
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", flags=re.DOTALL | re.MULTILINE)
 # Placeholders in the docs, and the values to test them with.
@@ -42,6 +53,7 @@ PLACEHOLDERS = {
     # test_ray.py runs the first of these files, and test_reproduce.py the others.
     **{f"extract {name}.py": "extract resnet" for name in ("motion", "stride", "latents", "relevance", "people")},
     "extract examples/": f"extract {shlex.quote(str(Path(__file__).parents[2]))}/examples/",
+    "/shared/": "shared/",
     "extract …": "extract resnet a.mp4",
     "extract siglip videos/": "extract clip videos/",  # offline; test_search_real_siglip.py has the real model
     # These two need their configuration from the Hub.
@@ -63,6 +75,36 @@ def blocks(page: str, *languages: str) -> list[tuple[str, str]]:
         for language, text in BLOCK.findall(page)
     ]
     return [(language, text) for language, text in found if language in languages]
+
+
+def runnable_blocks(page: str) -> list[tuple[str, str]]:
+    """Return the blocks of shell and Python that are not marked as sketches."""
+    without_sketches = BLOCK.sub(lambda block: "" if SKETCH.match(block[2]) else block[0], page)
+    return blocks(without_sketches, "sh", "python")
+
+
+def shell_lines(block: str) -> list[str]:
+    """Return the lines of a block of shell that a test has to run."""
+    lines = block.replace("\\\n", " ").splitlines()
+    return [line for line in lines if " ".join(shlex.split(line, comments=True)) not in ("", *SETUP_LINES)]
+
+
+def find_untested(page: str) -> list[str]:
+    """Return the fences and the lines of shell that `run_examples` cannot run, although they are not sketches."""
+    untested = re.findall(r"^[ >]*(?:```|~~~).*", BLOCK.sub("", page), flags=re.MULTILINE)
+    for language, text in BLOCK.findall(page):
+        if language not in CODE_LANGUAGES + DATA_LANGUAGES:
+            untested.append(f"```{language}")
+        elif language != "sh":  # a command without a prompt would count as output
+            untested += re.findall(r"\Avideo-features .*", text)
+    for language, text in runnable_blocks(page):
+        if language == "sh":
+            untested += [line for line in shell_lines(text) if not _words(line) and not _prints_file(line)]
+    return untested
+
+
+def _prints_file(line: str) -> bool:
+    return line.split()[0] in FILE_PRINTERS
 
 
 def commands(block: str) -> list[list[str]]:
@@ -92,7 +134,7 @@ def _words(line: str) -> list[str]:
 
 
 class FakeRuntime:
-    """A runtime that returns zeros of the right shape."""
+    """A runtime that returns constants of the right shape."""
 
     name, pads, max_rows = "fake", False, None
     precision = "fp32"
@@ -114,7 +156,8 @@ class FakeRuntime:
             shape = self._stream.window.size, 3
         labels = self._stream.labels
         logits = None if labels is None else np.zeros((len(rows), len(labels)), np.float32)
-        return np.zeros((len(rows), *shape), np.float32), logits
+        value = 0 if self._stream.join else 1  # no cuts, and embeddings that have a direction to search for
+        return np.full((len(rows), *shape), value, np.float32), logits
 
 
 class Runner:
@@ -129,6 +172,14 @@ class Runner:
 
     def encode(self, items: Sequence[Any], size: int | None = None) -> tuple[list[Any], int]:
         return self.runtime.encode(items)
+
+
+class FakeTextEncoder:
+    def __call__(self, texts: Sequence[str]) -> Any:
+        return np.ones((len(texts), 512), np.float32)
+
+    def tokens(self, texts: Sequence[str]) -> list[Any]:
+        return [self(text.split()) for text in texts]
 
 
 class FakeWords(dictation.WordJoiner):
@@ -154,13 +205,10 @@ def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
     def load(host: ModelHost, placement: Placement, cache_key: str) -> None:
         host.runner = Runner(host.stream, placement)  # type: ignore[assignment]
 
-    def load_text_encoder(family: Any, path: Path) -> Any:
-        return lambda texts: np.ones((len(texts), 512), np.float32)
-
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
     monkeypatch.setattr(ModelHost, "load", load)
     monkeypatch.setattr("video_features.models.speech.Speech.build", build_fake_speech)
-    monkeypatch.setattr("video_features.models.clip.Clip.load_text_encoder", load_text_encoder)
+    monkeypatch.setattr("video_features.models.clip.Clip.load_text_encoder", lambda *_: FakeTextEncoder())
     monkeypatch.setattr(ModelHost, "local_weights", LocalWeights(Path("fake.pth"), "0" * 64, Weights()))
 
 
@@ -175,7 +223,7 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
         "b.mp4",
         "b.mkv",
         "bikes.mp4",
-        "videos/one.mp4",
+        "videos/a.mp4",
         "real/a.mp4",
         "real/b.mp4",
         "generated/a.mp4",
@@ -192,7 +240,11 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "parts.csv").write_text("path,start_seconds,end_seconds\na.mp4,1,3\n")
     ranges = "a.mp4,0,2,groom", "a.mp4,2,4,eat", "b.mp4,0,1,eat", "b.mp4,2,4,groom"
     (folder / "labels.csv").write_text("\n".join(["path,start_seconds,end_seconds,label", *ranges]))
-    (folder / "captions.csv").write_text("query,file\na dog,one.mp4\n")
+    shutil.copy(folder / "labels.csv", folder / "predicted.csv")
+    (folder / "captions.csv").write_text("query,file\na dog,a.mp4\n")
+    (folder / "highlight_val_release.jsonl").write_text('{"qid": 1, "query": "a dog"}\n')
+    for name in ("last.ckpt", "checkpoint.pth", "i3d_rgb.pt", "i3d_flow.pt", "raft-sintel.pth"):
+        (folder / name).touch()  # fake models read no weights
     splits = {"train": "a.mp4,eat,train\nb.mp4,groom,train\n", "test": "bikes.mp4,eat,test\n"}
     for name, rows in {**splits, "all": "".join(splits.values())}.items():
         (folder / f"{name}.csv").write_text(f"path,label,subset\n{rows}")
@@ -231,8 +283,15 @@ def _write(file: Path, text: str) -> None:
     file.write_text(text, encoding="utf-8")
 
 
+def _save_yaml_files(page: str, folder: Path) -> None:
+    """Follow instructions such as "Save this recipe as `plain.yaml`:"."""
+    for name, text in re.findall(r"as `(\w+\.yaml)`:\n\n```yaml\n(.*?)```", page, flags=re.DOTALL):
+        _write(folder / name, text)
+
+
 def parse_all(page: str) -> None:
     """Parse all commands of a page. In the text, a command may lack its arguments: the text then only names it."""
+    _save_yaml_files(page, Path.cwd())
     for words in (words for _, block in blocks(page, "sh") for words in commands(block)):
         parse(words)
     for words in inline_commands(page):
@@ -253,18 +312,17 @@ def run_example_command(words: list[str], folder: Path) -> int | str | None:
     if words[1] == "extract":  # examples of a page that share a folder may have different settings
         expanded.append("--overwrite")
     try:
-        cli.main(expanded[1:], prog_name="video-features", standalone_mode=False)
+        with mock.patch("video_features.viewer.serve.serve", _serve_once):
+            cli.main(expanded[1:], prog_name="video-features", standalone_mode=False)
     except SystemExit as end:
         return end.code
     return 0
 
 
-def is_runnable(words: list[str], folder: Path) -> bool:
-    """Return False for a skipped command, or one whose configuration file does not exist."""
-    named = {file for option, file in pairwise(words) if option == "--config"}
-    return all((folder / file).exists() for file in named) and not any(
-        part in word for word in words for part in SKIPPED_WORDS
-    )
+def _serve_once(folder: str, *, port: int | None, announce: Any, **options: Any) -> None:
+    """Answer one request on a free port, instead of opening a browser and serving until Ctrl-C."""
+    with serving(Path(folder), **options) as address:
+        assert fetch(address, "")[0] == 200
 
 
 def run_examples(name: str, page: str, folder: Path, session: dict[str, Any] | None = None) -> int:
@@ -274,16 +332,19 @@ def run_examples(name: str, page: str, folder: Path, session: dict[str, Any] | N
         if read := [feature for feature in registry.names() if re.search(rf"{root}/{feature}\b", code)]:
             words = ["video-features", "extract", ",".join(read), "a.mp4", "video.mp4", "-o", root]
             assert run_example_command(words, folder) == 0
+    _save_yaml_files(page, folder)
     session = {} if session is None else session
     session |= {"__name__": "example", "__file__": name, "frames": np.zeros((50, 64, 64, 3), np.uint8)}
     count = 0
-    for language, text in blocks(page, "sh", "python"):
+    for language, text in runnable_blocks(page):
         if language == "python":
             exec(compile(text, f"{name}: {text[:60]!r}", "exec", dont_inherit=True), session)
             count += 1
             continue
-        for words in commands(text):
-            if is_runnable(words, folder):
-                assert run_example_command(words, folder) in (0, None), f"{name}: {words}"
-                count += 1
+        for line in shell_lines(text):
+            if _prints_file(line):
+                assert (folder / line.split()[-1]).read_bytes(), f"{name}: {line}"
+            else:
+                assert run_example_command(_words(line), folder) in (0, None), f"{name}: {line}"
+            count += 1
     return count

@@ -1,8 +1,9 @@
-"""README and the documentation: every command parses, and what can run offline runs; Python code compiles and runs."""
+"""README and the documentation: every command parses, and every block of code runs unless it is marked as a sketch."""
 
 from __future__ import annotations
 
 import re
+import shutil
 import sys
 from pathlib import Path
 from typing import Any
@@ -13,14 +14,18 @@ from doc_examples import (
     blocks,
     commands,
     fake_models,
+    find_untested,
     inline_commands,
     parse,
     parse_all,
+    run_example_command,
     run_examples,
+    runnable_blocks,
     videos,
     workdir,
 )
 
+from support.running import check_line
 from video_features.cli.runs.config import CLI_DEFAULTS
 
 __all__ = ["fake_models", "videos", "workdir"]
@@ -33,8 +38,8 @@ from tables import TABLE, refresh_tables  # noqa: E402
 
 README = ROOT / "README.md"
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-WITH_EXAMPLES = [page for page in PAGES if blocks(page.read_text(encoding="utf-8"), "sh", "python")]
-WITH_EXAMPLES.remove(ROOT / "docs" / "examples.md")  # test_example_models.py runs the files
+WITH_EXAMPLES = [page for page in PAGES if runnable_blocks(page.read_text(encoding="utf-8"))]
+WITH_EXAMPLES.remove(ROOT / "docs" / "examples.md")  # test_example_models.py runs them with real models
 WITH_EXAMPLES.remove(ROOT / "docs" / "reproduce.md")  # test_reproduce.py runs them with real models
 WITH_EXAMPLES.remove(ROOT / "docs" / "streaming.md")  # test_streaming.py runs them with a file as the camera
 WITH_EXAMPLES.remove(ROOT / "docs" / "training.md")  # test_training.py runs them on labeled videos
@@ -47,6 +52,33 @@ def get_page_id(page: Path) -> str:
 @pytest.mark.parametrize("page", PAGES, ids=get_page_id)
 def test_every_command_parses(page: Path, workdir: Path) -> None:
     parse_all(page.read_text(encoding="utf-8"))
+
+
+def test_every_block_can_run_or_is_a_sketch() -> None:
+    for page in PAGES:
+        written = TABLE.sub("", page.read_text(encoding="utf-8"))
+        assert find_untested(written) == [], f"{get_page_id(page)}: make it run, or start with `# Sketch: REASON`"
+
+
+@pytest.mark.parametrize(
+    ("page", "expected"),
+    [
+        ("```sh\nvideo-features models\nsbatch job\n```", ["sbatch job"]),
+        ("```console\n$ sbatch job\n```", ["sbatch job"]),
+        ("```console\n# Sketch: needs Slurm\n$ sbatch job\n```", []),
+        ("```console\nvideo-features models\n```", ["video-features models"]),
+        ("```bash\nvideo-features models\n```", ["```bash"]),
+        ("- A list:\n  ```python\n  pass\n  ```", ["  ```python", "  ```"]),
+    ],
+)
+def test_untested_blocks_are_detected(page: str, expected: list[str]) -> None:
+    assert find_untested(page) == expected
+
+
+@pytest.mark.parametrize(("name", "num_tested"), [("streaming.md", 3), ("reproduce.md", 24)])
+def test_pages_that_are_tested_by_heading_have_no_further_blocks(name: str, num_tested: int) -> None:
+    page = (ROOT / "docs" / name).read_text(encoding="utf-8")
+    assert len(runnable_blocks(page)) == num_tested, "test the new block, and then update this number"
 
 
 def test_invalid_commands_are_detected(capsys: pytest.CaptureFixture[str]) -> None:
@@ -62,7 +94,17 @@ def test_invalid_commands_are_detected(capsys: pytest.CaptureFixture[str]) -> No
 @pytest.mark.slow
 @pytest.mark.parametrize("page", WITH_EXAMPLES, ids=get_page_id)
 def test_examples_run(page: Path, workdir: Path, fake_models: None) -> None:
-    run_examples(page.name, page.read_text(encoding="utf-8"), workdir)
+    if page.name == "troubleshooting.md":  # starts after a video has failed, and has been copied again
+        Path("d.mp4").write_text("damaged")
+        check_line("extract clip a.mp4 d.mp4 --fps 1 -o shared/features", exit_code=1)
+        shutil.copy("a.mp4", "d.mp4")
+    text = page.read_text(encoding="utf-8")
+    run_examples(page.name, text, workdir)
+    if page.parent.name == "docs":  # a guide, whose sentences may continue its examples
+        for words in inline_commands(text):
+            _, command, *arguments = words
+            if command in ("extract", "search", "view") and arguments:
+                assert run_example_command(words, workdir) in (0, None), words
 
 
 @pytest.mark.parametrize(

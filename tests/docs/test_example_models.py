@@ -1,5 +1,6 @@
 """Through the command, each file in examples/ equals its library in a plain loop, and resumes."""
 
+import shutil
 from fractions import Fraction
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import av
 import numpy as np
 import pytest
 import torch
+from doc_examples import run_examples, runnable_blocks
 from PIL import Image, ImageDraw, ImageFont
 
 import video_features as vf
@@ -18,6 +20,8 @@ transformers = pytest.importorskip("transformers")
 
 pytestmark = pytest.mark.slow
 EXAMPLES = Path(__file__).parents[2] / "examples"
+GUIDE = (EXAMPLES.parent / "docs" / "examples.md").read_text(encoding="utf-8")
+SECTIONS = {section.partition("\n")[0]: section for section in GUIDE.split("\n## ")}
 DETR = "facebook/detr-resnet-50"
 SLIDES = ["Gradient descent\nChoose a learning rate", "Convolutional layers\nShare their weights"]
 
@@ -210,3 +214,26 @@ def test_any_encoder(tiny_qwen, bikes, caplog):
     similarities = model.similarity(model.encode_query("a bicycle"), np.stack(expected))[0]
     np.testing.assert_allclose([scores[0], scores[5]], similarities, atol=1e-4)
     assert [record.message for record in caplog.records if record.name.startswith("video_features")] == []
+
+
+def test_other_sections_of_the_guide_are_sketches():
+    assert [title for title, section in SECTIONS.items() if runnable_blocks(section)] == ["Objects", "On-screen text"]
+
+
+@pytest.mark.downloads
+@pytest.mark.sweep
+def test_guide_to_objects(bikes, detr, tmp_path):
+    shutil.copytree(EXAMPLES, "examples")
+    shutil.copy(bikes, "bikes.mp4")
+    session = {}
+    run_examples("examples.md", SECTIONS["Objects"], tmp_path, session)
+    assert session["hit"].text == "bicycle" and session["box"].shape == (4,)
+
+
+@pytest.mark.sweep
+def test_guide_to_on_screen_text(tmp_path, capsys):
+    pytest.importorskip("rapidocr")
+    Path("videos").mkdir()
+    write_video(tmp_path / "videos" / "lecture.mp4", [render_slide(SLIDES[0])], fps=Fraction(1))
+    run_examples("examples.md", SECTIONS["On-screen text"], tmp_path)
+    assert "lecture.mp4" in capsys.readouterr().out
