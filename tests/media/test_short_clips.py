@@ -6,11 +6,13 @@ import av
 import numpy as np
 import pytest
 import torch
+from av.video.reformatter import VideoReformatter
 
 from support.media.media_files import write_video
 from support.media.numbered_frames import numbered, read_index
 from video_features import extract, load, open_video
 from video_features.media.containers.file_track import FileTrack
+from video_features.media.rendering.frame_converter import to_rgb_bt601
 from video_features.media.video.kept_frames import RecordingDecoder, ReplayingDecoder
 from video_features.models.base import VideoModel
 from video_features.runtimes.memory_budget import get_memory_budget
@@ -59,18 +61,34 @@ def test_video_beyond_its_share_of_the_memory_limit_is_decoded_again(clip, decod
     assert len(decoded) == 2 * COUNT
 
 
-def test_video_model_decodes_a_short_clip_once(clip, decoded):
+def test_video_model_decodes_a_short_clip_once(tmp_path, decoded):
+    clip = write_video(tmp_path / "a.avi", numbered(200), codec="mpeg4")  # long enough to seek in
+
     class Numbers(VideoModel):
         name = "numbers"
 
         def read(self, video):
-            return video.get_frames_at([0, 17, video.num_frames - 1])
+            return video.get_frames_at([150, 170, video.num_frames - 1])
 
         def compute(self, model, frames):
             return np.float32([read_index(frame) for frame in frames]).ravel()
 
-    assert load(Numbers).extract(clip).embeddings.ravel().tolist() == [0, 17, 39]
-    assert len(decoded) == COUNT
+    assert load(Numbers).extract(clip).embeddings.ravel().tolist() == [150, 170, 199]
+    assert len(decoded) == 200
+
+
+def test_video_of_unknown_length_is_not_kept(tmp_path, decoded):
+    path = write_video(tmp_path / "a.webm", numbered(COUNT), codec="libvpx", options={"live": "1"})
+    assert extract_numbers(path) == MIDDLES
+    assert len(decoded) == 2 * COUNT
+
+
+@pytest.mark.parametrize("format", ["yuv420p", "bayer_rggb8"])
+def test_small_frame_has_the_pixels_of_a_plain_conversion(format):
+    noise = np.random.default_rng(0).integers(0, 256, (48, 64), np.uint8)
+    frame = av.VideoFrame.from_ndarray(noise, format=format)
+    converted = to_rgb_bt601(frame, VideoReformatter())
+    np.testing.assert_array_equal(converted.to_ndarray(), frame.to_ndarray(format="rgb24"))
 
 
 def test_open_video_keeps_no_frames_because_a_dataset_may_hold_many_readers(clip, decoded):

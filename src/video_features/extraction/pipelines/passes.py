@@ -28,7 +28,7 @@ from .feature_pipeline import FeaturePipeline, feed_pipelines
 # The key of the first pass. Later passes are keyed by the feature that supplies their segments, such as "shots".
 FIRST_PASS = ""
 # A video that must be decoded for its timestamps keeps its frames for the first pass, if they fit into both limits.
-MAX_KEPT_BYTES = 256 * 10**6  # 20 s of 640 × 480 at 25 fps
+MAX_KEPT_BYTES = 128 * 10**6  # 10 s of 640 × 480 at 25 fps
 MAX_KEPT_SHARE = 1 / 8  # of the memory limit
 
 

@@ -212,7 +212,9 @@ class MediaFile:
         can_skip_frames = track.options.damaged == "keep" and not track.needs_every_frame
         readers = []
         if isinstance(wants, FramesFrom):
-            first_needed = max(start, wants.seconds)
+            can_replay = track.kept_frames and not self._has_been_read  # which is faster than a seek
+            if not can_replay:
+                first_needed = max(start, wants.seconds)
         elif wants is not None and can_skip_frames:
             readers.append(decode_sparsely(track, self.segment, wants))
         if start:

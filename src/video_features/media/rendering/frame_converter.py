@@ -199,7 +199,9 @@ def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str
 
     This matches OpenCV before version 4.13, which the reference tool uses. PyAV's default varies by version.
     """
-    threads = 1 if decoded.width * decoded.height <= MAX_SINGLE_THREAD_PIXELS else 0  # with 0, FFmpeg chooses
+    is_small = decoded.width * decoded.height <= MAX_SINGLE_THREAD_PIXELS
+    # With 0, FFmpeg chooses. The pixels of other formats, such as Bayer, may depend on the number of threads.
+    threads = 1 if is_small and decoded.format.name in YUV420_FORMATS else 0
     converted = reformatter.reformat(
         decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601, threads=threads
     )

@@ -27,7 +27,7 @@ class DecoderCall(NamedTuple):
 class RecordingDecoder:
     """Decodes a stream from its start, and appends each packet's frames to `calls`.
 
-    The recording is discarded if decoding fails, if the frame size changes, or after more than `max_frames` frames.
+    The recording is discarded at any damage, if the frame size changes, or after more than `max_frames` frames.
     """
 
     def __init__(self, decoder: Any, calls: deque[DecoderCall], max_frames: int) -> None:
@@ -44,7 +44,9 @@ class RecordingDecoder:
             self._give_up()
             raise
         self._free_frames -= len(frames)
-        if self._free_frames < 0 or any((frame.width, frame.height) != self._frame_size for frame in frames):
+        is_damaged = (packet is not None and packet.is_corrupt) or any(frame.is_corrupt for frame in frames)
+        is_resized = any((frame.width, frame.height) != self._frame_size for frame in frames)
+        if is_damaged or is_resized or self._free_frames < 0:
             self._give_up()
         if self._is_recording:
             self._calls.append(DecoderCall(_get_packet_key(packet), frames))

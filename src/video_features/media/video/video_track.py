@@ -86,7 +86,7 @@ class VideoFileTrack(VideoTrackMetadata):
         return create_gpu_decoder(self.options.gpu, self.container, self.stream) or self.stream.codec_context
 
     def keep_frames_from(self, reopened: VideoFileTrack) -> None:
-        """Keep the frames that an unread copy of this track is about to decode, if the video is small enough.
+        """Keep the frames that an unread copy of this track is about to decode, if the header says that they fit.
 
         This track then replays the frames. The container's `max_kept_bytes` goes to the first track that uses it.
         """
@@ -94,8 +94,7 @@ class VideoFileTrack(VideoTrackMetadata):
         if self.options.deinterlace or self.options.gpu is not None or self._converter.needs_alpha_decoder:
             return
         max_frames = count_fitting_frames(self.stream, self.container.max_kept_bytes)
-        is_declared_longer = self.end_seconds is not None and self.frame_count() > max_frames
-        if max_frames and not is_declared_longer:
+        if max_frames and self.end_seconds is not None and self.frame_count() <= max_frames:
             self.container.max_kept_bytes = 0
             reopened.decoder = RecordingDecoder(reopened.decoder, self.kept_frames, max_frames)
 
