@@ -10,7 +10,6 @@ import platform
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
 from weakref import WeakValueDictionary
 
@@ -88,7 +87,6 @@ def available_cpus(root: Path = Path("/")) -> int:
     return min(cpus, cpu_quota(root) or cpus)
 
 
-@cache  # each video asks, and the answer takes a dozen system calls
 def cpu_quota(root: Path = Path("/")) -> int | None:
     """Return the cgroup's limit in CPUs, rounded up, or None if there is no limit.
 
