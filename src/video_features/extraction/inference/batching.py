@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import threading
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import Executor, Future
+from concurrent.futures import Executor, Future, wait
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from ..._utils.capture_lock import gpu_work
+from ..._utils.signals import POLL_SECONDS, raise_if_stopped
 from ...errors import MediaError
 from ...media import Frame
 from ...messages import Hint, Message, either
@@ -41,6 +42,11 @@ Forward = Callable[[Sequence[Any], int], tuple[Array, Array | None]]  # see `Mod
 BYTES_PER_PIXEL = 16
 
 
+class ItemSize(NamedTuple):
+    shape: tuple[int, ...]
+    nbytes: int
+
+
 class PreprocessingChunk:
     """Consecutive items of one video, preprocessed by one thread.
 
@@ -55,6 +61,21 @@ class PreprocessingChunk:
         reservation = get_memory_budget().reserve_frames(estimate_frame_bytes(items))
         self.preprocessed = get_thread_pools().preprocessing.submit(self._preprocess, deque(items), reservation)
         self._encoded: dict[int, tuple[Future[list[Any]], int]] = {}  # {position: (encodings, index into them)}
+
+    def measure_first_item(self) -> Future[ItemSize]:
+        """Return the size of the first preprocessed item. Unlike `preprocessed`, it keeps no item in memory."""
+        size: Future[ItemSize] = Future()
+
+        def measure(preprocessed: Future[Sequence[Any]]) -> None:
+            error = preprocessed.exception()
+            if error is None:
+                item = preprocessed.result()[0]
+                size.set_result(ItemSize(tuple(item.shape), item.nbytes))
+            else:
+                size.set_exception(error)
+
+        self.preprocessed.add_done_callback(measure)
+        return size
 
     def encode(self, positions: Iterable[int], batch_size: int) -> None:
         """Start the model's `encode` on the items at these positions, skipping items that are already encoded."""
@@ -153,14 +174,14 @@ class PendingWindow:
 
     items: Sequence[ItemRef]
     padding: int  # the number of padding items at the end of the window
-    # The video's first preprocessed chunk. It identifies the video, and fixes the shape of all later items.
-    first_chunk: Future[Sequence[Any]]
+    # The size of the video's first item. It identifies the video, and fixes the shape of all later items.
+    first_item: Future[ItemSize]
     # Set for audio that is cut into time steps, because these pieces may differ in length.
     allows_any_shape: bool = False
 
     def check_shape(self, model: str) -> tuple[int, ...]:
         """Wait for preprocessing and return the items' shape. Raises MediaError if it changes within the video."""
-        expected: tuple[int, ...] = self.first_chunk.result()[0].shape
+        expected = self.first_item.result().shape
         for item in self.items:
             actual = item.chunk.preprocessed.result()[item.position].shape
             if self.allows_any_shape:
@@ -189,11 +210,11 @@ class Batch:
     """Windows that share a forward pass."""
 
     def __init__(self, stream: Stream, model: ModelRunner, size: int, pool: Executor) -> None:
-        self.windows: list[PendingWindow | None] = []  # None replaces a canceled window
+        self.windows: list[PendingWindow | None] = []  # None replaces a canceled or computed window
         self.results: Future[list[TimedEmbedding | Exception | None]] = Future()  # one per window
         self._pool = pool
         self._stream = stream
-        self._model = model
+        self.model = model
         self._size = size
 
     def submit(self) -> None:
@@ -212,7 +233,9 @@ class Batch:
 
     def _run(self) -> None:
         try:
-            self.results.set_result(self._compute())
+            results = self._compute()
+            self.windows = [None] * len(results)  # frees the inputs, since a video may wait long for its last batch
+            self.results.set_result(results)
         except BaseException as error:  # such as `sys.exit()` in a model: the caller must not wait forever
             self.results.set_exception(error)
 
@@ -232,16 +255,16 @@ class Batch:
     def _compute_group(self, shape: tuple[int, ...], windows: Sequence[PendingWindow]) -> WindowResults:
         """Return the embedding or the error of each window. The items of all windows have the same shape."""
         try:
-            embeddings = compute_embeddings(self._stream, self._model, self._size, shape, windows)
+            embeddings = compute_embeddings(self._stream, self.model, self._size, shape, windows)
             return dict(zip(windows, embeddings, strict=True))
         except Exception as error:
-            # All windows of a video share one `first_chunk`, so it identifies the video.
-            videos = dict.fromkeys(window.first_chunk for window in windows)
+            # All windows of a video share one `first_item`, so it identifies the video.
+            videos = dict.fromkeys(window.first_item for window in windows)
             if len(videos) == 1:
                 return dict.fromkeys(windows, error)
         results: WindowResults = {}
         for video in videos:  # retry separately, so that one video cannot fail the others in its batch
-            results |= self._compute_group(shape, [window for window in windows if window.first_chunk is video])
+            results |= self._compute_group(shape, [window for window in windows if window.first_item is video])
         return results
 
 
@@ -273,15 +296,21 @@ class Batcher:
     def __init__(self, *, across_videos: bool = False) -> None:
         self.across_videos = across_videos
         self._open: dict[int, Batch] = {}  # by id(stream): a plug-in's subclass may be unhashable
+        self._started: deque[Batch] = deque()  # of all videos, full or not, from the oldest unfinished batch on
+        self._max_started: dict[ModelRunner, int] = {}
 
     @cached_property
     def _pool(self) -> Executor:
         return get_thread_pools().inference  # lazily, because the device determines the number of threads
 
     def add(
-        self, stream: Stream, model: ModelRunner, size: int, windows: Iterable[PendingWindow]
+        self, stream: Stream, model: ModelRunner, size: int, windows: Iterable[PendingWindow], max_started: int
     ) -> list[tuple[Batch, int]]:
-        """Add windows to batches, and return (batch, index in the batch) for each. Full batches start at once."""
+        """Add windows to batches, and return (batch, index in the batch) for each. Full batches start at once.
+
+        With `max_started` unfinished batches, the model has enough work, and `wait_for_room` waits.
+        """
+        self._max_started[model] = max_started
         slots = []
         for window in windows:
             if id(stream) not in self._open:
@@ -297,11 +326,36 @@ class Batcher:
     def flush(self, stream: Stream) -> None:
         """Start the stream's batch, even if it is not full."""
         if id(stream) in self._open:
-            self._open.pop(id(stream)).submit()
+            self._start(self._open.pop(id(stream)))
 
     def flush_all(self) -> None:
         for key in list(self._open):
-            self._open.pop(key).submit()
+            self._start(self._open.pop(key))
+
+    def wait_for_room(self, on_wait: Callable[[], object] = lambda: None) -> None:
+        """Before a further video or segment is read, wait until no model is too far behind.
+
+        Only started batches are awaited, and they need no further input, so this cannot deadlock.
+        """
+        while self.is_behind():
+            with timed("waiting for the model"):
+                wait([self._started[0].results], POLL_SECONDS)
+            raise_if_stopped()
+            on_wait()
+
+    def is_behind(self) -> bool:
+        self._forget_finished()
+        counts = Counter(batch.model for batch in self._started)
+        return any(count >= self._max_started[model] for model, count in counts.items())
+
+    def _start(self, batch: Batch) -> None:
+        self._forget_finished()
+        self._started.append(batch)
+        batch.submit()
+
+    def _forget_finished(self) -> None:
+        while self._started and self._started[0].results.done():
+            self._started.popleft()
 
 
 def compute_embeddings(

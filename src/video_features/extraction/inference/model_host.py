@@ -42,7 +42,9 @@ SMALL_FRAME_PIXELS = 640 * 360
 SMALL_FRAME_CHUNK_SIZE = 64
 # The number of values in a typical preprocessed frame. Larger frames get a smaller default batch size on a GPU.
 USUAL_FRAME_VALUES = 3 * 256 * 256
-MAX_DEFAULT_FLOW_BATCH = 4  # on a GPU; memory grows with the square of the frame size
+# Optical flow on a GPU: a pass launches thousands of kernels, but its memory grows with the square of the frame size.
+SMALL_FLOW_FRAME_VALUES = 3 * 256 * 512
+SMALL_FLOW_BATCH, LARGE_FLOW_BATCH = 16, 4  # the most pairs of small frames, and of large frames
 
 
 class WeightsInMemory(Weights):
@@ -187,7 +189,7 @@ class ModelHost:
         Args:
             stream: This model's stream, as adapted to the video.
             requested: The user's batch size, or None for the default.
-            item: A preprocessed item of the video, as an array or a tensor. By default, the last item that was given.
+            item: A preprocessed item of the video, or its `ItemSize`. By default, the last item that was given.
         """
         if item is not None:
             self._item_values = math.prod(item.shape) // stream.crops  # the default batch size depends on this
@@ -221,7 +223,10 @@ class ModelHost:
             relative_frame_size = (self._item_values or 0) / USUAL_FRAME_VALUES
             frames_per_item = max(frames_per_item, relative_frame_size)
         size = max(1, int(frames_per_batch / (stream.window.size * frames_per_item)))
-        return min(size, MAX_DEFAULT_FLOW_BATCH) if stream.is_frame_sized else size
+        if not stream.is_frame_sized:
+            return size
+        has_small_frames = self._item_values is not None and self._item_values <= SMALL_FLOW_FRAME_VALUES
+        return min(size, SMALL_FLOW_BATCH if has_small_frames else LARGE_FLOW_BATCH)
 
     def _choose_cpu_frames_per_batch(self, stream: Stream) -> int:
         if self.runner.precision == "bf16" and not stream.is_frame_sized:  # optical flow is never batched

@@ -77,6 +77,9 @@ class Sampler:
         """Yield the remaining items at the end of the track."""
         return iter(())
 
+    def release(self) -> None:
+        """Drop the frames that are still held, once no more items are needed. A frame keeps its decoder's buffers."""
+
     def iter_step_items(self) -> Iterator[Sequence[int]]:
         """For each step of `step_grid`, yield the indices of its items, in ascending order. Indices may repeat.
 

@@ -88,6 +88,10 @@ class FrameSampler(VisualSampler):
         self.segment, self.frame_range = segment, FrameRange(segment, self.track.fps)
         vars(self).pop("_ticks", None)  # clears the cached property
 
+    def release(self) -> None:
+        super().release()
+        self._fallback = None
+
     def _spread_evenly(self, total: int) -> ConstantRate:
         """Return sampling times that spread `total` frames evenly over the time in which the video has frames."""
         track = self.track

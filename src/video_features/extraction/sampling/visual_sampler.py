@@ -125,6 +125,9 @@ class VisualSampler(Sampler):
         if self.change_filter is not None:
             yield from self.change_filter.finish()
 
+    def release(self) -> None:
+        self._last = None
+
     def reframe(self, frame: Frame) -> Frame:
         """Apply `box`, `channel_order` and `pad_to_square`."""
         if self._box is not None:

@@ -29,6 +29,7 @@ from ..inference.batching import (
     Batcher,
     InputItem,
     ItemRef,
+    ItemSize,
     PendingWindow,
     PreprocessingChunk,
     WindowCounter,
@@ -106,6 +107,7 @@ class SegmentProcessor:
         """Signal the end of the input. The remaining windows are then in flight, or wait in the batcher."""
         yield from self._collect(self.sampler.finish())
         yield from self._push_items(self._items, is_last=True)
+        self.sampler.release()
 
     @property
     def is_ready(self) -> bool:
@@ -131,6 +133,8 @@ class SegmentProcessor:
                 yield from self._join_steps(key, chain.catch_up())
 
     def cancel(self) -> None:
+        self._items = []
+        self.sampler.release()
         for chain in self._chains.values():
             chain.cancel()
 
@@ -234,8 +238,10 @@ class StreamChain:
         self._host = inference.get_host(stream)
         self._requested_batch_size = inference.batch_size
         self._batch_size = self._host.choose_batch_size(stream, inference.batch_size)
+        items_at_once = get_thread_pools().num_preprocessing_threads * self._host.chunk_size
+        self._preprocessed_at_once = items_at_once // min(stream.window.step, stream.window.size)  # in windows
         self._items: deque[ItemRef] = deque()  # starts with the oldest item that a window may still need
-        self._first_chunk: Future[Sequence[Any]] | None = None
+        self._first_item: Future[ItemSize] | None = None
         self._is_memory_checked = False
         self._item_bytes = 0  # after preprocessing; 0 until that is known
         self._pending_chunks: deque[Future[Sequence[Any]]] = deque()
@@ -294,6 +300,13 @@ class StreamChain:
         for batch, index in self._running:
             batch.windows[index] = None
         self._running.clear()
+        self._release_items()
+
+    def _release_items(self) -> None:
+        """Once no further window will be formed, let only the pending windows keep their items in memory."""
+        self._items.clear()
+        self._pending_chunks.clear()
+        self._last = []
 
     def _push_last(self, items: Sequence[InputItem], planner: WindowPlanner) -> Iterator[TimedEmbedding]:
         """Push the final items if any window needs them. Then add the repeats for the end margin or for tail=cycle."""
@@ -342,8 +355,8 @@ class StreamChain:
                 wait_for_result(self._pending_chunks.popleft())
         chunk = PreprocessingChunk(self._stream, items, self._host)
         self._pending_chunks.append(chunk.preprocessed)
-        if self._first_chunk is None:
-            self._first_chunk = chunk.preprocessed
+        if self._first_item is None:
+            self._first_item = chunk.measure_first_item()
         # The batch size depends on the size of a preprocessed item, so wait for the model's very first item.
         if self._host.needs_item_size:
             self._check_memory(wait=True)
@@ -368,6 +381,7 @@ class StreamChain:
         if remaining:
             self._check_memory(wait=True)
             self._submit(remaining)
+        self._release_items()
         # Frame-sized outputs cannot share a batch with other videos, whose frames may have another size.
         if not self._batcher.across_videos or self._stream.is_frame_sized:
             self._flush()
@@ -392,9 +406,9 @@ class StreamChain:
             if not isinstance(result, TimedEmbedding):  # an exception, or None if the window was canceled
                 raise result or AssertionError("a canceled window has no result")
             excess -= 1
-            assert self._first_chunk is not None
+            assert self._first_item is not None
             # Record the shape of a preprocessed input item.
-            self._item_shapes[self._stream.key] = tuple(self._first_chunk.result()[0].shape)
+            self._item_shapes[self._stream.key] = self._first_item.result().shape
             yield result
 
     def _add(self, items: Sequence[ItemRef]) -> None:
@@ -422,7 +436,7 @@ class StreamChain:
 
     def _submit(self, windows: Sequence[Sequence[int]]) -> None:
         """Pad these windows, which hold item indices, and hand them to the batcher."""
-        assert self._first_chunk is not None
+        assert self._first_item is not None
         first = self._planner.num_items - len(self._items)  # the index of the oldest buffered item
         size = self._stream.window.size
         buffered = list(self._items)
@@ -430,8 +444,10 @@ class StreamChain:
         for window in windows:
             items = [buffered[index - first] for index in window]
             padded = items if len(items) == size else self._stream.pad(items, size)
-            pending.append(PendingWindow(padded, size - len(items), self._first_chunk, self._allows_any_shape))
-        for batch, index in self._batcher.add(self._stream, self._host.runner, self._batch_size, pending):
+            pending.append(PendingWindow(padded, size - len(items), self._first_item, self._allows_any_shape))
+        # One batch per inference thread and one more, or enough small batches to occupy the preprocessing threads.
+        max_started = max(get_thread_pools().num_inference_threads + 1, self._preprocessed_at_once // self._batch_size)
+        for batch, index in self._batcher.add(self._stream, self._host.runner, self._batch_size, pending, max_started):
             self._running.append((batch, index))
             self._window_counter.add(batch)
 
@@ -444,10 +460,7 @@ class StreamChain:
         if get_memory_budget().is_exceeded:
             self._flush()  # an incomplete batch must not wait for more windows
             return len(self._running)  # memory is short, so wait for all of them
-        pools = get_thread_pools()
-        new_items_per_window = min(self._stream.window.step, self._stream.window.size)
-        windows_in_preprocessing = pools.num_preprocessing_threads * self._host.chunk_size // new_items_per_window
-        limit = (pools.num_inference_threads + 1) * self._batch_size + windows_in_preprocessing
+        limit = (get_thread_pools().num_inference_threads + 1) * self._batch_size + self._preprocessed_at_once
         # A model that feeds another, as flow feeds I3D, gets a whole clip's windows at once. Allow one more clip.
         if self._next_window is not None:
             limit += min(self._next_window.step, self._next_window.size)
@@ -458,13 +471,13 @@ class StreamChain:
 
         Raises SettingsError if even one embedding's frames do not fit. With `wait`, blocks until the item is ready.
         """
-        if self._is_memory_checked or self._first_chunk is None:
+        if self._is_memory_checked or self._first_item is None:
             return
-        if not wait and not self._first_chunk.done():
+        if not wait and not self._first_item.done():
             return
         self._is_memory_checked = True
         try:
-            first_item = self._first_chunk.result()[0]
+            first_item = self._first_item.result()
         except Exception:  # raised later, by the windows that use the chunk
             return
         self._item_bytes = first_item.nbytes

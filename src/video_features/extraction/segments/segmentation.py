@@ -200,6 +200,7 @@ class MultiSegmentProcessor:
             active.processor.cancel()
 
     def _start_next(self) -> None:
+        self._inference.batcher.wait_for_room()
         self._latest = self._segmentation.segments[self._num_started]
         self._num_started += 1
         sampler = self._segmentation.create_sampler(self._latest)

@@ -216,6 +216,12 @@ class FileTrack(Generic[S, StreamT_co]):
         self._error = self._error or error
         self._read_failed = True
 
+    def close(self) -> None:
+        """Free the decoder, with its threads and buffers. PyAV does so only when nothing refers to the stream."""
+        self._last_packet = None
+        for name in ("stream", "decoder", "encryption_guard"):
+            vars(self).pop(name, None)
+
     def cancel(self) -> None:
         """Called instead of `finish` when the caller stops reading early."""
 

@@ -70,8 +70,10 @@ class MediaFile:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        for track in self._video_tracks.values():
-            track.kept_frames.clear()
+        for track in (*self._video_tracks.values(), *self._audio_tracks.values()):
+            track.close()
+        self._video_streams.clear()
+        self._audio_streams.clear()
         self.container.close()
 
     @property

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 import numpy as np
 import numpy.typing as npt
 from av.filter import Graph
-from av.sidedata.sidedata import Type
+from av.sidedata.sidedata import SideDataContainer, Type
 from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
@@ -104,8 +104,6 @@ class FrameConverter:
 
     def to_lazy_frame(self, decoded: VideoFrame) -> LazyFrame:
         """Wrap a frame so that any thread can later get it as RGB, as YUV planes for a GPU, or unconverted."""
-        # `_display` caches (rotation, orientation), to avoid reading the orientation of every frame. Reading it keeps
-        # the frame in memory until the next garbage collection, because PyAV's side data and frame refer to each other.
         if self._display is None or self._display[0] != decoded.rotation:
             self._display = (decoded.rotation, _read_orientation(decoded))
         orientation = self._display[1]
@@ -319,9 +317,10 @@ def _read_orientation(decoded: VideoFrame) -> Orientation:
     Both follow from FFmpeg's display matrix (a, b, c, d), which maps the pixel (x, y) to (a·x + c·y, b·x + d·y).
     """
     try:
-        matrix: Any = decoded.side_data.get("DISPLAYMATRIX")
+        # `decoded.side_data` would create a reference cycle, which keeps the decoder's buffers in memory.
+        matrix: Any = SideDataContainer(decoded).get("DISPLAYMATRIX")
     except ValueError:  # the frame has side data that PyAV does not know, such as EXIF
-        matrix = _strip_unknown_side_data(frame_to_cpu(decoded)).side_data.get("DISPLAYMATRIX")
+        matrix = SideDataContainer(_strip_unknown_side_data(frame_to_cpu(decoded))).get("DISPLAYMATRIX")
     if matrix is None:
         return False, ()
     a, b, _, c, d = struct.unpack("=5i", bytes(matrix)[:20])  # the first five int32 values of a 3 × 3 matrix

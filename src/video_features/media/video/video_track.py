@@ -85,6 +85,13 @@ class VideoFileTrack(VideoTrackMetadata):
             return self.stream.codec_context
         return create_gpu_decoder(self.options.gpu, self.container, self.stream) or self.stream.codec_context
 
+    def close(self) -> None:
+        super().close()
+        self.kept_frames.clear()
+        self._pending = None  # one frame keeps all buffers of its decoder's pool
+        for name in ("_converter", "_deinterlacer"):
+            vars(self).pop(name, None)
+
     def keep_frames_from(self, reopened: VideoFileTrack) -> None:
         """Keep the frames that an unread copy of this track is about to decode, if the header says that they fit.
 

@@ -265,7 +265,8 @@ def _probe_models(config: WorkerConfig) -> ProbeDone:
 def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> None:
     """Run tasks in order until `receive` or `send` raises. Raises WorkerStopped if the device fails.
 
-    Videos share batches, so a video stays in `in_progress` after it is decoded, until its last batch has run.
+    Videos share batches, so a video stays in `in_progress` after it is decoded, until its last batch has run. While
+    a model is behind, no further video is read, so memory does not grow with the number of videos.
     """
     in_progress: deque[VideoInProgress] = deque()
     reported_at = 0.0
@@ -286,9 +287,12 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
             reported_at = time.monotonic()
             send(ReadProgress(seconds, length))
 
-    def report_computed(video: VideoInProgress) -> None:
+    def report_computed() -> None:
         nonlocal last_computed
-        progress = ComputeProgress(video.finished_seconds, video.duration_seconds)
+        send_done()
+        if not in_progress:
+            return
+        progress = ComputeProgress(in_progress[0].finished_seconds, in_progress[0].duration_seconds)
         # Send only changes. The parent detects a hanging model by the absence of messages.
         if progress != last_computed:
             last_computed = progress
@@ -296,17 +300,19 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
 
     try:
         while True:
+            if processor.batches.is_behind():
+                processor.batches.wait_for_room(report_computed)
+                send(ReadWaiting(None))  # the next video's time limit starts now
             timeout = LINGER_SECONDS if in_progress else None
             task = receive(timeout)
             if task is not None:
                 in_progress.append(processor.read(task, report, lambda index: send(ReadWaiting(index))))
                 send(VideoRead())
+                send_done()
             else:
                 # No next video has arrived to fill the partial batches, so run them as they are.
                 processor.batches.flush_all()
-                if in_progress:
-                    report_computed(in_progress[0])
-            send_done()
+                report_computed()
     finally:
         for video in in_progress:
             video.cancel()
