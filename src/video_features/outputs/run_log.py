@@ -9,15 +9,16 @@ import socket
 import time
 import uuid
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timezone
-from functools import cache
-from operator import attrgetter, itemgetter
+from functools import cache, partial
+from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from .._utils.logs import log_and_ignore
 from ..errors import OutputError, WriteError, describe_os_error, format_exception, redact_urls
 from ..media.video_spec import Video, create_listed_video
 from ..messages import Message, to_message
@@ -32,6 +33,7 @@ from .code_versions import CodeVersions
 from .file_names import ExtraFiles
 from .formats import check_format
 from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
+from .run_files import read_run_files
 
 log = logging.getLogger(__name__)
 
@@ -181,7 +183,10 @@ class RunLog:
         return self._is_local and self._storage.size(name) is not None
 
     def list_runs(self) -> list[RunMetadata]:
-        """Return all registered runs, latest first. Raises OutputError if there are none."""
+        """Return the runs, latest first, each without the videos of later runs with the same settings.
+
+        Raises OutputError if there are none.
+        """
         files = self._storage.stat_files(RUNS_FOLDER)
         stats = {name: stat for name, stat in files.items() if name.endswith(".json")}
         if not stats:
@@ -189,34 +194,31 @@ class RunLog:
                 f"{display_location(self._storage.root)}: no run of video-features has written here; give the "
                 "output folder of `extract -o`, by default `output`"
             )
-        create_video = cache(create_listed_video)  # each rerun on a growing folder lists the same videos again
-
-        def read(name: str) -> RunMetadata | None:
-            try:
-                text = self._storage.read(name)
-                run = RunMetadata.parse(text, self._storage.root, stats[name].modified, create_video)
-                # A run that streams its video list has an end file. The file is empty until the run finishes, and then
-                # holds the number of videos.
-                if run is None or _get_end_file(name) not in files:
-                    return run
-                count = self._storage.read(_get_end_file(name))
-                return replace(run, num_streamed=int(count)) if count.isdigit() else run
-            except (FileNotFoundError, PermissionError) as error:  # just removed, or another user's
-                log.debug("Leaving out the run %s: %s", name, error.strerror)
-                return None
-            except OSError as error:
-                raise OutputError(
-                    f"{self._storage.location(name)}: cannot be read ({describe_os_error(error)})"
-                ) from error
-
-        runs = [run for run in self._storage.map(read, stats) if run is not None]
-        runs.sort(key=attrgetter("started_at"), reverse=True)
+        versions = CodeVersions(self._storage)  # which versions of a user's code count as the same model
+        parse_header = cache(partial(RunMetadata.parse, root=self._storage.root, versions=versions))
+        runs = []
+        for file in read_run_files(self._storage, stats):
+            num_videos = file.num_videos
+            if _get_end_file(file.name) in files:
+                num_videos = self._read_streamed_count(_get_end_file(file.name))
+            with log_and_ignore((ValueError, KeyError, TypeError, AttributeError), log, "%s is damaged", file.name):
+                videos = None
+                if file.videos is not None:
+                    videos = [create_listed_video(*_parse_video_key(key)) for key in file.videos]
+                folders = list(map(parse_location, file.folders))
+                started_at = datetime.fromtimestamp(file.started_at, timezone.utc)
+                run = parse_header(file.header)
+                runs.append(replace(run, videos=videos, folders=folders, started_at=started_at, num_videos=num_videos))
         if not runs:
             folder = display_location(self._storage.location(RUNS_FOLDER))
             raise OutputError(f"{folder}: the metadata of the runs cannot be read; run `extract` again to rewrite it")
-        # Apply the folder's log of which versions of a user's code count as the same model.
-        versions = CodeVersions(self._storage)
-        return [replace(run, features=list(map(versions.apply, run.features))) for run in runs]
+        return runs
+
+    def _read_streamed_count(self, end_file: str) -> int | None:
+        """Return the length of a streamed list. The file is empty until its run has finished."""
+        with log_and_ignore((OSError, ValueError), log, "%s has no number of videos", end_file):
+            return int(self._storage.read(end_file))
+        return None
 
     def check_can_write(self) -> None:
         """Raise WriteError if the output location is full or no longer writable."""
@@ -337,7 +339,7 @@ class RunMetadata:
         folders: The input folders. When the run started, `videos` included all of their videos.
         names: The name that selected each of `features`. Empty in legacy files.
         list_digest: Distinguishes the runs of different streamed list files. It is not read back.
-        num_streamed: The length of a streamed list, if the run has reached its end. Set only when read.
+        num_videos: The length of the whole list; of a streamed list, if the run has ended. Set only when read.
         extras: The files that the run writes beside the arrays, by `model_label`. Empty in legacy files.
     """
 
@@ -348,13 +350,8 @@ class RunMetadata:
     folders: Sequence[Location] = ()
     names: Sequence[str] = ()
     list_digest: str = ""
-    num_streamed: int | None = None
+    num_videos: int | None = None
     extras: dict[str, ExtraFiles] = field(default_factory=dict)
-
-    @property
-    def num_videos(self) -> int | None:
-        """The length of the list, if it is known."""
-        return self.num_streamed if self.videos is None else len(self.videos)
 
     def get_recorded_settings(self) -> dict[str, str]:
         """Return the settings that determine where the outputs are and what they contain."""
@@ -390,22 +387,13 @@ class RunMetadata:
         return content
 
     @classmethod
-    def parse(
-        cls, text: bytes, root: Location, modified: datetime, create_video: Callable[..., Video] = create_listed_video
-    ) -> RunMetadata | None:
-        """Parse a run file below `root`. Returns None if it is damaged, for example by a power failure."""
-        try:
-            data = json.loads(text)
-            values = {**data["settings"], "output_path": root, "recursive": data.get("recursive", False)}
-            settings = parse_settings(RunSettings, values, owner="the run")
-            check_format(settings.on_extraction)
-            video_keys = data["videos"]  # None if the run streamed its video list
-            videos = None if video_keys is None else [create_video(*_parse_video_key(key)) for key in video_keys]
-            folders = [parse_location(folder) for folder in data.get("folders", ())]
-            names = list(map(str, data.get("extractor_names", ())))
-            features = list(map(Provenance.from_json, data["made_by"]))
-            started_at = datetime.fromisoformat(data["started_at"]) if "started_at" in data else modified
-            extras = {label: ExtraFiles(**files) for label, files in data.get("extras", {}).items()}
-            return cls(features, settings, videos, started_at, folders, names, extras=extras)
-        except (ValueError, KeyError, TypeError, AttributeError):
-            return None
+    def parse(cls, header: str, root: Location, versions: CodeVersions) -> RunMetadata:
+        """Parse the features and settings of a run file below `root`."""
+        data = json.loads(header)
+        values = {**data["settings"], "output_path": root, "recursive": data.get("recursive", False)}
+        settings = parse_settings(RunSettings, values, owner="the run")
+        check_format(settings.on_extraction)
+        names = list(map(str, data.get("extractor_names", ())))
+        features = [versions.apply(Provenance.from_json(feature)) for feature in data["made_by"]]
+        extras = {label: ExtraFiles(**files) for label, files in data.get("extras", {}).items()}
+        return cls(features, settings, None, names=names, extras=extras)

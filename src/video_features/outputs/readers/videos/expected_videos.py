@@ -303,11 +303,14 @@ def _is_finished(outcome: LoggedOutcome | None) -> bool:
 def list_run_groups(run_log: RunLog) -> list[RunGroup]:
     """Group the registered runs, latest first. Raises OutputError if there are none."""
     groups: dict[str, RunGroup] = {}
+    keys: dict[int, str] = {}  # by the `id` of a provenance, which runs with the same settings share
     for run in run_log.list_runs():
-        settings = {name: value for name, value in run.get_recorded_settings().items() if name != "input_root"}
         for provenance in run.features:
-            key = json.dumps([provenance.feature, provenance.get_compared_settings(), settings], sort_keys=True)
-            groups.setdefault(key, RunGroup(provenance, run_log)).runs.append(run)
+            if id(provenance) not in keys:
+                settings = {name: value for name, value in run.get_recorded_settings().items() if name != "input_root"}
+                compared = [provenance.feature, provenance.get_compared_settings(), settings]
+                keys[id(provenance)] = json.dumps(compared, sort_keys=True)
+            groups.setdefault(keys[id(provenance)], RunGroup(provenance, run_log)).runs.append(run)
     return list(groups.values())
 
 
