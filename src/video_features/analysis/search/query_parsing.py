@@ -34,6 +34,7 @@ QUERY_FILE_SUFFIXES = (".txt", *TABLE_SUFFIXES)
 INSTANT_SECONDS = 0.001  # the length of a moment that is given as a single time
 # The keys or columns of a file of queries, and the argument of `search` that each stands for.
 FILE_KEYS = {"query": "text", "text": "text", "image": "image", "like": "like", "said": "said"}
+MAX_BINARY_ID_BYTES = 64  # longer binary cells are files, and not UUIDs or hashes
 UNNAMED_COLUMN = re.compile(r"(column \d+)?")  # as `read_text_table` calls it
 
 
@@ -110,10 +111,11 @@ def _read_further_cells(rows: Sequence[TableRow]) -> tuple[list[dict[str, Any]],
     """
     all_names = dict.fromkeys(name for row in rows for name in row.cells)
     names = [name for name in all_names if name not in FILE_KEYS and not UNNAMED_COLUMN.fullmatch(name)]
-    records = [{name: row.cells.get(name) for name in names} for row in rows]
+    records: list[dict[str, Any]] = [{name: row.cells.get(name) for name in names} for row in rows]
     is_untyped = bool(rows[0].separator)  # CSV or .xlsx
-    if not is_untyped:
-        records = json.loads(json.dumps(records, default=str))
+    for record in records:
+        for name, cell in record.items():
+            record[name] = cell.strip() if is_untyped else json.loads(json.dumps(cell, default=_to_text_unless_binary))
     spellings = type_columns(records, is_untyped=is_untyped)
     for name in names:
         cells: list[Any] = [record[name] for record in records]
@@ -125,6 +127,12 @@ def _read_further_cells(rows: Sequence[TableRow]) -> tuple[list[dict[str, Any]],
         for record, cell in zip(records, cells, strict=True):
             record[name] = cell
     return records, spellings
+
+
+def _to_text_unless_binary(value: object) -> str | None:
+    """Leave out embedded files, such as a dataset's videos, which every hit would repeat."""
+    is_file = isinstance(value, bytes) and len(value) > MAX_BINARY_ID_BYTES
+    return None if is_file else str(value)
 
 
 def _add_prefix(cells: Mapping[str, Any]) -> dict[str, Any]:

@@ -505,7 +505,7 @@ def _read_csv_rows(
     """Yield the rows below the header. Raises SettingsError for a row that is malformed.
 
     `is_name` checks whether a cell must be kept as written, as the name of an existing file is. Unless `strict`,
-    misplaced quotes are accepted, and spaces at the start of a cell are kept.
+    misplaced quotes are accepted.
     """
     separator = header.separator
     names = _without_trailing_blanks(header.names)
@@ -606,7 +606,7 @@ def _iter_csv_records(texts: Iterable[str], separator: str, first_number: int, *
             latest_text = text
             yield text
 
-    reader = parser.reader(iter_lines(), delimiter=separator, skipinitialspace=strict, strict=strict)
+    reader = parser.reader(iter_lines(), delimiter=separator, skipinitialspace=True, strict=strict)
     try:
         for cells in reader:
             num_characters = 0

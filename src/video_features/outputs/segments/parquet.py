@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import math
+import pickle
 import tempfile
 from collections.abc import Iterable
 from itertools import islice
@@ -22,26 +24,46 @@ def write(rows: Iterable[SegmentRow], header: Header, file: IO[bytes]) -> None:
     import pyarrow as pa
     import pyarrow.parquet as pq
 
-    schema = pa.schema({name: pa.type_for_alias(ARROW_TYPES[kind]) for name, kind in header.types.items()})
+    types = {name: pa.type_for_alias(ARROW_TYPES[kind]) for name, kind in header.types.items()}
+    as_json = set()  # columns of lists or dictionaries that have no type in Parquet, such as `{}` or `[1, "a"]`
     records = (_to_record(row, header) for row in rows)
-    group_sizes_bytes = []
+    num_groups = 0
     with tempfile.TemporaryFile() as spool:
-        # First pass: spool each row group as a Parquet file of its own, and widen the schema to fit it.
+        # First pass: spool each row group, and widen the types to fit it.
         while group := list(islice(records, ROW_GROUP_SIZE)):
-            try:
-                table = pa.Table.from_pylist(group)
-                schema = pa.unify_schemas([schema, table.schema], promote_options="permissive")
-            except (pa.ArrowException, OverflowError) as error:
-                reason = one_line_message(error)
-                raise SettingsError(f"a Parquet column holds one type ({reason}); save as CSV or JSON") from None
-            buffer = pa.BufferOutputStream()
-            pq.write_table(table, buffer)
-            group_sizes_bytes.append(spool.write(buffer.getvalue()))
-        # Second pass: read the groups back, and cast them to the final schema.
+            columns = {name: [record.get(name) for record in group] for name in group[0]}
+            for name, cells in columns.items():
+                try:
+                    types[name] = _widen_type(types.get(name, pa.null()), cells)
+                except (pa.ArrowException, OverflowError) as error:
+                    if not any(isinstance(cell, list | dict) for cell in cells):
+                        reason = one_line_message(error)
+                        raise SettingsError(
+                            f"a Parquet column holds one type ({reason}); save as CSV or JSON"
+                        ) from None
+                    as_json.add(name)
+            pickle.dump(columns, spool)
+            num_groups += 1
+        # Second pass: read the groups back, and write them with the final types.
         spool.seek(0)
+        schema = pa.schema(types | dict.fromkeys(as_json, pa.string()))
         with pq.ParquetWriter(file, schema) as writer:
-            for size in group_sizes_bytes:
-                writer.write_table(pq.ParquetFile(pa.BufferReader(spool.read(size))).read().cast(schema))
+            for _ in range(num_groups):
+                columns = pickle.load(spool)
+                for name in as_json:
+                    columns[name] = [None if cell is None else json.dumps(cell, default=str) for cell in columns[name]]
+                writer.write_table(pa.table(columns, schema=schema))
+
+
+def _widen_type(known: Any, cells: list[Any]) -> Any:
+    """Return an Arrow type that also holds these cells. Raises ArrowException if Parquet has no such type."""
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+
+    schemas = [pa.schema({"cell": kind}) for kind in (known, pa.array(cells).type)]
+    schema = pa.unify_schemas(schemas, promote_options="permissive")
+    pq.write_table(schema.empty_table(), pa.BufferOutputStream())  # refuses an empty struct
+    return schema.types[0]
 
 
 def _to_record(row: SegmentRow, header: Header) -> dict[str, Any]:
