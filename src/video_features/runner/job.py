@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import product
 
@@ -29,6 +29,7 @@ from .request import Request
 from .resume.update_decision import NO_EXTRAS
 from .run_registration import register_run, save_settings
 from .scheduler import Scheduler
+from .scheduling.suspended_runs import allow_takeover
 
 log = logging.getLogger(__name__)
 
@@ -139,12 +140,13 @@ class Job:
             write_error,
             on_decision=notices.add_decision,
         )
-        yield from self._process_videos(scheduler, notices, observer, is_writable=is_writable)
+        outcomes = self._process_videos(scheduler, notices, observer, is_writable=is_writable)
+        yield from outcomes if claims is None else allow_takeover(outcomes, claims)
         self._finish(scheduler, notices, is_writable=is_writable)
 
     def _process_videos(
         self, scheduler: Scheduler, notices: RunNotices, observer: Observer, *, is_writable: bool
-    ) -> Iterator[Outcome]:
+    ) -> Generator[Outcome, None, None]:
         """Yield the scheduler's outcomes. For a dataset format, finished videos are packed into shards meanwhile."""
         context, run = self.prepared.context, self.prepared.run
         packer = create_background_packer(context.sink, context.provenance.values(), run.claim_seconds)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections.abc import Collection, Iterable, Iterator
 from itertools import product
 from pathlib import Path
@@ -15,12 +14,13 @@ from ...media.video_spec import Video
 from ...messages import Hint, Message
 from ...storage.atomic_write import short_hash
 from ...storage.locks.claims import Claim, ClaimManager
-from ...storage.locks.leases import REMINDER_SECONDS
+from ...storage.locks.leases import Wait
 from ...storage.mounts import BUCKET_MOUNTS, get_mount_type
 from ...storage.paths.locations import canonical_location, display_location
 from ..resume.pending import get_claim_holder
 from ..run_context import RunContext
 from .outcome_log import OutcomeLog
+from .suspended_runs import has_suspended_runs, take_over
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ class TaskClaims:
         # The tasks that other processes have claimed, each with the paths of its claim files.
         self._held_elsewhere: dict[Task, list[Path]] = {}
         self._archive_claim: Claim | None = None
-        self._reported_at = -math.inf
+        self._wait: Wait | None = None
         self._has_checked_mount = False
 
     @property
@@ -106,6 +106,7 @@ class TaskClaims:
             # Claims are made on output names, so give the archive a placeholder name.
             name = f"archive-{short_hash(display_location(canonical_location(group.location)))}"
             placeholder_task = Task(Video(name), 0, name)
+            self._take_from_suspended_runs(placeholder_task)
             self._archive_claim = self._manager.claim(self._context.list_sidecar_paths(placeholder_task))
             if self._archive_claim is None:  # another job has claimed the archive
                 self.shares_folder = True
@@ -126,6 +127,7 @@ class TaskClaims:
         Every job runs this check for every video, so it has to be cheap.
         """
         for task in tasks:
+            self._take_from_suspended_runs(task)
             # Look for claims only after another job has been seen in the output folder (`shares_folder`).
             if self._manager is not None and self.shares_folder and not self.is_done_elsewhere(task):
                 sidecars = self._context.list_sidecar_paths(task)
@@ -139,6 +141,8 @@ class TaskClaims:
         """Yield the postponed tasks that are logged as done. With `polls`, also yield tasks whose claims are gone."""
         live_claims = None
         if polls and self._manager is not None:
+            for task in self._held_elsewhere:
+                self._take_from_suspended_runs(task)
             live_claims = self._manager.poll()
             self._log.read()
         for task, claim_files in list(self._held_elsewhere.items()):
@@ -147,24 +151,26 @@ class TaskClaims:
                 del self._held_elsewhere[task]
                 yield task
 
+    def _take_from_suspended_runs(self, task: Task) -> None:
+        if self._manager is not None and has_suspended_runs() and task.error is None:
+            take_over(self._manager.list_claim_files(self._context.list_sidecar_paths(task)))
+
     def report_wait(self) -> None:
-        """Log which videos or archives the run is waiting for, at most once a minute."""
-        if time.monotonic() - self._reported_at < REMINDER_SECONDS:
+        """Regularly log which videos or archives the run is waiting for."""
+        if self._wait is None:
+            self._wait = Wait()
+        if not self._wait.is_report_due:
             return
         if self.busy_archives:
-            self._reported_at = time.monotonic()
-            text = "Waiting for %s that other processes are reading, such as %s"
-            log.info(
-                text, pluralize(len(self.busy_archives), "archive"), display_location(self.busy_archives[0].location)
-            )
+            count, example = pluralize(len(self.busy_archives), "archive"), self.busy_archives[0].location
+            self._wait.report(f"{count} that other processes are reading, such as {display_location(example)}")
             return
         for task, provenance in product(self._held_elsewhere, self._context.provenance.values()):
             holder = get_claim_holder(self._context.sink, task.name, provenance)
             # A claim without a holder has just been released or has expired, so it is not worth reporting.
             if holder is not None:
-                self._reported_at = time.monotonic()
-                text = "Waiting for %s that other processes are extracting, such as %s (%s)"
-                log.info(text, pluralize(len(self._held_elsewhere), "video"), task.location, holder)
+                count = pluralize(len(self._held_elsewhere), "video")
+                self._wait.report(f"{count} that other processes are extracting, such as {task.location} ({holder})")
                 return
 
     def close(self) -> None:

@@ -73,6 +73,10 @@ class ClaimManager:
         """Return whether any of these outputs has a claim file, even if the claim's owner has died."""
         return any(map(os.path.lexists, self.list_claim_files(sidecars)))
 
+    def owns(self, claim_file: Path) -> bool:
+        with translate_write_errors(self._folder):
+            return self._lease is not None and _read_claim(claim_file) == self._lease.path.name
+
     def poll(self) -> set[Path]:
         """Return the claim files whose owners appear to be alive. Other outputs may be free to claim.
 

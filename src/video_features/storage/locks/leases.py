@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ..._utils.logs import log_and_ignore
+from ..._utils.process import is_own_process
 from ..atomic_write import remove_file
 from ..file_versions import estimate_tick_ns
 from ..mounts import read_clock
@@ -30,6 +31,7 @@ HEARTBEATS_PER_LEASE = 3
 NO_SUCH_PROCESS_ERROR = 87  # Windows: ERROR_INVALID_PARAMETER
 FIRST_PAUSE_SECONDS = 0.002
 REMINDER_SECONDS = 60.0
+LONG_WAIT_SECONDS = 5.0
 
 
 class Lease:
@@ -146,7 +148,7 @@ def is_removed(error: OSError) -> bool:
 class Wait:
     """Backs off between attempts to get a lock or a claim, and regularly logs that this process is waiting."""
 
-    def __init__(self, max_pause_seconds: float, *, quiet_seconds: float = 0.0) -> None:
+    def __init__(self, max_pause_seconds: float = 1.0, *, quiet_seconds: float = 0.0) -> None:
         self._max_pause_seconds = max_pause_seconds
         self._started_at = time.monotonic()
         self._next_message_seconds = quiet_seconds
@@ -155,11 +157,23 @@ class Wait:
     def seconds(self) -> float:
         return time.monotonic() - self._started_at
 
+    @property
+    def is_report_due(self) -> bool:
+        return self.seconds >= self._next_message_seconds
+
+    def report(self, awaited: str) -> None:
+        """Log what is awaited. Python programs show only warnings by default, so there a long wait is a warning."""
+        is_hidden = not is_own_process() and not log.isEnabledFor(logging.INFO)
+        if is_hidden and self.seconds < LONG_WAIT_SECONDS:
+            return
+        self._next_message_seconds = self.seconds + REMINDER_SECONDS
+        log.log(logging.WARNING if is_hidden else logging.INFO, "Waiting for %s", awaited)
+
     def pause(self, path: Path, holder: LeaseHolder | None) -> None:
         """Sleep before the next attempt. Each pause doubles the total wait, until pauses reach `max_pause_seconds`."""
-        if self.seconds >= self._next_message_seconds:
-            self._next_message_seconds = self.seconds + REMINDER_SECONDS
-            log.info("Waiting for another process that holds %s%s", path, f" ({holder})" if holder else "")
+        if self.is_report_due:
+            details = f" ({holder})" if holder else ""
+            self.report(f"another process that holds {path}{details}")
         time.sleep(min(FIRST_PAUSE_SECONDS + self.seconds, self._max_pause_seconds))
 
 
