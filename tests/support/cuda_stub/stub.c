@@ -513,6 +513,10 @@ int cudaEventRecordWithFlags(struct event *event, struct stream *stream, unsigne
 }
 
 int cudaEventSynchronize(struct event *event) {
+    static pthread_mutex_t busy = PTHREAD_MUTEX_INITIALIZER;
+    pthread_mutex_lock(&busy);
+    usleep(1000 * setting("STUB_WAIT_MS", 0));
+    pthread_mutex_unlock(&busy);
     return wait_for(event->stream, event->position, event->is_blocking);
 }
 

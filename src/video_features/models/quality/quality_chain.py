@@ -104,6 +104,10 @@ class QualitySampler(FrameSampler):
             self.num_selected = 1
             yield self.reframe(self._latest)
 
+    def release(self) -> None:
+        super().release()
+        self._latest = None
+
     def expected_count(self) -> int:
         minimum = 1 if self.segment == Segment() else 0  # a whole video always has a step: see `finish`
         return max(super().expected_count(), minimum)
