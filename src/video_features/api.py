@@ -164,6 +164,7 @@ def extract(
     colors: Literal["bt601", "tagged"] = DEFAULT,
     device: str | TorchDevice | None = DEFAULT,
     devices: Sequence[str | TorchDevice] | str | None = DEFAULT,
+    workers: int | None = DEFAULT,
     batch_size: int | None = DEFAULT,
     fast: bool = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
@@ -229,6 +230,7 @@ def extract(
             declared in the file.
         device: "cpu", "cuda:N", "mps" or a `torch.device`. By default, a GPU if one is available.
         devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
+        workers: The number of worker processes, dealt over the devices. Each decodes one video at a time.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
@@ -294,6 +296,7 @@ def extract(
         colors=colors,
         device=device,
         devices=devices,
+        workers=workers,
         batch_size=batch_size,
         fast=fast,
         precision=precision,

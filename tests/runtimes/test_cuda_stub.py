@@ -131,6 +131,20 @@ class Mine(FrameModel):
         model.cycle = [model]
         return model
 """
+LARGE_ACTIVATIONS = """
+import torch
+from video_features.models.base import VideoModel
+
+class Mine(VideoModel):
+    name = "mine"
+
+    def read(self, video):
+        return len(video)
+
+    def compute(self, model, inputs):
+        torch.empty(5 * 2**30, dtype=torch.uint8, device="cuda")
+        return torch.zeros(1)
+"""
 EXTRACT_ON_TWO_GPUS = """
 import logging, sys, numpy, torch, video_features
 logging.basicConfig()
@@ -155,6 +169,23 @@ def test_own_models_have_the_contexts_and_limits_of_a_built_in_model(tmp_path: P
 
 
 @pytest.mark.sweep
+@pytest.mark.sweep
+def test_workers_share_a_named_gpu(extract, resnet):
+    _, processes = extract(*resnet, "--device", "cuda:0", "--workers", 3, lengths=[5, 6, 7, 8])
+    assert [process.gpus for process in processes] == [[0]] * 3
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("when", ["loading", "running"])
+def test_model_that_needs_the_whole_gpu_gets_one_worker(when, extract, tmp_path):
+    code = OWN_MODEL.replace("2**30", "5 * 2**30")
+    if when == "running":
+        code = LARGE_ACTIVATIONS
+    (tmp_path / "mine.py").write_text(code)
+    output, _ = extract(tmp_path / "mine.py", "--device", "cuda:0", "--workers", 2, lengths=[5, 6, 7], mib=8192)
+    assert output.count("continuing with one") == 1
+
+
 def test_full_gpu_is_reported_once(extract: Any, resnet: list[Any]) -> None:
     output, _ = extract(*resnet, lengths=[4], mib=16 * 1024, taken_mib=15 * 1024)
     assert output.count("less than 2GB free") == 1 and "--device cpu" in output

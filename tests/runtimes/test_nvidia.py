@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import logging
 import shlex
 import struct
 import sys
@@ -15,6 +16,7 @@ from uuid import UUID
 import pytest
 import torch
 
+from support.running import check_line
 from video_features import SettingsError
 from video_features.runtimes import devices, gpu_allocator
 from video_features.runtimes.devices import (
@@ -356,3 +358,51 @@ def test_processes_share_the_free_memory(
     gpu_allocator.configure_allocator(choose_device("cpu"), processes)
     gpu_allocator.configure_allocator(choose_device("cuda:1"), processes)
     assert limits == ({} if gigabytes is None else {1: pytest.approx(0.9 * gigabytes)})
+
+
+@pytest.fixture
+def list_workers(machine, monkeypatch, tmp_path):
+    """Return the device of each worker of a command, on two GPUs and 32 cores. `meanwhile` is called during its run."""
+    machine([RTX_4090, RTX_4090])
+    monkeypatch.setattr(devices, "available_cpus", lambda: 32)
+    monkeypatch.setenv("TORCH_HOME", str(tmp_path))
+
+    def list_workers(options, meanwhile=lambda: None):
+        names = []
+
+        def run(request, **_):
+            names.extend(request.run.device_names)
+            meanwhile()
+            return 0
+
+        monkeypatch.setattr("video_features.cli.runs.extract.run_and_report", run)
+        check_line(f"extract r21d videos --isolate {options}")
+        return "".join(name.removeprefix("cuda").removeprefix(":") or "0" for name in names)
+
+    return list_workers
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ("", "01010101"),
+        ("--device cuda", "0000"),
+        ("--device cuda:0", "0"),
+        ("--workers 1", "0"),
+        ("--workers 3", "010"),
+        ("--workers 10", "0101010101"),
+        ("--device cuda --workers 6", "000000"),
+        ("--device cuda:1 --workers 3", "111"),
+        ("--devices cuda:1,cuda:0 --workers 3", "101"),
+    ],
+)
+def test_workers_of_a_command(options, expected, list_workers, caplog):
+    caplog.set_level(logging.INFO)
+    assert list_workers(options) == expected
+    assert sum("cuda:1 idle" in message for message in caplog.messages) == ("cuda" in options.split())
+
+
+def test_only_one_command_fills_a_named_gpu(list_workers):
+    second = []
+    assert list_workers("--device cuda", lambda: second.append(list_workers("--device cuda"))) == "0000"
+    assert second == ["0"] and list_workers("--device cuda") == "0000"

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from .._utils.legacy_names import legacy_keywords
-from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason
+from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason, iter_causes
 from ..extraction import Extractor
 from ..extraction.inference.batching import Batcher
 from ..extraction.pipelines.base import Pipeline, PipelineContext
@@ -34,7 +34,7 @@ from ..outputs.provenance import TrackedModel
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
 from ..runtimes.conversion_status import disable_openvino
-from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure
+from ..runtimes.devices import LARGEST_DEFAULT_BATCH, Device, describe_device, is_device_failure, is_out_of_memory
 from ..runtimes.memory_budget import get_memory_budget
 from ..runtimes.model_runner import describe_runtime
 from ..runtimes.thread_pools import set_num_cores
@@ -200,7 +200,7 @@ class VideoProcessor:
         except Exception as error:  # any error fails this video only
             video.cancel()
             video.fail(extractors, error)
-            video.has_device_failed = is_device_failure(error)
+            video.note_device_error(error)
         except BaseException:
             video.cancel()
             raise
@@ -348,6 +348,7 @@ class VideoInProgress:
         self.duration_seconds: float | None = None
         self.get_warnings: Callable[[], tuple[str, ...]] = tuple
         self.has_device_failed = False
+        self.lacked_gpu_memory = False
         self._context = context
         self._digests: dict[str, str | None] = {}
         self._started_at = time.monotonic()
@@ -405,6 +406,10 @@ class VideoInProgress:
             outcome = self.task.failed_outcome(extractor.feature, error, extractor.name)
             self.outcomes[extractor.name] = replace(outcome, fault=fault or outcome.fault)
 
+    def note_device_error(self, error: Exception) -> None:
+        self.has_device_failed |= is_device_failure(error)
+        self.lacked_gpu_memory |= any(map(is_out_of_memory, iter_causes(error)))
+
     def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
         """Give a feature an outcome with empty arrays, because the video lacks the track that it needs."""
         values = {stream.key: stream.make_empty_values() for stream in list_outputs(extractor.streams)}
@@ -444,7 +449,7 @@ class VideoInProgress:
                 )
             except OutputError as error:
                 result = error
-        self.has_device_failed |= is_device_failure(result)
+        self.note_device_error(result)
         return self.task.failed_outcome(feature, result, name)
 
     def _with_identity(self, features: Features) -> Features:

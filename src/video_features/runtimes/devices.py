@@ -302,15 +302,15 @@ def is_out_of_memory(error: BaseException) -> bool:
     return isinstance(error, RuntimeError) and any(message in str(error) for message in OUT_OF_MEMORY_MESSAGES)
 
 
-def assign_gpu_processes(*, are_small: bool) -> list[str]:
-    """Return the GPU of each worker process, for a run on all GPUs.
+def assign_gpu_processes(*, are_small: bool, only: Device | None = None) -> list[str]:
+    """Return the GPU of each worker process, for a run on all GPUs or `only` on one.
 
     `are_small` means that all models of the run are small, so that each process needs less GPU memory.
 
     A GPU gets several processes if there are enough cores and free memory, and it is not in exclusive compute mode.
     The host's RAM limits their total number. If all GPUs are full, the list is empty.
     """
-    free_bytes = _get_free_bytes_by_gpu()
+    free_bytes = _get_free_bytes_by_gpu() if only is None else {str(only): get_free_bytes(only)}
     gpus = _drop_full_gpus(free_bytes)
     if not gpus:
         return []  # an unusable GPU is reported when a model is loaded

@@ -36,14 +36,16 @@ _limited_against_spilling: set[Device] = set()
 
 
 def configure_allocator(device: Device, processes: int = 1) -> None:
-    """Prevent fragmentation, and limit the memory where needed. Only the first call for a GPU has an effect.
+    """Prevent fragmentation, and limit the memory where needed. Later calls only add a limit for sharing.
 
     PyTorch frees its cached memory, and `ModelRunner` halves a batch, only when an allocation fails. Without a limit,
     allocations fail too late in two cases. If several `processes` share the GPU, one process would starve the others.
     On Windows and WSL, the driver first spills into system RAM, which is many times slower.
     """
     # A program that only imports this package keeps its own allocator settings.
-    if device.type != "cuda" or not is_own_process() or device in _configured:
+    if device.type != "cuda" or not is_own_process():
+        return
+    if device in _configured and processes == 1:
         return
     import torch
 
@@ -69,6 +71,8 @@ def configure_allocator(device: Device, processes: int = 1) -> None:
     torch.cuda.set_per_process_memory_fraction(limit / total_bytes, device.index)
     if processes == 1:
         _limited_against_spilling.add(device)
+    else:
+        _limited_against_spilling.discard(device)
 
 
 def _driver_spills() -> bool:

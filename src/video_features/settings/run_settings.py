@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+from itertools import cycle, islice
 from typing import Literal
 
 from ..errors import SettingsError, short_repr
@@ -20,7 +21,7 @@ MEMORY_LIMIT_BOUNDS = Bounds(1_000_000, 10**15, "in bytes; less than a megabyte 
 WORKER_COUNT_BOUNDS = Bounds(1, 1_000_000, "no cluster has more")
 WORKER_RESOURCE_BOUNDS = Bounds(0.001, 10_000, "no machine has more")
 MAX_DEVICES = 256  # each gets a process with its own copy of the models
-RAY_SETTINGS = ("address", "workers", "cpus_per_worker", "gpus_per_worker")
+RAY_SETTINGS = ("address", "cpus_per_worker", "gpus_per_worker")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -35,7 +36,8 @@ class RunSettings:
     )
     device: str | None = setting(
         None,
-        "Device to run on: cpu, cuda:N or mps.  [default: a GPU if available; the extract command uses all GPUs]",
+        "Device to run on: cpu, cuda:N, mps, or cuda for the first GPU with as many workers as fit.  [default: a GPU "
+        "if available; the extract command uses all GPUs]",
         metavar="NAME",
     )
     devices: tuple[str, ...] | None = setting(
@@ -139,7 +141,10 @@ class RunSettings:
     workers: int | None = setting(
         None,
         Message(
-            "With {engine}: maximum number of workers.  [default: scales with the cluster's resources]", engine="ray"
+            "Number of worker processes, dealt over the devices. Each decodes one video at a time, and loads its own "
+            "models. With {engine}, the maximum number.  [default: 1 on a CPU, up to 4 per GPU; with Ray, scales with "
+            "the cluster]",
+            engine="ray",
         ),
         metavar="N",
         bounds=WORKER_COUNT_BOUNDS,
@@ -167,6 +172,7 @@ class RunSettings:
         check_choices(self)
         check_bounds(self)
         self._check_engine()
+        self._check_workers()
         is_mirrored = self.layout == "mirror"
         has_input_root = self.input_root is not None
         if is_mirrored != has_input_root:
@@ -186,6 +192,17 @@ class RunSettings:
         if self.prune and (self.shard is not None or self.retry_failed):
             raise SettingsError(Message("{prune} needs a run over all videos, without {shard} and {retry_failed}"))
         _ = self.part  # raises SettingsError if shard is invalid
+
+    def _check_workers(self) -> None:
+        if self.workers is None or self.engine == "ray":
+            return
+        if self.workers > MAX_DEVICES:
+            raise SettingsError(Message("{workers} must be at most {}, got {}", MAX_DEVICES, self.workers))
+        if set(self._list_named_devices()) - set(self.device_names):
+            raise SettingsError(
+                Message("{workers} would leave some of the {devices} idle", workers=self.workers),
+                hints=[Hint("use {workers}", workers=len(self._list_named_devices()))],
+            )
 
     def _check_engine(self) -> None:
         if self.engine == "ray" and self.devices is not None:
@@ -217,6 +234,12 @@ class RunSettings:
     @property
     def device_names(self) -> list[str | None]:
         """The device of each process; None means the best device available."""
+        names = self._list_named_devices()
+        if self.workers is None or self.engine == "ray":
+            return names
+        return list(islice(cycle(names), self.workers))
+
+    def _list_named_devices(self) -> list[str | None]:
         if self.devices is None:
             return [self.device]
         return [name.strip() for names in self.devices for name in names.split(",") if name.strip()]
@@ -229,7 +252,8 @@ class RunSettings:
     @property
     def in_processes(self) -> bool:
         """Whether videos are decoded in separate processes."""
-        return self.isolate or self.devices is not None or self.time_limit_seconds is not None
+        has_local_workers = self.workers is not None and self.engine != "ray"
+        return self.isolate or has_local_workers or self.devices is not None or self.time_limit_seconds is not None
 
     @property
     def part(self) -> tuple[int, int]:

@@ -7,10 +7,13 @@ The settings are declared in `settings/`. `_utils/option_names.py` gives some of
 from __future__ import annotations
 
 import dataclasses
+import errno
+import logging
 import os
+import socket
 import sys
 from collections.abc import Container, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
@@ -25,7 +28,8 @@ from ...models import lookup, registry
 from ...models.custom.arguments import open_features
 from ...outputs.formats import describe_formats
 from ...runner.request import Request, list_run_settings
-from ...runtimes.devices import assign_gpu_processes
+from ...runtimes.devices import Device, assign_gpu_processes, available_devices, choose_device
+from ...runtimes.nvidia import query_gpus
 from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
 from ...settings.model_kwargs import ModelKwargs
@@ -33,12 +37,16 @@ from ...settings.parsing import drop_empty_values, get_ordered_fields, get_setti
 from ...settings.shared import is_recent, is_shared
 from ...settings.validation import get_type_hints, list_choices, union_members
 from ...settings.visual_settings import has_small_footprint
+from ...storage.caches.disk_cache import cache_folder
+from ...storage.locks.file_lock import file_lock
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
 from ..hidden_aliases import AliasedOption
 from .config import CLI_DEFAULTS, CONFIG_OPTION, ParsedConfig, load_config_file, prepend_features
 from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption
 from .run_job import report_dry_run, run_and_report
+
+log = logging.getLogger(__name__)
 
 # Options can also be spelled like the settings: --batch_size as well as --batch-size.
 CONTEXT_SETTINGS = {
@@ -348,8 +356,9 @@ def _run_extract(
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
         if dry_run:
             return report_dry_run(request)
-        request = dataclasses.replace(request, run=_use_all_gpus(request))
-        return run_and_report(request, as_json=log_json, profile=profile, quiet=quiet)
+        with ExitStack() as locks:
+            request = dataclasses.replace(request, run=_spread_over_gpus(request, locks))
+            return run_and_report(request, as_json=log_json, profile=profile, quiet=quiet)
 
 
 def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | None) -> None:
@@ -391,20 +400,50 @@ def _keep_spelling_of(config_keys: set[str], written_keys: Iterable[str]) -> Ite
         raise
 
 
-def _use_all_gpus(request: Request) -> RunSettings:
-    """Spread a run without an explicit device over all local GPUs, with at most one process per video."""
+def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
+    """Fill all local GPUs with processes, or the first GPU for `--device cuda`, with at most one process per video."""
     run, videos = request.run, request.videos
-    if run.engine != "local" or run.device is not None or run.devices is not None or not run.in_processes:
+    has_exact_devices = run.devices is not None or run.device not in (None, "cuda", "gpu")
+    if run.engine != "local" or has_exact_devices or not run.in_processes:
         return run
     if run.on_extraction == "print":  # printed features are unlabeled, and only a single process keeps them in order
         return run
-    gpus = assign_gpu_processes(are_small=all(map(has_small_footprint, request.features.values())))
+    are_small = all(map(has_small_footprint, request.features.values()))
+    if run.device is None:
+        gpus = assign_gpu_processes(are_small=are_small)
+    else:
+        gpu = choose_device(run.device)
+        gpus = assign_gpu_processes(are_small=are_small, only=gpu)
+        _report_idle_gpus(gpu)
+        if len(gpus) > 1 and run.workers is None and not _try_lock_first_gpu(locks):
+            log.info("Using one worker, because another command already fills %s", gpu)
+            return run
+    gpus = gpus[: run.workers]
     # Start no more processes than there are videos, because CPU cores are divided among all processes. The number of
     # videos is known only if all inputs are files, since a folder may hold many videos.
     if isinstance(videos, tuple) and videos and all(os.path.isfile(str(path)) for path in videos):  # noqa: PTH113
         gpus = gpus[: len(videos)]
     if len(gpus) > 1:
-        return dataclasses.replace(run, devices=tuple(gpus))
+        return dataclasses.replace(run, device=None, devices=tuple(gpus))
     if not gpus:
         return run
     return dataclasses.replace(run, device=gpus[0])
+
+
+def _report_idle_gpus(used: Device) -> None:
+    idle = [str(device) for device in available_devices() if device.type == "cuda" and device != used]
+    if idle:
+        log.info("Using %s, and leaving %s idle; without --device, a run uses all GPUs", used, ", ".join(idle))
+
+
+def _try_lock_first_gpu(locks: ExitStack) -> bool:
+    """Return False if another command fills cuda:0. Commands that start at once would all count its memory as free."""
+    gpus = query_gpus()
+    path = cache_folder() / "gpus" / f"{socket.gethostname()}-{gpus[0].uuid if gpus else 0}.lock"
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        locks.enter_context(file_lock(path, timeout=0))
+    except OSError as error:
+        log.debug("The GPU is not locked: %s", error)
+        return error.errno != errno.EDEADLK
+    return True

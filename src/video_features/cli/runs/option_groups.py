@@ -40,10 +40,10 @@ GROUPS: dict[str, list[str | Group]] = {
         Group.STORAGE,
         "flow_dtype preview layout input_root assume_unchanged verify quiet verbose log_json profile",
     ],
-    "Devices and speed": ["devices", Group.SPEED, "batch_across_videos memory_limit"],
+    "Devices and speed": ["devices workers", Group.SPEED, "batch_across_videos memory_limit"],
     "Large runs and clusters": [
         "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds",
-        "engine address workers cpus_per_worker gpus_per_worker",
+        "engine address cpus_per_worker gpus_per_worker",
     ],
     "Unusual files": [Group.RENDERING, Group.DECODING],
 }

@@ -113,7 +113,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         super().__init__(config, observer, on_worker_lost)
         devices = config.run.device_names
         self._max_in_progress = config.max_in_progress
-        self._threads = max(1, available_cpus() // len(devices)) if len(devices) > 1 else threads
+        self._threads = threads
         self._processes = [
             _WorkerProcess(device, name=f"{number}: {device or 'default'}", site=str(device))
             for number, device in enumerate(devices, 1)
@@ -159,8 +159,22 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
 
     def _dispatch(self, process: _WorkerProcess, task: Task) -> None:
         if not process.is_started:
-            process.start(self._config, self._threads)
+            count = len(self._processes)
+            threads = max(1, available_cpus() // count) if count > 1 else self._threads
+            process.start(self._config, threads, num_sharing=len(self._list_sharing(process)))
         process.send_task(task)
+
+    def _list_sharing(self, process: _WorkerProcess) -> list[_WorkerProcess]:
+        return [other for other in self._processes if other.device == process.device]
+
+    def _stop_sharing(self, process: _WorkerProcess) -> None:
+        """Restart a process as the only one on its GPU, with all of the GPU's memory, and requeue the GPU's tasks."""
+        text = "%s is out of memory with %d workers; continuing with one"
+        log.warning(text, process.device or "the GPU", process.num_sharing)
+        for other in self._list_sharing(process):
+            if other is not process:
+                self._retire(other)
+        self._end_process(process)
 
     def _assign(self) -> None:
         for process in self._processes:
@@ -217,6 +231,8 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 self._observer.idle(process.name)
             case ComputeProgress():
                 self._observer.progress(process.name, process.tasks[0], message.seconds, message.length)
+            case TaskDone(lacked_gpu_memory=True) | StartFailed(lacked_gpu_memory=True) if process.shares_gpu:
+                self._stop_sharing(process)
             case TaskDone():
                 process.timed_since = process.last_message_at
                 self._observer.timed(message.seconds)
@@ -388,11 +404,16 @@ class _WorkerProcess(Worker):
     converting_since: float = 0.0  # time.monotonic()
     is_ready: bool = False
     failed_starts: int = 0
+    num_sharing: int = 1  # the number of processes on the device when this process started
     _child: _Child | None = None
 
     @property
     def is_started(self) -> bool:
         return self._child is not None
+
+    @property
+    def shares_gpu(self) -> bool:
+        return self.device != "cpu" and self.num_sharing > 1
 
     @property
     def exit_code(self) -> int | None:
@@ -426,13 +447,14 @@ class _WorkerProcess(Worker):
             return self.tasks[0] if len(self.tasks) > 1 else None
         return self.current
 
-    def start(self, config: WorkerConfig, threads: int | None) -> None:
+    def start(self, config: WorkerConfig, threads: int | None, num_sharing: int) -> None:
         """Start the process, or reuse the probe process, and have it load the models."""
         self._child = _take_or_start_process(config.run, self.device)
         self.is_ready = False
+        self.num_sharing = num_sharing
         self.conversion = None
         with suppress(ChannelClosed):  # a dead process is detected by the next read
-            self.channel.send(LoadModels(config, self.device, threads))
+            self.channel.send(LoadModels(config, self.device, threads, num_sharing))
 
     def send_task(self, task: Task) -> None:
         self.tasks.append(task)

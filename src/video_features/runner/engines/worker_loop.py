@@ -31,14 +31,21 @@ from ..._utils.garbage_collection import garbage_collection_paused
 from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
 from ..._utils.process import mark_as_own_process, on_fork
 from ..._utils.signals import unblock_signals
-from ...errors import UnexpectedError, VideoFeaturesError, error_message, escape_unprintable, format_exception
+from ...errors import (
+    UnexpectedError,
+    VideoFeaturesError,
+    error_message,
+    escape_unprintable,
+    format_exception,
+    iter_causes,
+)
 from ...extraction.extractor import collect_findings
 from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...results import Outcome
 from ...runtimes.conversion_status import ConversionEvent, set_conversion_listener
-from ...runtimes.devices import Device, available_devices, choose_device, describe_device
+from ...runtimes.devices import Device, available_devices, choose_device, describe_device, is_out_of_memory
 from ...runtimes.gpu_allocator import configure_allocator
 from ...runtimes.timing import pop_timings
 from ..video_processor import VideoInProgress, VideoProcessor, WorkerConfig
@@ -70,6 +77,7 @@ class LoadModels:
     config: WorkerConfig
     device: str | None
     threads: int | None
+    num_sharing: int = 1  # the number of workers on this device
 
 
 @dataclass(frozen=True)
@@ -120,6 +128,7 @@ class TaskDone:
     outcomes: list[Outcome]
     seconds: dict[str, float]  # time per activity since the previous task
     is_exiting: bool  # the device has failed, so the worker exits
+    lacked_gpu_memory: bool = False
 
 
 @dataclass(frozen=True)
@@ -127,6 +136,7 @@ class StartFailed:
     """The worker cannot load its models, and exits."""
 
     error: VideoFeaturesError
+    lacked_gpu_memory: bool = False
 
 
 @dataclass(frozen=True)
@@ -194,14 +204,15 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
             request = channel.receive()
         set_conversion_listener(partial(_send, channel))
         try:
-            device = _claim_device(request.config, request.device)
+            device = _claim_device(request.device, request.num_sharing)
             with probe_options(known=reusable_findings):
                 processor = request.config.create_processor(request.threads, _get_probe_device(device))
             package_log.setLevel(logging.DEBUG if is_verbose else logging.INFO)
             processor.load(device)
         except Exception as error:
             log_traceback(log, "The models cannot be loaded", error)
-            channel.send(StartFailed(_to_start_error(error, request.device)))
+            lacked_gpu_memory = any(map(is_out_of_memory, iter_causes(error)))
+            channel.send(StartFailed(_to_start_error(error, request.device), lacked_gpu_memory))
             return
         channel.send(ModelsLoaded(describe_device(device)))
         run_worker_loop(processor, channel.receive, partial(_send, channel))
@@ -214,10 +225,10 @@ def _keep_from_children(connection: Connection) -> None:
     on_fork(in_child=connection.close)
 
 
-def _claim_device(config: WorkerConfig, name: str | None) -> Device:
+def _claim_device(name: str | None, num_sharing: int) -> Device:
     """Return this worker's device, and limit the worker to its share of a GPU before any model runs there."""
     device = _get_default_device() if name is None else choose_device(name)
-    configure_allocator(device, config.run.device_names.count(name))
+    configure_allocator(device, num_sharing)
     return device
 
 
@@ -255,7 +266,7 @@ def _probe_models(config: WorkerConfig) -> ProbeDone:
     # Unexpected errors are only logged: the parent builds the extractors too, and then gets the same error.
     with log_and_ignore(Exception, log, "The models cannot be probed"), garbage_collection_paused():
         try:
-            device = _claim_device(config, config.run.device_names[0])
+            device = _claim_device(config.run.device_names[0], num_sharing=1)  # no other worker has started yet
             return ProbeDone(findings=collect_findings(config.build(_get_probe_device(device))))
         except VideoFeaturesError as error:
             return ProbeDone(error)
@@ -276,7 +287,7 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
         while in_progress and in_progress[0].is_ready:
             video = in_progress.popleft()
             outcomes = video.finish()
-            send(TaskDone(outcomes, pop_timings(), is_exiting=video.has_device_failed))
+            send(TaskDone(outcomes, pop_timings(), video.has_device_failed, video.lacked_gpu_memory))
             if video.has_device_failed:
                 raise WorkerStopped
 
