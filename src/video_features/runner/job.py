@@ -30,6 +30,7 @@ from .resume.update_decision import NO_EXTRAS
 from .run_registration import register_run, save_settings
 from .scheduler import Scheduler
 from .scheduling.suspended_runs import allow_takeover
+from .worker_advice import WorkerAdvice
 
 log = logging.getLogger(__name__)
 
@@ -151,6 +152,7 @@ class Job:
         context, run = self.prepared.context, self.prepared.run
         packer = create_background_packer(context.sink, context.provenance.values(), run.claim_seconds)
         must_save_settings = is_writable
+        advice = WorkerAdvice(self.prepared, observer)
         with ExitStack() as stack:
             if self.root is not None:
                 stack.callback(open_catalog(self.root).save)
@@ -169,6 +171,8 @@ class Job:
                 if packer is not None:
                     packer.add(outcome)
                 notices.add_outcome(outcome)
+                if outcome.status == "done" and not scheduler.shares_folder:  # other jobs may use the other cores
+                    advice.update(scheduler.num_ended)
                 yield outcome
             if packer is not None:
                 packer.finish()

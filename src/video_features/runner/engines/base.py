@@ -21,7 +21,10 @@ class Observer:
 
     Attributes:
         seconds: The time that all workers together have spent on each activity.
+        cpu_seconds: The CPU time that the local workers have spent on videos.
     """
+
+    cpu_seconds = 0.0
 
     def __init__(self) -> None:
         self.seconds: defaultdict[str, float] = defaultdict(float)

@@ -236,6 +236,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
             case TaskDone():
                 process.timed_since = process.last_message_at
                 self._observer.timed(message.seconds)
+                self._observer.cpu_seconds += message.cpu_seconds
                 self._handle_outcomes(process, process.tasks.popleft(), message.outcomes)
                 if message.is_exiting:
                     process.join(SHUTDOWN_SECONDS)

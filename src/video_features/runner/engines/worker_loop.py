@@ -129,6 +129,7 @@ class TaskDone:
     seconds: dict[str, float]  # time per activity since the previous task
     is_exiting: bool  # the device has failed, so the worker exits
     lacked_gpu_memory: bool = False
+    cpu_seconds: float = 0.0  # of the whole process, since the previous task
 
 
 @dataclass(frozen=True)
@@ -281,13 +282,17 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
     """
     in_progress: deque[VideoInProgress] = deque()
     reported_at = 0.0
+    reported_cpu_seconds = time.process_time()
     last_computed: ComputeProgress | None = None
 
     def send_done() -> None:
+        nonlocal reported_cpu_seconds
         while in_progress and in_progress[0].is_ready:
             video = in_progress.popleft()
             outcomes = video.finish()
-            send(TaskDone(outcomes, pop_timings(), video.has_device_failed, video.lacked_gpu_memory))
+            cpu_seconds = time.process_time() - reported_cpu_seconds
+            reported_cpu_seconds += cpu_seconds
+            send(TaskDone(outcomes, pop_timings(), video.has_device_failed, video.lacked_gpu_memory, cpu_seconds))
             if video.has_device_failed:
                 raise WorkerStopped
 
