@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -67,7 +67,7 @@ class ModelSignature:
         return bool((differences <= tolerance * np.abs(other.samples).max(axis=1)).all())
 
     def as_json(self) -> dict[str, Any]:
-        return {name: value for name, value in asdict(self).items() if name != "part_names"}
+        return {name: value for name, value in vars(self).items() if name != "part_names"}
 
 
 def hash_parts(digests: Mapping[str, str]) -> str:

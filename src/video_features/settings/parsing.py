@@ -10,6 +10,7 @@ import re
 import typing
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from fractions import Fraction
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -278,7 +279,13 @@ def is_model_field(field: dataclasses.Field[Any]) -> bool:
 
 def get_model_setting(settings: Any) -> str | None:
     """Return the name of the setting that selects the model, if any. Takes a settings object or class."""
-    return next((field.name for field in dataclasses.fields(settings) if is_model_field(field)), None)
+    cls: type = settings if isinstance(settings, type) else type(settings)
+    return _find_model_field(cls)
+
+
+@lru_cache
+def _find_model_field(cls: type) -> str | None:
+    return next((field.name for field in dataclasses.fields(cls) if is_model_field(field)), None)
 
 
 def get_model_name(settings: Any) -> str | None:

@@ -76,6 +76,7 @@ FORMERLY_OWN = "normalize"
 COPIED_MARKER = "__vf_copied_setting__"
 
 _declarations: dict[str, dict[type, Field[Any]]] = {}  # {name: {shared class: its field}}
+_names_by_group: dict[Group, list[str]] = {group: [] for group in Group}
 
 
 def shared_settings(cls: Class) -> Class:
@@ -84,13 +85,15 @@ def shared_settings(cls: Class) -> Class:
         field = cls.__dataclass_fields__[name]
         if field.metadata:  # not a ClassVar
             assert field.metadata["group"] is not None, f"{name} needs a group"
+            if name not in _declarations:
+                _names_by_group[field.metadata["group"]].append(name)
             _declarations.setdefault(name, {})[cls] = field
     return cls
 
 
 def list_settings(*groups: Group) -> tuple[str, ...]:
     """Return the names of the shared settings in these groups."""
-    return tuple(name for group in groups for name in _declarations if get_group(name) is group)
+    return tuple(name for group in groups for name in _names_by_group[group])
 
 
 def get_group(name: str) -> Group | None:

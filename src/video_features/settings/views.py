@@ -8,11 +8,12 @@ attributes are part of a model's digest.
 from __future__ import annotations
 
 from dataclasses import dataclass, fields
+from functools import lru_cache
 from typing import Any, Literal
 
 from .feature_settings import FeatureSettings, ModuleNames
 from .model_kwargs import ModelKwargs
-from .shared import get_shared
+from .shared import get_shared, is_shared
 from .visual_settings import Interpolation
 
 
@@ -52,7 +53,17 @@ class SharedSettings:
 
 
 def read_shared(settings: FeatureSettings) -> SharedSettings:
-    return SharedSettings(**{field.name: get_shared(settings, field.name) for field in fields(SharedSettings)})
+    cls: type = type(settings)
+    inherited, defaults = _split_shared_names(cls)
+    return SharedSettings(**{name: getattr(settings, name) for name in inherited}, **defaults)
+
+
+@lru_cache
+def _split_shared_names(cls: type) -> tuple[list[str], dict[str, Any]]:
+    """Return the shared settings that a class inherits, and the defaults of the others. Each video asks many times."""
+    names = [field.name for field in fields(SharedSettings)]
+    defaults = {name: get_shared(cls, name) for name in names if not is_shared(cls, name)}
+    return [name for name in names if name not in defaults], defaults
 
 
 @dataclass(frozen=True)

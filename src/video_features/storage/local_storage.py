@@ -102,6 +102,8 @@ class LocalStorage(Storage):
     def _stat_if_exists(self, name: str) -> os.stat_result | None:
         try:
             return os.stat(self._join(name))  # noqa: PTH116
+        except FileNotFoundError:
+            return None
         except OSError as error:
             if is_access_error(error):
                 raise OutputError(f"{self.location(name)}: cannot be read ({describe_os_error(error)})") from error

@@ -203,12 +203,15 @@ class OutcomePrinter:
 
     def add(self, outcomes: Sequence[Outcome]) -> None:
         self._has_extracted |= any(outcome.status == "done" for outcome in outcomes)
+        self._held_back += _merge_failures(outcomes)
+        if self._has_extracted:
+            self.flush()
+            return
         categories = {failure_category(outcome.reason, outcome.location) for outcome in outcomes}
         is_repeat = all(outcome.fault == "model" for outcome in outcomes) and categories <= self._first_failures
-        self._held_back += _merge_failures(outcomes)
-        if self._has_extracted or not is_repeat:
+        if not is_repeat:
             self.flush()
-        if not self._has_extracted and any(outcome.fault == "model" for outcome in outcomes):
+        if any(outcome.fault == "model" for outcome in outcomes):
             self._first_failures |= categories
 
     def flush(self) -> None:

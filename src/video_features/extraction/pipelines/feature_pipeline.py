@@ -341,7 +341,8 @@ class FeaturePipeline(Pipeline):
             for name, value in arrays.items():
                 self._buffers[name].append(value)
         # Drop the scores of all classes, which may be far larger than the embedding. The top classes are kept.
-        self._spans[key].append(replace(embedding.span, scores=None))
+        span = embedding.span
+        self._spans[key].append(span if span.scores is None else replace(span, scores=None))
 
     def _create_buffers(self, stream: Stream) -> None:
         for output in list_outputs([stream]):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from ...errors import MediaError, NotApplicableError
 from ...media import MediaSource, ReadOptions
@@ -66,7 +67,7 @@ class SamplerFactory:
             return self._create_step_sampler(settings, frames)
         return self._create_frame_sampler(settings, frames)
 
-    @property
+    @cached_property
     def _choices(self) -> SamplingChoices:
         return SamplingChoices.from_settings(self.settings)
 

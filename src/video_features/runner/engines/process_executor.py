@@ -314,6 +314,9 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         for process in self._processes:
             if not process.tasks:
                 continue
+            may_be_late = time_limit is not None or now - process.last_message_at > stall_limit
+            if not may_be_late and process.conversion is None:
+                continue
             # A process with unread messages is not stalled. Messages may arrive while this loop kills another process.
             if wait([process.channel.connection], 0):
                 continue
