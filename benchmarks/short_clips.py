@@ -1,6 +1,6 @@
-"""Times whole commands that embed eight frames from each of many short clips, beside torchcodec and decord scripts.
+"""Times whole commands that run CLIP on eight frames of many short clips, beside torchcodec and decord scripts.
 
-    python benchmarks/short_clips.py free|clip [KIND ...] [--clips 500] [--repeats 3] [--against OTHER/src]
+    python benchmarks/short_clips.py [KIND ...] [--clips 500] [--repeats 3] [--against OTHER/src]
 
 Run it on an idle machine. It needs what speed.py needs, and an `ffmpeg` with libxvid and libvpx.
 """
@@ -21,7 +21,6 @@ from speed import MAX_DIFFERENCE, PEER_SCRIPTS, install_peers
 
 NUM_FRAMES = 8
 DECODERS = ("torchcodec", "decord2")
-MODELS = {"free": [Path(__file__).with_name("free_model.py"), "--runtime", "torch"], "clip": ["clip"]}
 KINDS = {
     "xvid.avi": "-vf scale=320:240 -c:v libxvid -q:v 4 -bf 2",
     "h264.avi": "-vf scale=480:360 -c:v libx264",
@@ -54,9 +53,9 @@ class Tool:
         return timing, embeddings
 
 
-def get_clips(kind: str, count: int) -> Path:
+def get_clips(kind: str, options: str, count: int, source: str = "bikes.mp4") -> Path:
     """Return a folder of copies of a clip. Their titles differ, because a run extracts identical files only once."""
-    encoding = ["-i", harness.footage("bikes.mp4"), *KINDS[kind].split(), "-metadata", f"title={TITLE.format(0)}"]
+    encoding = ["-i", harness.footage(source), *options.split(), "-metadata", f"title={TITLE.format(0)}"]
     clip = harness.cached(kind, lambda path: harness.ffmpeg(*encoding, path))
 
     def build(folder: Path) -> None:
@@ -68,15 +67,15 @@ def get_clips(kind: str, count: int) -> Path:
     return harness.cached(f"{kind.replace('.', '_')}_x{count}", build)
 
 
-def list_tools(model: str, other_source: Path | None) -> list[Tool]:
-    extract = [*harness.VIDEO_FEATURES, "extract", *MODELS[model], "--extraction-total", NUM_FRAMES, "--device", "cpu"]
+def list_tools(other_source: Path | None) -> list[Tool]:
+    extract = [*harness.VIDEO_FEATURES, "extract", "clip", "--extraction-total", NUM_FRAMES, "--device", "cpu"]
     tools = [Tool("video-features", extract, Path(__file__).parents[1] / "src")]
     if other_source is not None:
         return [*tools, Tool("the other checkout", extract, other_source)]
     peers = harness.cached("peers", install_peers)
     sys.path.append(str(peers))  # for their versions
     for decoder in DECODERS:
-        script = [sys.executable, PEER_SCRIPTS / "embed_clips.py", decoder, model]
+        script = [sys.executable, PEER_SCRIPTS / "embed_clips.py", decoder]
         tools.append(Tool(f"{decoder} script", script, peers, is_peer=True))
     return tools
 
@@ -99,7 +98,6 @@ def compare(tools: list[Tool], clips: Path, repeats: int) -> list[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("model", choices=MODELS)
     parser.add_argument("kinds", nargs="*", metavar="KIND", help=f"{', '.join(KINDS)}; by default, all")
     parser.add_argument("--clips", type=int, default=500, help="clips of each kind")
     parser.add_argument("--repeats", type=int, default=3, help="runs of each command; the median is reported")
@@ -107,12 +105,12 @@ def main() -> None:
     arguments = parser.parse_args()
     if unknown := [kind for kind in arguments.kinds if kind not in KINDS]:
         parser.error(f"unknown kind {', '.join(unknown)}; choose from {', '.join(KINDS)}")
-    tools = list_tools(arguments.model, arguments.against)
+    tools = list_tools(arguments.against)
     for tool in tools:  # downloads weights, converts our model and fills the page cache
-        tool.run(get_clips("h264.mp4", 2))
+        tool.run(get_clips("h264.mp4", KINDS["h264.mp4"], 2))
     rows = []
     for kind in arguments.kinds or KINDS:
-        rows.append([kind, *compare(tools, get_clips(kind, arguments.clips), arguments.repeats)])
+        rows.append([kind, *compare(tools, get_clips(kind, KINDS[kind], arguments.clips), arguments.repeats)])
     harness.print_table([f"{arguments.clips} clips", *(tool.label for tool in tools)], rows, *DECODERS)
 
 

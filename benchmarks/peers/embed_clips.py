@@ -1,6 +1,6 @@
 """Embeds eight frames of each clip in a folder without this library, and saves an array per clip.
 
-    python benchmarks/peers/embed_clips.py torchcodec|decord2 free|clip FOLDER OUTPUT_FOLDER
+    python benchmarks/peers/embed_clips.py torchcodec|decord2 FOLDER OUTPUT_FOLDER
 
 The decoder uses all cores and fetches only the sampled frames. The model runs in eager PyTorch, on a clip at a time.
 """
@@ -42,10 +42,6 @@ def read_with_decord(video: str) -> Frames:
     return reader.get_batch(sample_indices(len(reader))).asnumpy()
 
 
-def read_first_pixels(frames: Frames) -> torch.Tensor:
-    return torch.from_numpy(frames[:, 0, 0].astype(np.float32))
-
-
 def load_clip() -> Encoder:
     import open_clip
 
@@ -54,9 +50,9 @@ def load_clip() -> Encoder:
     return lambda frames: model.encode_image(torch.stack([transform(Image.fromarray(frame)) for frame in frames]))
 
 
-def main(decoder: str, model: str, folder: str, output: str) -> None:
+def main(decoder: str, folder: str, output: str) -> None:
     read = {"torchcodec": read_with_torchcodec, "decord2": read_with_decord}[decoder]
-    encode = load_clip() if model == "clip" else read_first_pixels
+    encode = load_clip()
     Path(output).mkdir()
     with torch.inference_mode():
         for video in sorted(Path(folder).iterdir()):

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 import sys
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from plugins import install
+from plugins import command, install
 from support.mocks.s3_server import s3
 from support.stress import killing
+from support.waiting import wait_until
 from video_features import extract
 from video_features.models import registry
 
@@ -52,3 +55,26 @@ def test_workers_killed_at_random_moments_lose_nothing_and_do_nothing_twice(
     assert counts["kills"] >= 0.65 * kills and counts["begun again"] >= 0.3 * kills, (
         "too few kills hit a video to trust this check"
     )
+
+
+@pytest.mark.slow
+@pytest.mark.sweep
+@pytest.mark.skipif(sys.platform != "linux", reason="relies on SIGKILL")
+@pytest.mark.usefixtures("installed_families")
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_command_with_three_workers_resumes_after_kills(format, tmp_path, monkeypatch):
+    for name, value in install(tmp_path / "site").items():
+        monkeypatch.setenv(name, value)
+    videos = killing.make_videos(tmp_path / "videos", 40)
+    baseline, out, trace = tmp_path / "undisturbed", tmp_path / "out", tmp_path / "trace.txt"
+    assert extract(videos, "trouble", output=baseline, device="cpu").run().done == 40
+    environment = os.environ | {"TROUBLE_SECONDS": "0.1", "TROUBLE_TRACE": str(trace)}
+    words = command("extract", "trouble", *videos, "-o", out, "--format", format, "--workers", 3, "--runtime", "torch")
+    trace.touch()
+    for num_frames in (30, 90):
+        with subprocess.Popen(words, env=environment) as process:
+            wait_until(lambda count=num_frames: trace.read_text().count("\n") >= count)
+            process.kill()
+    killed = [int(line.split()[0]) for line in trace.read_text().splitlines()]
+    subprocess.run(words, env=environment, check=True)
+    assert killing.check(videos, out, baseline, trace, killed, format)["begun again"] > 0

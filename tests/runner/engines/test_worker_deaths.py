@@ -80,6 +80,12 @@ def test_each_video_gets_one_outcome_whenever_a_process_dies(seed, tmp_path, mon
     check_run_with_deaths(draw_deaths(seed), ProcessExecutor, tmp_path, monkeypatch, **settings)
 
 
+@pytest.mark.sample(quick=0, ci=2)
+@pytest.mark.parametrize("seed", range(9))
+def test_each_video_gets_one_outcome_with_three_workers(seed, tmp_path, monkeypatch):
+    check_run_with_deaths(draw_deaths(seed), ProcessExecutor, tmp_path, monkeypatch, devices="cpu", workers=3)
+
+
 def test_fork_server_that_dies_during_a_request_is_restarted(monkeypatch):
     send = multiprocessing.reduction.sendfds
     killed = []
