@@ -70,7 +70,8 @@ class MediaFile:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        for track in (*self._video_tracks.values(), *self._audio_tracks.values()):
+        tracks: list[AnyFileTrack] = [*self._video_tracks.values(), *self._audio_tracks.values()]
+        for track in tracks:
             track.close()
         self._video_streams.clear()
         self._audio_streams.clear()

@@ -317,10 +317,9 @@ def _read_orientation(decoded: VideoFrame) -> Orientation:
     Both follow from FFmpeg's display matrix (a, b, c, d), which maps the pixel (x, y) to (a·x + c·y, b·x + d·y).
     """
     try:
-        # `decoded.side_data` would create a reference cycle, which keeps the decoder's buffers in memory.
-        matrix: Any = SideDataContainer(decoded).get("DISPLAYMATRIX")
+        matrix = _get_display_matrix(decoded)
     except ValueError:  # the frame has side data that PyAV does not know, such as EXIF
-        matrix = SideDataContainer(_strip_unknown_side_data(frame_to_cpu(decoded))).get("DISPLAYMATRIX")
+        matrix = _get_display_matrix(_strip_unknown_side_data(frame_to_cpu(decoded)))
     if matrix is None:
         return False, ()
     a, b, _, c, d = struct.unpack("=5i", bytes(matrix)[:20])  # the first five int32 values of a 3 × 3 matrix
@@ -328,6 +327,11 @@ def _read_orientation(decoded: VideoFrame) -> Orientation:
     vertical_scale, horizontal_scale = (b, c) if is_transposed else (d, a)
     flipped_axes = tuple(axis for axis, sign in enumerate((vertical_scale, horizontal_scale)) if sign < 0)
     return is_transposed, flipped_axes
+
+
+def _get_display_matrix(decoded: VideoFrame) -> Any:
+    # `decoded.side_data` would create a reference cycle, which keeps the decoder's buffers in memory.
+    return SideDataContainer(decoded).get("DISPLAYMATRIX")  # type: ignore[call-arg]  # PyAV's stubs lack the argument
 
 
 def _strip_unknown_side_data(decoded: VideoFrame) -> VideoFrame:
