@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import av
 import numpy as np
@@ -22,6 +23,7 @@ from video_features import Extractor, MediaError, extract, plan
 from video_features.media import AudioChunk, Frame, Identity, MediaSource, open_source
 from video_features.media.audio.audio_track import AudioFileTrack
 from video_features.media.audio.downmix import Downmixer
+from video_features.media.audio.format_converter import AudioFormatConverter
 from video_features.media.containers.media_file import MediaFile
 from video_features.media.source import iter_samples
 from video_features.media.timeline.timestamps import AudioAligner
@@ -81,6 +83,42 @@ def test_more_channels_than_pyav_has_planes(tmp_path: Path, small_vggish: Load) 
     found = extractor.extract(tmp_path / "a.wav").values["vggish"]
     expected = extractor.extract(write_audio(tmp_path / "mean.wav", mean)).values["vggish"]
     assert np.abs(found - expected).max() < 0.05
+
+
+def read_waveform(path: Path) -> Any:
+    with open_source(path) as source:
+        return np.concatenate([chunk.waveform for chunk in iter_samples(source, source.audio)])
+
+
+@pytest.mark.parametrize(("name", "codec"), [("a.m4a", "aac"), ("a.mka", "ac3"), ("a.ts", "aac")])
+def test_frames_are_converted_by_the_chunk_and_aligned_once(tmp_path: Path, name: str, codec: str) -> None:
+    path = write_audio(tmp_path / name, tones(2, 44_100, channels=2), rate=44_100, codec=codec)
+    convert, shift = AudioFormatConverter.convert, AudioAligner.shift
+    with (
+        mock.patch.object(AudioFormatConverter, "convert", autospec=True, side_effect=convert) as conversions,
+        mock.patch.object(AudioAligner, "shift", autospec=True, side_effect=shift) as shifts,
+    ):
+        found = read_waveform(path)
+    assert conversions.call_count == 8 and shifts.call_count == 1
+    with av.open(str(path)) as container:
+        assert np.array_equal(found.T, np.hstack([frame.to_ndarray() for frame in container.decode(audio=0)]))
+
+
+def test_plain_wav_is_not_probed_for_compressed_audio(tmp_path: Path) -> None:
+    path = write_audio(tmp_path / "a.wav", tones(1))
+    with mock.patch.object(av, "open", wraps=av.open) as av_open:
+        assert np.array_equal(read_waveform(path) * 32768, tones(1))
+    assert av_open.call_args.kwargs["container_options"] == {"max_probe_packets": "1"}
+
+
+@pytest.mark.parametrize(("codec", "silent_bytes"), [("dts", 40_002), ("ac3", 0)])
+def test_compressed_audio_in_a_pcm_wav_is_recognized(tmp_path: Path, codec: str, silent_bytes: int) -> None:
+    """The first packet is not enough: DTS starts after it, and it holds too few frames of AC-3."""
+    stream = ffmpeg("-f", "lavfi", "-i", "anoisesrc=d=3:seed=1", "-b:a", "640k", "-strict", "-2", "-f", codec, "-")
+    words = np.frombuffer(bytes(silent_bytes) + stream, np.int16).reshape(-1, 1)
+    with open_source(write_audio(tmp_path / "a.wav", words, rate=48_000)) as source:
+        assert isinstance(source.audio, AudioFileTrack)
+        assert source.audio.decoder.codec.canonical_name == codec
 
 
 def test_channels_are_averaged(tmp_path: Path, small_vggish: Load) -> None:

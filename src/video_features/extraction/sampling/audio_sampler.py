@@ -46,6 +46,7 @@ class AudioSampler(Sampler):
         self._start_seconds: Fraction | None = None  # the time of the track's first sample
         self._resampled = 0  # samples since the start of the track
         self._window_index = 0
+        self._window_start = 0  # the first sample of that window
         self._buffer = np.empty(0, np.float32)  # the samples that the next window and later windows need
         self.resampler = MonoResampler(window.rate, create_downmixer(track, settings or FeatureSettings()))
 
@@ -95,7 +96,8 @@ class AudioSampler(Sampler):
         before = self._resampled
         self._resampled += len(samples)
         within = self.segment.select_ticks(range(before, self._resampled), self._window.rate, self._start_seconds)
-        self.is_done = self.segment.ends_by(self._start_seconds + Fraction(self._resampled, self._window.rate))
+        if self.segment.end is not None:
+            self.is_done = self.segment.ends_by(self._start_seconds + Fraction(self._resampled, self._window.rate))
         return samples[within.start - before : within.stop - before]
 
     def _cut_windows(self, samples: MonoSamples) -> Iterator[AudioExcerpt]:
@@ -104,7 +106,7 @@ class AudioSampler(Sampler):
         self.num_selected += len(samples)
         self._buffer = np.concatenate([self._buffer, samples])
         while True:
-            start = self._window.start(self._window_index)
+            start = self._window_start
             size = self._window.size
             keep_from = start
             if self._window.tail == "shift":
@@ -126,6 +128,7 @@ class AudioSampler(Sampler):
         origin = self.segment.clamp_start(self._start_seconds)
         excerpt = make_excerpt(self._window, self._window_index, samples, self.num_selected, origin)
         self._window_index += 1
+        self._window_start = self._window.start(self._window_index)
         return excerpt
 
 

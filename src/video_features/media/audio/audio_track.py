@@ -17,8 +17,8 @@ from ..containers.container import Container, get_same_stream, get_time_base, it
 from ..containers.file_track import FileTrack, decode_track
 from ..formats.wav import WavHeader
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, ReadOptions, TrackMetadata
-from ..timeline.timestamps import AudioAligner
-from .format_converter import AudioFormatConverter
+from ..timeline.timestamps import MIN_AUDIO_GAP_SECONDS, AudioAligner
+from .sample_buffer import SampleBuffer
 
 if TYPE_CHECKING:
     from av.audio.stream import AudioStream
@@ -33,9 +33,8 @@ MP3_TAGS = (b"ID3", b"TAG", b"APETAGEX", b"LYRICSBEGIN")  # packets with these p
 # more than MAX_DURATION_RATIO times the duration of its samples.
 MAX_DECLARED_FRAME_SECONDS = 10
 MAX_DURATION_RATIO = 100
-MIN_CHUNK_SECONDS = Fraction(1, 4)  # decoded frames are joined to this length, to amortize the per-chunk overhead
-# Samples are converted to a packed format because PyAV reads at most eight planes. Formats not listed become float.
-PACKED_SAMPLE_FORMATS = {"u8": "s16", "u8p": "s16", "s16": "s16", "s16p": "s16", "s32": "s32", "s32p": "s32"}
+MIN_CHUNK_SECONDS = 0.25  # decoded frames are joined to this length, to amortize the per-chunk overhead
+MAX_JITTER_SECONDS = 0.9 * MIN_AUDIO_GAP_SECONDS  # what the aligner ignores, with a margin for the rounding of floats
 OPUS_DECODERS = {"opus", "libopus"}
 # The declared duration is considered wrong if duration × bit rate exceeds the file size by more than this factor.
 MAX_DECLARED_SIZE_RATIO = 1.1
@@ -56,6 +55,8 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
 
     def __init__(self, container: Container, stream: AudioStream, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
+        if not stream.codec_context.is_open:
+            stream.codec_context.thread_count = 1  # audio frames are too small to gain from threads
         self.rate: int = stream.codec_context.sample_rate  # Hz
         self.channels: int = stream.codec_context.channels
         self._custom_layout = container.custom_layouts.get(stream.index)
@@ -70,14 +71,26 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
             with container.open_binary() as file:
                 header = WavHeader.read(file)
             self._wav_end = None if header is None else header.seconds
-        self._converter: tuple[object, AudioFormatConverter] | None = None  # (input format, converter)
-        self._pending: list[npt.NDArray[Any]] = []  # the samples of the next chunk
-        self._pending_format: tuple[int, str] = 0, ""  # (sample rate, channel layout)
+        self._pending: SampleBuffer | None = None  # the samples of the next chunk
         self._peak = 0.0  # 1 is full scale
         self._values_over_full_scale = self._values_seen = 0
         self._aligner = AudioAligner(container.location, self.end_seconds)
         self._last_pts: int | None = None  # of the last decoded frame
-        self._next_pts: int | None = None  # the PTS expected of the next frame, assuming one tick per sample
+        self._follows_timestamps = False  # the last frame was on time, by a clock that has not been reset
+        self._tick_seconds = float(self._time_base)
+        self._pause_frame_types = AMR_SILENCE_FRAME_TYPES.get(stream.codec_context.name, ())
+
+    @property
+    def decoded_until(self) -> Fraction | None:
+        """The end of the pending samples. It is computed on demand, because a Fraction for each frame is slow."""
+        if self._chunk_start is None or self._pending is None:
+            return self._chunk_start
+        return self._chunk_start + Fraction(self._pending.count, self._pending.rate)
+
+    @decoded_until.setter
+    def decoded_until(self, seconds: Fraction | None) -> None:
+        self._chunk_start: Fraction | None = seconds
+        self._chunk_start_float = float(seconds or 0)
 
     @property
     def is_length_stated(self) -> bool:
@@ -176,15 +189,15 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         return TrackMetadata(sample_rate=self.rate, channels=self.channels, stream=self.stream.index)
 
     def decode(self, packet: Packet[Stream]) -> Iterator[AudioChunk]:
-        if self.decoded_until is None and packet.pos is not None:
+        if self._chunk_start is None and packet.pos is not None:
             self.first_byte = packet.pos
         if self.container.format == "mp3" and bytes(packet).startswith(MP3_TAGS):
-            return
-        yield from super().decode(packet)
+            return iter(())
+        return super().decode(packet)
 
     def _decode_packet(self, packet: Packet[Stream]) -> Iterable[Any]:
         """Decode a packet. For a pause in AMR speech (see the frame type in bits 3–6 of byte 0), return silence."""
-        pauses = AMR_SILENCE_FRAME_TYPES.get(self.stream.codec_context.name, ())
+        pauses = self._pause_frame_types
         if pauses and packet.size and ((memoryview(packet)[0] >> 3) & 15) in pauses:
             silence = np.zeros((1, self.rate // AMR_FRAMES_PER_SECOND), np.float32)
             frame = AudioFrame.from_ndarray(silence, format="fltp", layout="mono")
@@ -218,66 +231,65 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
 
     def _to_samples(self, decoded: AudioFrame) -> Iterator[AudioChunk]:
         """Append a decoded frame at the time of its timestamp, and yield the chunks that become complete."""
-        rate, layout = decoded.sample_rate, decoded.layout.name
-        if self._custom_layout is not None and decoded.layout.nb_channels == self.channels:
-            layout = self._custom_layout
-        for converted in self._to_packed(decoded):  # with interleaved channels
-            samples = converted.to_ndarray().reshape(converted.samples, -1)  # (1, n · channels) → (n, channels)
-            self._check_duration(decoded, Fraction(len(samples), rate))
-            if self.decoded_until is None:  # this is the first frame
-                self.decoded_until = self.start_seconds if decoded.pts is None else self._to_seconds(decoded.pts)
-            elif decoded.pts is not None and self._has_timestamps and not self._is_consecutive(decoded.pts, rate):
-                shift_seconds = self._shift(decoded.pts, Fraction(len(samples), rate))
-                if shift_seconds > 0:  # a gap
-                    yield from self._append_silence(shift_seconds, rate, layout, samples)
-                else:  # drop any samples that overlap the earlier audio
-                    samples = samples[round(-shift_seconds * rate) :]
-            if decoded.pts is not None:
-                self._last_pts = decoded.pts
-            self._next_pts = None if decoded.pts is None else decoded.pts + len(samples)
-            if len(samples):
-                yield from self._append(samples, rate, layout)
+        self._check_duration(decoded)
+        if self._pending is None or not self._pending.accepts(decoded):  # broadcasts can change the format mid-stream
+            yield from self._flush()
+            self._pending = SampleBuffer(decoded)
+        pts, rate = decoded.pts, decoded.sample_rate
+        overlap = 0  # samples
+        if self._chunk_start is None:  # this is the first frame
+            self.decoded_until = self.start_seconds if pts is None else self._to_seconds(pts)
+        elif pts is not None and self._has_timestamps and not self._is_consecutive(pts):
+            shift_seconds = self._shift(pts, Fraction(decoded.samples, rate))
+            self._follows_timestamps = self._aligner.is_aligned and self._is_on_time(pts)
+            if shift_seconds > 0:  # a gap
+                yield from self._append_silence(shift_seconds)
+            else:
+                overlap = round(-shift_seconds * rate)
+        if pts is not None:
+            self._last_pts = pts
+        if overlap < decoded.samples:
+            self._pending.add_frame(decoded, skip=overlap)
+        if self._pending.count >= MIN_CHUNK_SECONDS * rate:
+            yield from self._flush()
 
-    def _check_duration(self, decoded: AudioFrame, length: Fraction) -> None:
+    def _check_duration(self, decoded: AudioFrame) -> None:
         """Raise MediaError if the time base is so wrong that the resulting gaps would become hours of silence."""
-        declared = Fraction(decoded.duration * self._time_base) if decoded.duration else length
+        declared = (decoded.duration or 0) * self._tick_seconds
+        length = decoded.samples / decoded.sample_rate
         if declared > MAX_DECLARED_FRAME_SECONDS and declared > MAX_DURATION_RATIO * length:
             raise MediaError(
-                f"{self.container.location}: the timestamps stretch {float(length):.2f} s of audio to "
-                f"{float(declared):.2f} s",
+                f"{self.container.location}: the timestamps stretch {length:.2f} s of audio to {declared:.2f} s",
                 hints=["is the file damaged?"],
             )
 
-    def _is_consecutive(self, pts: int, rate: int) -> bool:
-        """Return whether a frame starts exactly where the previous frame ended, so that it needs no alignment."""
-        return self._aligner.is_aligned and pts == self._next_pts and self._time_base * rate == 1
+    def _is_consecutive(self, pts: int) -> bool:
+        """Return whether a frame needs no alignment. A live stream's aligner must see every frame, to detect stalls."""
+        return self._follows_timestamps and self._is_on_time(pts) and not self.container.is_live
+
+    def _is_on_time(self, pts: int) -> bool:
+        assert self._pending is not None
+        expected = self._chunk_start_float + self._pending.count / self._pending.rate
+        return abs((pts - self._start_ticks) * self._tick_seconds - expected) < MAX_JITTER_SECONDS
 
     def _shift(self, pts: int, length: Fraction) -> Fraction:
         """Return the seconds of silence to insert before a frame or, if negative, to cut from its start."""
-        assert self.decoded_until is not None
+        position = self.decoded_until
+        assert position is not None
         step = None if self._last_pts is None else (pts - self._last_pts) * self._time_base
-        return self._aligner.shift(self._to_seconds(pts), step, self.decoded_until, length)
-
-    def _to_packed(self, decoded: AudioFrame) -> list[AudioFrame]:
-        """Convert a frame to interleaved int16, int32 or float32 samples."""
-        packed_format = PACKED_SAMPLE_FORMATS.get(decoded.format.name, "flt")
-        if decoded.format.name == packed_format:
-            return [decoded]
-        input_format = (decoded.format.name, decoded.layout.name, decoded.sample_rate)
-        if self._converter is None or self._converter[0] != input_format:  # broadcasts can change it mid-stream
-            self._converter = input_format, AudioFormatConverter(decoded, packed_format)
-        return self._converter[1].convert(decoded)
+        return self._aligner.shift(self._to_seconds(pts), step, position, length)
 
     def _flush(self) -> Iterator[AudioChunk]:
         """Yield the pending samples as one chunk."""
-        if not self._pending:
+        if self._pending is None or not self._pending.count:
             return
-        assert self.decoded_until is not None
-        samples = np.concatenate(self._pending)
-        self._pending = []
-        rate, layout = self._pending_format
-        end = self.decoded_until
-        start = end - Fraction(len(samples), rate)
+        start, end = self._chunk_start, self.decoded_until
+        assert start is not None and end is not None
+        samples = self._pending.take()
+        self.decoded_until = end
+        rate, layout = self._pending.rate, self._pending.layout.name
+        if self._custom_layout is not None and samples.shape[1] == self.channels:
+            layout = self._custom_layout
         pcm16 = waveform = None  # AudioChunk derives whichever of the two is missing
         if samples.dtype == np.int16:
             pcm16 = samples
@@ -285,39 +297,26 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
             pcm16 = (samples >> 16).astype(np.int16)  # truncated, as in FFmpeg
             waveform = samples.astype(np.float32) / np.float32(1 << 31)
         else:
-            waveform = self._replace_non_finite(samples)
-            self._measure_peak(waveform)
+            waveform = self._check_levels(samples)
         yield AudioChunk(start, end, rate, pcm16, waveform=waveform, layout=layout, warnings=self.container.warnings)
 
-    def _measure_peak(self, waveform: npt.NDArray[Any]) -> None:
-        """Update the statistics for the warning about samples above full scale."""
-        peak = max(float(waveform.max()), -float(waveform.min()))
+    def _check_levels(self, waveform: npt.NDArray[Any]) -> npt.NDArray[Any]:
+        """Return the waveform without NaN or infinite samples, and count the samples above full scale."""
+        peak = float(np.abs(waveform).max())
+        if not math.isfinite(peak):
+            self.container.warnings.add("the audio has NaN or infinite samples, which are replaced with silence")
+            return self._check_levels(np.nan_to_num(waveform, nan=0, posinf=0, neginf=0))
         self._peak = max(self._peak, peak)
         self._values_seen += waveform.size
         if peak > 1:
             self._values_over_full_scale += int(np.count_nonzero(np.abs(waveform) > 1))
+        return waveform
 
-    def _replace_non_finite(self, samples: npt.NDArray[Any]) -> npt.NDArray[Any]:
-        if np.isfinite(samples.sum()) or np.isfinite(samples).all():  # the sum is faster, but may overflow
-            return samples
-        self.container.warnings.add("the audio has NaN or infinite samples, which are replaced with silence")
-        return np.where(np.isfinite(samples), samples, np.zeros(1, samples.dtype))
-
-    def _append_silence(
-        self, seconds: Fraction, rate: int, layout: str, like: npt.NDArray[Any]
-    ) -> Iterator[AudioChunk]:
-        """Append silence with the dtype and channels of `like`, at most one second at a time."""
-        for start in range(0, round(seconds * rate), rate):
-            count = min(rate, round(seconds * rate) - start)
-            yield from self._append(np.zeros((count, like.shape[1]), like.dtype), rate, layout)
-
-    def _append(self, samples: npt.NDArray[Any], rate: int, layout: str) -> Iterator[AudioChunk]:
-        """Append samples to the next chunk, and yield the chunk once it is long enough."""
-        assert self.decoded_until is not None
-        if self._pending and (self._pending_format != (rate, layout) or self._pending[0].dtype != samples.dtype):
-            yield from self._flush()
-        self._pending.append(samples)
-        self._pending_format = rate, layout
-        self.decoded_until += Fraction(len(samples), rate)
-        if sum(map(len, self._pending)) >= MIN_CHUNK_SECONDS * rate:
-            yield from self._flush()
+    def _append_silence(self, seconds: Fraction) -> Iterator[AudioChunk]:
+        """Append silence, at most one second at a time, and yield the chunks that become complete."""
+        assert self._pending is not None
+        rate = self._pending.rate
+        for remaining in range(round(seconds * rate), 0, -rate):
+            self._pending.add_silence(min(rate, remaining))
+            if self._pending.count >= MIN_CHUNK_SECONDS * rate:
+                yield from self._flush()

@@ -99,11 +99,12 @@ class _PhaseCancellationDetector:
         """
         if self._has_warned:
             return
-        powers = waveform[::POWER_STRIDE].var(axis=0)
-        if powers.max() < AUDIBLE_POWER:  # silence says nothing about cancellation
+        signals = np.array([*waveform[::POWER_STRIDE].T, mixed[::POWER_STRIDE]])  # contiguous rows are much faster
+        *powers, mix_power = signals.var(axis=1).tolist()
+        if max(powers) < AUDIBLE_POWER:  # silence says nothing about cancellation
             return
-        uncorrelated_mix_power = (powers * np.square(weights)).sum()
-        is_mix_normal = mixed[::POWER_STRIDE].var() > MIN_MIX_POWER_RATIO * uncorrelated_mix_power
+        uncorrelated_mix_power = np.square(weights).dot(powers)
+        is_mix_normal = mix_power > MIN_MIX_POWER_RATIO * uncorrelated_mix_power
         if is_mix_normal:
             self._first = None
             self._duration = Fraction(0)

@@ -20,6 +20,7 @@ from ...errors import MediaError
 from ...storage.base import SMALL_BUFFER_BYTES
 from ..archives.packed_video import SubfileUrl
 from ..audio.channel_layouts import detach_custom_layouts
+from ..checks.plain_wav import is_plain_wav
 from ..identification.identity import Identity
 from ..parsers.container_elements import iter_boxes
 from ..source import SourceWarnings
@@ -79,7 +80,7 @@ class Container:
         self.handle = self._open(hwaccel)
         self.custom_layouts = detach_custom_layouts(self.handle)  # {stream index: channel layout}
 
-    @property
+    @cached_property
     def format(self) -> str:
         return self.handle.format.name
 
@@ -198,15 +199,23 @@ class Container:
         """Open the file's bytes from the start, without disturbing FFmpeg's position in it."""
         return _borrow_binary_file(self._file)
 
+    def _choose_options(self) -> Any:
+        """Return the arguments for `av.open` that depend on the file."""
+        if hasattr(self._file, "av_options"):
+            return self._file.av_options()
+        # Only a file that is given by its path may make FFmpeg open other files, as a playlist does.
+        options = {} if self.is_local else dict(NO_EXTERNAL_ACCESS["container_options"])
+        if self.location.lower().endswith(".wav"):
+            with self.open_binary() as file:
+                if is_plain_wav(file):
+                    options["max_probe_packets"] = "1"
+        return {"container_options": options}
+
     def _open(self, hwaccel: Any) -> InputContainer:
         """Open the file with PyAV. If that fails, raise a MediaError that names the most specific cause."""
-        # Only a file that is given by its path may make FFmpeg open other files, as a playlist does.
-        options: Any = {} if isinstance(self._file, str) else NO_EXTERNAL_ACCESS
-        if hasattr(self._file, "av_options"):
-            options = self._file.av_options()
         file = str(self._file) if isinstance(self._file, str) else self._file  # PyAV takes no subclass of str
         try:
-            return av.open(file, mode="r", metadata_errors="replace", hwaccel=hwaccel, **options)
+            return av.open(file, mode="r", metadata_errors="replace", hwaccel=hwaccel, **self._choose_options())
         except (*FFMPEG_ERRORS, ValueError) as error:
             if ENCRYPTED_MP4_ENTRY.search(self.read_first_bytes(HEADER_BYTES)):
                 raise MediaError(f"{self.location}: encrypted", hints=["decrypt the file first"]) from error
