@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 from typing import IO, TYPE_CHECKING
 
-from ..containers.container import MATROSKA, MP4, Container
+from ..containers.container import MATROSKA, MP4, Container, once_per_stream
 from ..parsers.container_elements import (
     find_matroska_track,
     find_mp4_track,
@@ -35,10 +35,10 @@ def warn_about_dolby_vision(container: Container, stream: VideoStream) -> None:
     if container.format not in (MP4, MATROSKA) or stream.codec_context.name.startswith(("h264", "mpeg")):
         return
     try:
+        start = _find_record(container, stream)
+        if start is None:  # no Dolby Vision configuration record
+            return
         with container.open_binary() as file:
-            start = _find_mp4_record(file, stream) if container.format == MP4 else _find_matroska_record(file, stream)
-            if start is None:  # no Dolby Vision configuration record
-                return
             profile_byte, compatibility_byte = unpack_at(file, start, "2xBxB")  # bytes 2 and 4 of the record
     except struct.error:  # FFmpeg ignores a malformed record, too
         return
@@ -49,6 +49,12 @@ def warn_about_dolby_vision(container: Container, stream: VideoStream) -> None:
             f"Dolby Vision profile {profile} is read without its color transform, so frames have wrong colors, often "
             "green or purple; use an HDR10 or SDR version, or convert it with FFmpeg's libplacebo filter"
         )
+
+
+@once_per_stream
+def _find_record(container: Container, stream: VideoStream) -> int | None:
+    with container.open_binary() as file:
+        return _find_mp4_record(file, stream) if container.format == MP4 else _find_matroska_record(file, stream)
 
 
 def _find_mp4_record(file: IO[bytes], stream: VideoStream) -> int | None:

@@ -20,7 +20,7 @@ from fractions import Fraction
 from itertools import pairwise
 from typing import IO, TYPE_CHECKING
 
-from ..containers.container import MATROSKA, MP4, Container
+from ..containers.container import MATROSKA, MP4, Container, once_per_stream
 from ..parsers.container_elements import Element, find_boxes, find_matroska_track, find_mp4_track, iter_boxes
 
 if TYPE_CHECKING:
@@ -88,6 +88,7 @@ def encryption_message(container: Container, stream: Stream, scheme: str, start:
     return f"{container.location}: the {stream.type} is encrypted{where} ({scheme}); {remedy}"
 
 
+@once_per_stream
 def detect_encryption(container: Container, stream: Stream) -> Encryption | None:
     """Return the encryption that the container declares for a stream, if any."""
     if container.format == MP4:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from fractions import Fraction
-from functools import cached_property
+from functools import cached_property, wraps
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
 
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
 StreamT = TypeVar("StreamT", bound="Stream")
 
 # An input for PyAV: "file:PATH", a `SubfileUrl`, or an open binary file. If the file has an `av_options` method, the
@@ -68,6 +69,7 @@ class Container:
         hwaccel: Any = None,
         *,
         source_fps: float | None = None,
+        packets_only: bool = False,
     ) -> None:
         self.identity = identity
         self.location = identity.location
@@ -75,7 +77,9 @@ class Container:
         self.live_faults = LiveFaults(self.warnings.add)
         self.source_fps = source_fps  # the user's frame rate, for a video stream that has no timestamps
         self.max_kept_bytes = 0  # how much memory a scan may fill with decoded frames for the next pass
+        self.stream_facts: dict[object, Any] = {}  # see `once_per_stream`
         self._file = file
+        self._packets_only = packets_only
         _avoid_logging_deadlock()
         self.handle = self._open(hwaccel)
         self.custom_layouts = detach_custom_layouts(self.handle)  # {stream index: channel layout}
@@ -176,20 +180,36 @@ class Container:
         return to_binary_file(self._file)
 
     @contextmanager
-    def reopen(self, hwaccel: Any = None, warnings: SourceWarnings | None = None) -> Iterator[Container]:
+    def reopen(
+        self, hwaccel: Any = None, warnings: SourceWarnings | None = None, *, packets_only: bool = False
+    ) -> Iterator[Container]:
         """Open the container a second time. A file object, as for a URL, is shared, and its position is restored."""
         borrowed = nullcontext(self._file) if isinstance(self._file, str) else _borrow_binary_file(self._file)
         with borrowed as file:
-            reopened = Container(file, self.identity, warnings or self.warnings, hwaccel, source_fps=self.source_fps)
+            reopened = Container(
+                file,
+                self.identity,
+                warnings or self.warnings,
+                hwaccel,
+                source_fps=self.source_fps,
+                packets_only=packets_only,
+            )
+            reopened.stream_facts = self.stream_facts
             try:
                 yield reopened
             finally:
                 reopened.handle.close()
 
     @contextmanager
-    def probe(self) -> Iterator[InputContainer]:
-        """Yield a second PyAV container. A read error silently ends the block, since decoding reports it later."""
-        with self.reopen() as reopened, log_and_ignore(FFMPEG_ERRORS, log, "A probe ended early"):
+    def probe(self, *, packets_only: bool = False) -> Iterator[InputContainer]:
+        """Yield a second PyAV container. A read error silently ends the block, since decoding reports it later.
+
+        With `packets_only`, FFmpeg decodes no frames to open the file, so the streams lack their codec parameters.
+        """
+        with (
+            self.reopen(packets_only=packets_only) as reopened,
+            log_and_ignore(FFMPEG_ERRORS, log, "A probe ended early"),
+        ):
             yield reopened.handle
 
     def read_first_bytes(self, size: int) -> bytes:
@@ -209,6 +229,8 @@ class Container:
             with self.open_binary() as file:
                 if is_plain_wav(file):
                     options["max_probe_packets"] = "1"
+        if self._packets_only:
+            return {"container_options": options, "options": {"skip_frame": "all", "probesize": "32"}}  # the minimum
         return {"container_options": options}
 
     def _open(self, hwaccel: Any) -> InputContainer:
@@ -280,6 +302,20 @@ def close_on_error(file: IO[bytes]) -> Iterator[IO[bytes]]:
 def read_first_bytes(file: AvInput, size: int) -> bytes:
     with _borrow_binary_file(file) as binary:
         return binary.read(size)
+
+
+def once_per_stream(read: Callable[[Container, StreamT], T]) -> Callable[[Container, StreamT], T]:
+    """Cache a fact about a stream, for a container and its reopened copies."""
+
+    @wraps(read)
+    def get_fact(container: Container, stream: StreamT) -> T:
+        context = stream.codec_context  # its frame size may change during decoding
+        key = read, stream.index, getattr(context, "width", None), getattr(context, "height", None)
+        if key not in container.stream_facts:
+            container.stream_facts[key] = read(container, stream)
+        return cast(T, container.stream_facts[key])
+
+    return get_fact
 
 
 def get_time_base(stream: Stream) -> Fraction:
