@@ -244,6 +244,7 @@ def no_processes(monkeypatch: pytest.MonkeyPatch) -> None:
 def user_process() -> Iterator[None]:
     """Make this a user's process again after a test has run one of the package's workers in it."""
     yield
+    process._cpu_share = None
     if process.is_own_process():
         process._owner_pid = None
         gc.collect()

@@ -23,6 +23,7 @@ ARCHITECTURE_NAMES = {"amd64": "x86_64", "aarch64": "arm64"}  # operating system
 
 _first_pid = os.getpid()
 _owner_pid: int | None = None
+_cpu_share: int | None = None
 _leaked_after_fork: WeakValueDictionary[int, object] = WeakValueDictionary()  # by `id`
 
 
@@ -85,6 +86,17 @@ def available_cpus(root: Path = Path("/")) -> int:
     """Return the number of logical CPUs that this process may use. System files are read under `root`."""
     cpus = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
     return min(cpus, cpu_quota(root) or cpus)
+
+
+def set_cpu_share(cpus: int) -> None:
+    """Declare that this process is a worker with this many of the machine's CPUs."""
+    global _cpu_share
+    _cpu_share = cpus
+
+
+def get_cpu_share() -> int | None:
+    """Return the number of CPUs of this worker, or None if the process was not given a share."""
+    return _cpu_share
 
 
 def cpu_quota(root: Path = Path("/")) -> int | None:

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.logs import log_and_ignore
-from .._utils.process import available_cpus, cpu_quota, is_user_worker, on_fork
+from .._utils.process import available_cpus, cpu_quota, is_user_worker, on_fork, set_cpu_share
 
 log = logging.getLogger(__name__)
 
@@ -100,6 +100,7 @@ def set_num_cores(number: int) -> None:
     """Set the number of cores that this process uses, before its thread pools are created."""
     global _cores
     _cores = number
+    set_cpu_share(number)
     torch = _imported_torch()
     if torch is not None:
         torch.set_num_threads(number)
