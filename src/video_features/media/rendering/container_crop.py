@@ -15,7 +15,7 @@ from itertools import islice
 from typing import IO, TYPE_CHECKING, NamedTuple
 
 from ...messages import Hint
-from ..containers.container import MATROSKA, MP4, Container
+from ..containers.container import MATROSKA, MP4, Container, once_per_stream
 from ..parsers.container_elements import (
     Element,
     find_boxes,
@@ -58,8 +58,7 @@ def choose_crop(container: Container, stream: VideoStream, *, apply: bool) -> Ma
     if container.format not in (MP4, MATROSKA) or not width or not height:
         return None
     try:
-        with container.open_binary() as file:
-            crop = _read_mp4(file, stream) if container.format == MP4 else _read_matroska(file, stream)
+        crop = _read_crop(container, stream)
     except (struct.error, ZeroDivisionError):  # FFmpeg ignores a malformed declaration, too
         return None
     if crop is None or (crop.width, crop.height) == (width, height):  # the codec may declare the same crop
@@ -75,6 +74,12 @@ def choose_crop(container: Container, stream: VideoStream, *, apply: bool) -> Ma
         )
         return None
     return margins
+
+
+@once_per_stream
+def _read_crop(container: Container, stream: VideoStream) -> _Rectangle | None:
+    with container.open_binary() as file:
+        return _read_mp4(file, stream) if container.format == MP4 else _read_matroska(file, stream)
 
 
 def _read_matroska(file: IO[bytes], stream: VideoStream) -> _Rectangle | None:

@@ -5,16 +5,18 @@ from __future__ import annotations
 import struct
 from collections import deque
 from fractions import Fraction
+from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 import numpy.typing as npt
 from av.filter import Graph
 from av.sidedata.sidedata import SideDataContainer, Type
+from av.video.format import VideoFormat
 from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
-from ..._utils.process import get_architecture, leak_after_fork
+from ..._utils.process import get_architecture, get_cpu_share, leak_after_fork
 from ...errors import MediaError
 from ...messages import Message
 from ..checks.dolby_vision import warn_about_dolby_vision
@@ -24,6 +26,7 @@ from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
 from .container_crop import choose_crop
 from .frame_filters import BT601, COLOR_MATRICES, Cropper, Scaler, create_scaler
 from .renderer import TRANSFER_NAMES, ColorTags, Renderer
+from .scaler_tags import UNSPECIFIED
 
 if TYPE_CHECKING:
     from av.video.stream import VideoStream
@@ -123,13 +126,14 @@ class FrameConverter:
 
     def _tags(self, decoded: VideoFrame) -> ColorTags:
         """Return the color tags of the bitstream or, if the bitstream has none, the container's tags."""
-        tags = ColorTags(decoded.color_primaries, decoded.color_trc)
-        return self._stream_tags if tags.transfer == ColorTags().transfer else tags
+        if decoded.color_trc == UNSPECIFIED:
+            return self._stream_tags
+        return ColorTags(decoded.color_primaries, decoded.color_trc)
 
     def _render(self, decoded: VideoFrame, tags: ColorTags, orientation: Orientation) -> RGB:
         """Return a frame as it is displayed: with bit depth, tone mapping, background and rotation applied."""
         is_transposed = orientation[0]
-        if _has_16_bits(decoded):
+        if _has_16_bits(decoded.format.name):
             if self._renderer.options.bit_depth is not None:
                 decoded.make_writable()  # the decoder may still use its buffer as a reference
             self._renderer.apply_bit_depth(_color_samples(decoded))  # modifies the frame in place
@@ -141,7 +145,7 @@ class FrameConverter:
         if self._alpha_frame is not None:  # AVIF and HEIC store alpha as a separate gray image
             alpha = self._convert(self._alpha_frame, "rgb24", is_transposed=is_transposed)[..., 0]
             rgb = self._renderer.composite(rgb, alpha)
-        elif decoded.format.has_palette or any(component.is_alpha for component in decoded.format.components):
+        elif _may_have_alpha(decoded.format.name):
             rgb = self._renderer.composite(rgb, self._convert(decoded, "rgba", is_transposed=is_transposed)[..., 3])
         return np.ascontiguousarray(_orient(rgb, orientation))
 
@@ -173,10 +177,18 @@ def _has_chroma(stream: VideoStream) -> bool:
     return format is not None and not format.is_rgb and len(format.components) >= 3
 
 
-def _has_16_bits(decoded: VideoFrame) -> bool:
-    if decoded.format.is_bayer:  # FFmpeg divides the bits of a sample among the three colors
-        return decoded.format.bits_per_pixel == 16
-    return decoded.format.components[0].bits == 16 and "f16" not in decoded.format.name  # integers, not half floats
+@cache
+def _may_have_alpha(format_name: str) -> bool:
+    format = VideoFormat(format_name)
+    return format.has_palette or any(component.is_alpha for component in format.components)
+
+
+@cache
+def _has_16_bits(format_name: str) -> bool:
+    format = VideoFormat(format_name)
+    if format.is_bayer:  # FFmpeg divides the bits of a sample among the three colors
+        return format.bits_per_pixel == 16
+    return format.components[0].bits == 16 and "f16" not in format_name  # integers, not half floats
 
 
 def _color_samples(decoded: VideoFrame) -> list[npt.NDArray[np.uint16]]:
@@ -197,9 +209,9 @@ def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str
 
     This matches OpenCV before version 4.13, which the reference tool uses. PyAV's default varies by version.
     """
-    is_small = decoded.width * decoded.height <= MAX_SINGLE_THREAD_PIXELS
+    needs_no_threads = decoded.width * decoded.height <= MAX_SINGLE_THREAD_PIXELS or get_cpu_share() == 1
     # With 0, FFmpeg chooses. The pixels of other formats, such as Bayer, may depend on the number of threads.
-    threads = 1 if is_small and decoded.format.name in YUV420_FORMATS else 0
+    threads = 1 if needs_no_threads and decoded.format.name in YUV420_FORMATS else 0
     converted = reformatter.reformat(
         decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601, threads=threads
     )
@@ -226,7 +238,9 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
 
 def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:
     is_transposed, flipped_axes = orientation
-    return np.flip(rgb.swapaxes(0, 1) if is_transposed else rgb, flipped_axes)
+    if is_transposed:
+        rgb = rgb.swapaxes(0, 1)
+    return np.flip(rgb, flipped_axes) if flipped_axes else rgb
 
 
 def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:

@@ -158,7 +158,7 @@ class VideoTrackMetadata(FileTrack[Frame, "VideoStream"]):
         latest_pts = 0
         last_dts = None
         last_duration = 0
-        with self.container.probe() as handle:
+        with self.container.probe(packets_only=True) as handle:
             stream = handle.streams[self.stream.index]
             handle.seek(last_indexed_dts, stream=stream)
             for packet in iter_packets(handle, stream):

@@ -14,12 +14,12 @@ from fractions import Fraction
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from ..._utils.process import available_cpus, is_user_worker
+from ..._utils.process import available_cpus, get_cpu_share, is_user_worker
 from ...errors import MediaError
-from ..containers.container import MP4, Container
+from ..containers.container import MP4, Container, get_same_stream, iter_packets, once_per_stream
 from ..containers.file_track import MAX_MISSING_SECONDS
 from ..rendering.alpha import create_webm_alpha_decoder
-from ..rendering.frame_converter import FrameConverter, frame_to_cpu
+from ..rendering.frame_converter import MAX_SINGLE_THREAD_PIXELS, FrameConverter, frame_to_cpu
 from ..rendering.frame_filters import Deinterlacer
 from ..source import DEFAULT_READ_OPTIONS, Frame, ReadOptions
 from ..timeline.live_clocks import LiveVideoClock
@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 # The limit for the pixels of all frames that are decoded in parallel, which is about 0.5 GB at 8 bits.
 MAX_DECODER_PIXELS = 300_000_000
 MAX_FFMPEG_THREADS = 16  # FFmpeg's own limit for the automatic thread count
+# These decoders are known to return the same intact frames with and without threads.
+SINGLE_THREAD_CODECS = {"av1", "h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4", "vp8", "vp9"}
 
 
 class VideoFileTrack(VideoTrackMetadata):
@@ -63,7 +65,7 @@ class VideoFileTrack(VideoTrackMetadata):
         self._incomplete: set[int | None] = set()  # PTS of packets with missing data
         self._keyframe_pts: deque[int | None] = deque(maxlen=MAX_DELAYED_FRAMES)  # of the latest keyframe packets
         self.kept_frames: deque[DecoderCall] = deque()  # see `keep_frames_from`
-        _limit_decoder_threads(stream.codec_context)
+        _limit_decoder_threads(self)
 
     @property
     def needs_every_frame(self) -> bool:
@@ -201,17 +203,53 @@ class DeinterlacedTrack(VideoFileTrack):
         yield from super()._flush()
 
 
+@once_per_stream
+def starts_with_progressive_frame(container: Container, stream: VideoStream) -> bool:
+    """Return whether the first packet, decoded in a separate pass, holds one intact frame that is not interlaced."""
+    frames: list[VideoFrame] = []
+    with container.probe() as handle:
+        unread = get_same_stream(handle, stream)
+        unread.codec_context.thread_count = 1
+        frames = unread.decode(next(iter_packets(handle, unread), None)) + unread.decode(None)
+    return len(frames) == 1 and not frames[0].interlaced_frame and not frames[0].is_corrupt
+
+
 def is_repeat_packet(packet: Packet[Stream]) -> bool:
     """Return True for an empty packet that repeats the previous frame, as opposed to the final flush packet."""
     return not packet.size and (packet.pts is not None or packet.dts is not None)
 
 
-def _limit_decoder_threads(context: Any) -> None:
+def _limit_decoder_threads(track: VideoFileTrack) -> None:
     """Lower FFmpeg's default thread count (cores + 1) to what memory, CPU quotas and workers allow."""
-    max_by_memory = MAX_DECODER_PIXELS // max(1, context.width * context.height)  # each thread holds a frame
-    cpus = 1 if is_user_worker() else available_cpus()
-    threads = min(max_by_memory, cpus + 1)
+    context = track.stream.codec_context
+    if context.is_open:  # another track is already decoding this stream
+        return
+    pixels = max(1, context.width * context.height)
+    threads = min(MAX_DECODER_PIXELS // pixels, _count_useful_threads(track, pixels))  # each thread holds a frame
     default_threads = min(MAX_FFMPEG_THREADS, (os.cpu_count() or 1) + 1)
-    is_in_use = context.is_open  # another track may already be decoding this stream
-    if threads < default_threads and not is_in_use:
+    if threads < default_threads:
         context.thread_count = max(1, threads)
+
+
+def _count_useful_threads(track: VideoFileTrack, pixels: int) -> int:
+    """Return one thread more than this process has CPUs. A worker with one CPU is faster without a second."""
+    share = get_cpu_share()
+    if is_user_worker():  # its share is unknown, and large frames gain from a core that may be idle
+        if pixels > MAX_SINGLE_THREAD_PIXELS or _depends_on_threads(track):
+            return 2
+        share = 1
+    elif share is None or _depends_on_threads(track):
+        return available_cpus() + 1
+    return 1 if share == 1 and track.codec in SINGLE_THREAD_CODECS else share + 1
+
+
+def _depends_on_threads(track: VideoFileTrack) -> bool:
+    """Return whether fewer threads, and thus more workers, might change a track's result."""
+    container, stream = track.container, track.stream
+    entries, file_bytes = stream.index_entries, container.identity.size_bytes
+    if len(entries) and file_bytes and entries[-1].pos + entries[-1].size > file_bytes:
+        return True  # with few threads, a truncated MP4's partial packet is reported as a mere decoding error
+    # The pixels of interlaced B-frames in MPEG-4 depend on which frames their thread has decoded before.
+    if track.codec != "mpeg4" or not stream.codec_context.has_b_frames:
+        return False
+    return not container.is_local or not starts_with_progressive_frame(container, stream)
