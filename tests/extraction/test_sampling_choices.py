@@ -369,6 +369,7 @@ def test_overlapping_windows_compute_each_frame_once(
 def test_frame_step_decodes_no_more_than_a_rate(suffix: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = write_video(tmp_path / f"a.{suffix}", numbered(240), fps=Fraction(30), codec="mpeg4")
     decoded = count_calls(monkeypatch, VideoFileTrack, "build_frame")
+    monkeypatch.setattr("video_features.media.seeking.sparse_decoding.MAX_WITHHELD_FRAMES", 0)
     load("frames", fps=1).extract(path)
     by_rate = len(decoded)
     load("frames", frame_step=30).extract(path)

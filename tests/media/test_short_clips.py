@@ -23,7 +23,7 @@ MIDDLES = [4, 14, 24, 34]  # the last frame before the middle of each quarter
 
 @pytest.fixture
 def clip(tmp_path):
-    return write_video(tmp_path / "a.avi", numbered(COUNT), codec="mpeg4")
+    return write_video(tmp_path / "a.avi", numbered(COUNT), codec="wmv2")  # a packet may yield no frame
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def extract_numbers(path, **run_settings):
     return outcome.features.embeddings.ravel().tolist()
 
 
-@pytest.mark.parametrize(("name", "codec"), [("a.avi", "mpeg4"), ("a.ts", "libx264"), ("a.webm", "libvpx")])
+@pytest.mark.parametrize(("name", "codec"), [("a.avi", "wmv2"), ("a.ts", "libx264"), ("a.webm", "libvpx")])
 def test_short_clip_is_decoded_once(name, codec, tmp_path, decoded):
     assert extract_numbers(write_video(tmp_path / name, numbered(COUNT), codec=codec)) == MIDDLES
     assert len(decoded) == COUNT
@@ -127,9 +127,10 @@ def test_end_of_an_mp4_is_probed_once(tmp_path, monkeypatch):
     open_file = av.open
 
     def spy(file, **options):
-        opened.append(file)
+        opened.append(options)
         return open_file(file, **options)
 
     monkeypatch.setattr(av, "open", spy)
     assert extract_numbers(path) == MIDDLES
     assert len(opened) <= 4  # the header, the end, the packet index and the frames
+    assert sum("skip_frame" in options.get("options", {}) for options in opened) == 1  # the end needs no decoding

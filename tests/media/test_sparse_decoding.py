@@ -29,6 +29,7 @@ from video_features.media.containers.media_file import MediaFile
 from video_features.media.seeking import sparse_decoding as skipping
 from video_features.media.seeking.packet_index import PacketIndex, get_packet_index
 from video_features.media.seeking.sparse_decoding import PacketRun, plan_packet_runs
+from video_features.media.source import ExactPredicate
 from video_features.media.timeline.segments import Segment
 from video_features.media.video.video_track import VideoFileTrack
 from video_features.settings import FrameSettings
@@ -76,7 +77,7 @@ SPARSE: dict[str, Callable[[Path], Path]] = {
         name: WRITE[name]
         for name in (
             *("h264.mp4", "open.mkv", "hevc.mp4", "decodable_leading.mp4", "one_keyframe.mp4", "mpeg2.mkv", "vp9.webm"),
-            *("variable.mkv", "after_sound.mp4", "edit_list.mp4", "fragments.mp4"),
+            *("variable.mkv", "after_sound.mp4", "edit_list.mp4", "fragments.mp4", "mpeg4.avi"),
         )
     },
     "pyramid.mp4": functools.partial(written, gop=25, options=PYRAMID),
@@ -85,7 +86,7 @@ SPARSE: dict[str, Callable[[Path], Path]] = {
 }
 # The packets of these files are unreliable, or decoding contradicts the packets. Every frame is decoded, some twice.
 UNRELIABLE: dict[str, Callable[[Path], Path]] = {
-    **{name: WRITE[name] for name in ("h264.ts", "mpeg4.avi", "wrong_times.mp4", "refreshed.mp4")},
+    **{name: WRITE[name] for name in ("h264.ts", "wrong_times.mp4", "refreshed.mp4")},
     "parameters.mp4": with_other_parameters,
     "swapped.mkv": functools.partial(written, change=swapped),
 }
@@ -113,6 +114,7 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[Fraction]:
         return original(self, pixels, start, end)
 
     monkeypatch.setattr(VideoFileTrack, "build_frame", frame)
+    monkeypatch.setattr(skipping, "MAX_WITHHELD_FRAMES", 0)
     return displayed
 
 
@@ -256,6 +258,14 @@ def test_sampler_predicts_the_frames_it_selects(
             for k in range(0, len(displayed) - size, size):
                 together = sampler.may_select(displayed[k].seconds, displayed[k + size - 1].end_seconds)
                 assert together == any(wants[k : k + size])
+
+
+def test_unwanted_frames_are_withheld_except_to_show_progress(tmp_path: Path) -> None:
+    wants_frame_10 = ExactPredicate(lambda start, end: start <= Fraction(10, 25) < end)
+    path = written(tmp_path / "a.mp4", gop=1000, b_frames=0, options={"sc_threshold": "0"})
+    with open_source(path) as source:
+        given: list[Any] = [frame for _, frame in source.samples([source.video], wants_frame_10)]
+    assert [frame.seconds * 25 for frame in given if frame.size is not None] == [0, 10, 43, 76, 99]
 
 
 def test_packet_runs_cover_the_needed_frames() -> None:

@@ -292,6 +292,16 @@ class KeyframePredicate:
 
 
 @dataclass(frozen=True)
+class ExactPredicate:
+    """Marks a `FramePredicate` whose caller has no use for other frames, not even to find the end of a segment."""
+
+    wants: FramePredicate
+
+    def __call__(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        return self.wants(seconds, end_seconds)
+
+
+@dataclass(frozen=True)
 class FramesFrom:
     """A `FramePredicate` that selects all frames from a time on. It allows a seek, but no skipping after that."""
 

@@ -85,6 +85,9 @@ class StrideSampler(IndexSampler):
                 self._held = frame
             self._num_inside += count
             _, self._end = self.segment.overlap(frame.seconds, frame.end_seconds)
+            # Skipped frames may reach past the range's last frame. MP4 and Matroska keep that end, as in saved outputs.
+            if sample.size is None and self._timeline.is_predicted:
+                self._end = min(self._end, self._timeline.start_of(self._inside.stop))
 
     def _count_frames(self, sample: Frame) -> int:
         """Return how many frames a sample stands for. Skipped frames arrive as one placeholder without a size."""
@@ -144,7 +147,7 @@ class ListSampler(IndexSampler):
         self._effective_end(sample)  # called only to record timestamp gaps
         self._last = sample
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
-        if stop != first + 1:  # a decoded frame should cover exactly one frame number
+        if sample.size is not None and stop != first + 1:  # a decoded frame should cover exactly one frame number
             self._has_unexpected_frames = True
         if sample.seconds == sample.end_seconds:  # it shares its timestamp with the next frame
             stop = max(first, self._num_seen) + 1

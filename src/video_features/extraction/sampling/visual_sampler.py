@@ -11,10 +11,12 @@ from itertools import islice
 from ...errors import MediaError, pluralize
 from ...media import Frame, FramePredicate, FrameTrack
 from ...media.rendering.box import Box, crop_to_box
+from ...media.source import ExactPredicate
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.segments import Segment, format_seconds
 from ...media.timeline.timestamps import FrameTimes, GapFinder, TimestampFaults
+from ...media.video.video_track import VideoFileTrack
 from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
 from ...settings.sampling_choices import SamplingChoices
@@ -108,6 +110,12 @@ class VisualSampler(Sampler):
     def is_sparse(self) -> bool:
         """Whether so few frames are selected that skipping the others in the decoder may be faster."""
         return False
+
+    @property
+    def reads_only_start_of_avi(self) -> bool:
+        """Whether `first_clip` ends the decoding of an AVI file early, so that a scan of all packets would not pay."""
+        is_avi = isinstance(self.track, VideoFileTrack) and self.track.container.format == "avi"
+        return is_avi and self._limit < sys.maxsize and self.choices.total is None
 
     def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
         """Whether any frame displayed in this time range may be selected. If not, the decoder can skip them all."""
@@ -246,13 +254,19 @@ class VisualSampler(Sampler):
 def build_frame_filter(samplers: Sequence[Sampler]) -> FramePredicate | None:
     """Return a filter of the frames that any sampler may select, or None if every frame has to be decoded."""
     frame_samplers = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
+    if not frame_samplers or all(sampler.reads_only_start_of_avi for sampler in frame_samplers):
+        return None
     try:
-        if not frame_samplers or not all(sampler.is_sparse for sampler in frame_samplers):
+        if not all(sampler.is_sparse for sampler in frame_samplers):
             return None
     # The frames cannot be counted. The error recurs during decoding, where it fails only the affected feature.
     except MediaError:
         return None
-    return lambda seconds, end_seconds: any(sampler.may_select(seconds, end_seconds) for sampler in frame_samplers)
+
+    def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
+        return any(sampler.may_select(seconds, end_seconds) for sampler in frame_samplers)
+
+    return ExactPredicate(wants) if all(sampler.segment == Segment() for sampler in frame_samplers) else wants
 
 
 def get_requested_fps(choices: SamplingChoices, track: FrameTrack) -> Fraction | None:

@@ -26,9 +26,9 @@ from ..containers.file_track import BROADCAST_FORMATS, MAX_LOST_SECONDS, decode_
 from ..containers.scan_cache import cached_scan
 from ..parsers.h264 import NalParser
 from ..source import Frame
-from ..timeline.timestamps import MAX_GAP_SECONDS, FrameTimes, ticks_to_seconds
-from ..video.video_track import VideoFileTrack, is_repeat_packet
-from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
+from ..timeline.timestamps import FRAME_COUNT_TOLERANCE, MAX_GAP_SECONDS, FrameTimes, ticks_to_seconds
+from ..video.video_track import VideoFileTrack, is_repeat_packet, starts_with_progressive_frame
+from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, SEEKABLE_FORMATS, are_pts_in_decoding_order
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -42,9 +42,13 @@ NONREFERENCE_CODECS = {"h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4"}
 # Seeking is inexact in these formats, but their packets can be indexed, and then read without being decoded.
 SCANNABLE_FORMATS = {"avi", "flv", "mpegts", "mxf"}
 MAX_PLACEHOLDER_BYTES = 8  # an MPEG-4 packet this small has no frame of its own, as after Xvid's packed B-frames
+MAX_PADDED_PLACEHOLDER_BYTES = 19  # FFmpeg's limit for the placeholder after packed B-frames
+# In AVI, these codecs have one frame per packet, and their decoders can start at any keyframe.
+AVI_CODECS = (SEEKABLE_CODECS - HIDDEN_FRAME_CODECS) | {"h263", "huffyuv", "msmpeg4v2", "msmpeg4v3", "utvideo", "wmv1"}
 
 # Caches the result of `get_packet_index` for each track, for as long as the track exists.
 _indexes: WeakKeyDictionary[VideoFileTrack, PacketIndex | None] = WeakKeyDictionary()
+_avi_indexes: WeakKeyDictionary[VideoFileTrack, PacketIndex | None] = WeakKeyDictionary()  # of `get_avi_index`
 # Caches the results of `decode_frame_times`, by track and by the argument `until`.
 _decoded_times: WeakKeyDictionary[VideoFileTrack, dict[Fraction | None, ReadableFrames]] = WeakKeyDictionary()
 
@@ -139,7 +143,7 @@ def read_frame_times(track: VideoFileTrack) -> FrameTimes:
     The header cannot be trusted: a browser's WebM declares neither duration nor rate, an edit list hides frames, and
     concatenated transport streams continue past the end that FFmpeg finds.
     """
-    packets = _get_index_of_frames(track)
+    packets = _get_index_of_frames(track) or get_avi_index(track)
     if packets is not None:
         return packets.frame_times(track)
     times, error = decode_frame_times(track)
@@ -178,6 +182,11 @@ def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
 
     Returns None for other formats, and if any packet may not yield exactly one frame at its timestamp.
     """
+    packets = _scan_regular_packets(track)
+    return None if packets is None else packets.frame_times(track)
+
+
+def _scan_regular_packets(track: VideoFileTrack) -> PacketIndex | None:
     if track.container.format not in SCANNABLE_FORMATS or track.codec in HIDDEN_FRAME_CODECS:
         return None
     packets = None
@@ -189,7 +198,43 @@ def predict_frame_times(track: VideoFileTrack) -> FrameTimes | None:
     # Also give up if the PTS may be guessed, if a packet is too small to hold a frame, or if the file is truncated.
     if _may_lack_pts(track, packets) or packets.smallest_packet_bytes <= MAX_PLACEHOLDER_BYTES or track.lacks_bytes():
         return None
-    return packets.frame_times(track)
+    return packets
+
+
+def get_avi_index(track: VideoFileTrack) -> PacketIndex | None:
+    """Return the index of a local AVI file if its packets prove the frame times and confirm the header."""
+    if track not in _avi_indexes:
+        packets = _scan_regular_packets(track) if _may_be_regular_avi(track) else None
+        is_proven = packets is not None and _has_proven_avi_times(track, packets)
+        _avi_indexes[track] = packets if is_proven else None
+    return _avi_indexes[track]
+
+
+def _may_be_regular_avi(track: VideoFileTrack) -> bool:
+    """Return False if the header, the file's own index or the first frame shows that a scan would be in vain."""
+    container, stream = track.container, track.stream
+    if container.format != "avi" or not container.is_local or track.codec not in AVI_CODECS or track.needs_every_frame:
+        return False
+    has_b_frames = stream.codec_context.has_b_frames
+    if has_b_frames and track.decoding_times.uses_dts:  # only decoding reveals the order of these frames
+        return False
+    if abs(len(stream.index_entries) - stream.frames) > FRAME_COUNT_TOLERANCE:  # frames are repeated or missing
+        return False
+    placeholder_bytes = MAX_PADDED_PLACEHOLDER_BYTES if has_b_frames else MAX_PLACEHOLDER_BYTES
+    if any(entry.size <= placeholder_bytes for entry in stream.index_entries):
+        return False
+    return starts_with_progressive_frame(container, stream)
+
+
+def _has_proven_avi_times(track: VideoFileTrack, packets: PacketIndex) -> bool:
+    """Return whether a full decode would find the packets' times, and nothing to correct in the header."""
+    count = len(packets.pts)
+    count_by_rate = packets.frame_times(track).extent(track.fps).seconds * track.fps
+    if count != track.frame_count() or abs(count - count_by_rate) > FRAME_COUNT_TOLERANCE:
+        return False
+    if track.stream.codec_context.has_b_frames:  # each frame is displayed when the next packet is decoded
+        return list(packets.dts) == list(range(count)) and sorted(packets.pts) == list(range(1, count + 1))
+    return track.decoding_times.uses_dts or packets.pts == packets.dts
 
 
 def _may_lack_pts(track: VideoFileTrack, packets: PacketIndex) -> bool:

@@ -27,11 +27,11 @@ from ...messages import Message
 from ..containers.container import iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import decode_track
-from ..source import Frame, FramePredicate, KeyframePredicate
+from ..source import ExactPredicate, Frame, FramePredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds
 from ..video.video_track import VideoFileTrack
 from .keyframe_times import can_decode_only_keyframes
-from .packet_index import PacketIndex, get_packet_index
+from .packet_index import PacketIndex, get_avi_index, get_packet_index
 from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, FramesOrError, is_seekable
 
 if TYPE_CHECKING:
@@ -44,7 +44,11 @@ log = logging.getLogger(__name__)
 # If a segment covers less than this fraction of the file, decoding all its frames is faster than indexing the file.
 MIN_SEGMENT_SHARE = Fraction(1, 10)
 MIN_KEYFRAME_SEGMENT_SHARE = Fraction(1, 100)
+MIN_AVI_SEGMENT_SHARE = Fraction(1, 2)  # the second pass does not seek in AVI, whereas `decode_from_seek_point` does
+MAX_UNSPLIT_FRAMES = 8  # testing this many frames one by one is faster than bisecting them
 MAX_PACKETS_TO_SKIP = 50  # seek over longer runs of unneeded packets instead of reading them
+# For an `ExactPredicate`, an unwanted frame is yielded only after this many others, so that the caller sees progress.
+MAX_WITHHELD_FRAMES = 32
 
 
 class _PacketMismatch(Exception):
@@ -88,6 +92,8 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
 
 def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_keyframes: bool) -> PacketIndex | None:
     """Return the track's packet index, or None if sparse decoding would be inexact or would save no time."""
+    if track.container.format == "avi" and not wants_keyframes:
+        return None if _is_short(track, segment, MIN_AVI_SEGMENT_SHARE) else get_avi_index(track)
     if wants_keyframes:
         is_supported = can_decode_only_keyframes(track)
         min_share = MIN_KEYFRAME_SEGMENT_SHARE
@@ -98,7 +104,7 @@ def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_k
         min_frames = CHECKED_PACKETS + 1  # the first CHECKED_PACKETS are always decoded to verify the index
     if not is_supported:
         return None
-    if _is_seeking_faster(track, segment, min_share):
+    if _is_short(track, segment, min_share) and is_seekable(track):
         if wants_keyframes:
             log_once("keyframes: all frames of a very short time range are decoded, which is faster than indexing")
         return None
@@ -111,11 +117,11 @@ def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_k
     return packets
 
 
-def _is_seeking_faster(track: VideoFileTrack, segment: Segment | None, min_share: Fraction) -> bool:
+def _is_short(track: VideoFileTrack, segment: Segment | None, min_share: Fraction) -> bool:
     """Return whether a segment is so short that seeking to it and decoding all its frames beats indexing the file."""
     if segment is None or not track.end_seconds:
         return False
-    return segment.coverage(track.start_seconds, track.end_seconds) < min_share and is_seekable(track)
+    return segment.coverage(track.start_seconds, track.end_seconds) < min_share
 
 
 def _decode_all_after(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
@@ -158,6 +164,8 @@ class _SparseReader:
         self._handle = track.container.handle
         self._packets = packets
         self._times = packets.frame_times(track)
+        self._max_withheld = MAX_WITHHELD_FRAMES if isinstance(wants, ExactPredicate) else 0
+        self._wanted = set(self._wanted_frames(wants))
         needed_indices = self._list_needed_frames(wants)
         self._is_needed = bytearray(len(packets.pts))  # one flag per packet, in decoding order
         for index in needed_indices:
@@ -177,7 +185,7 @@ class _SparseReader:
 
     def _list_needed_frames(self, wants: FramePredicate) -> list[int]:
         """Return the sorted display indices of the wanted frames, and of the frames that are decoded as a check."""
-        indices = sorted(self._wanted_frames(wants))
+        indices = sorted(self._wanted)
         last = len(self._packets.display_order) - 1
         if not isinstance(wants, KeyframePredicate):
             return sorted({*indices, *self._frames_to_check(indices), last})  # the last frame reveals truncation
@@ -191,22 +199,27 @@ class _SparseReader:
         Raises _PacketMismatch if a frame contradicts the packet index. FFmpeg's errors propagate.
         """
         count = len(self._packets.display_order)
-        next_index = 0  # display index of the next frame
+        next_index = 0  # display index of the next frame to yield
+        last_decoded = -1
         next_needed = next(self._needed, count)  # display index of the next needed frame
         self._decode_stream_start()
         for run in self._runs:
             for decoded in self._decode(run):
                 decoded_index = self._packets.find_frame(decoded.pts)
                 # Frames must arrive in display order, and the decoder must not skip a needed frame.
-                if decoded_index is None or not next_index <= decoded_index <= next_needed or decoded.is_corrupt:
+                if decoded_index is None or not last_decoded < decoded_index <= next_needed or decoded.is_corrupt:
                     raise _PacketMismatch
+                last_decoded = decoded_index
+                if decoded_index == next_needed:
+                    next_needed = next(self._needed, count)
+                may_be_used = decoded_index in self._wanted or decoded_index in (0, count - 1)
+                if not may_be_used and decoded_index - next_index < self._max_withheld:
+                    continue
                 start = self._times.starts[decoded_index]
                 if decoded_index > next_index:
                     yield Frame(self._times.starts[next_index], start, self._fail_on_skipped_frame)
                 yield self._track.build_frame(decoded, start, self._times.start_of(decoded_index + 1))
                 next_index = decoded_index + 1
-                if decoded_index == next_needed:
-                    next_needed = next(self._needed, count)
         if next_needed < count:  # a needed frame never arrived
             raise _PacketMismatch
         if next_index < count:
@@ -288,8 +301,10 @@ class _SparseReader:
             start, stop = ranges.pop()
             if start == stop or not wants(starts[start], starts[stop]):
                 continue
-            if stop - start == 1:
-                yield start
+            if stop - start <= MAX_UNSPLIT_FRAMES:
+                for index, (seconds, end_seconds) in enumerate(itertools.pairwise(starts[start : stop + 1]), start):
+                    if wants(seconds, end_seconds):
+                        yield index
             else:
                 middle = (start + stop) // 2
                 ranges += [(start, middle), (middle, stop)]
