@@ -125,10 +125,11 @@ def test_last_step_ends_with_the_last_frame_of_a_range(tmp_path):
     assert features.end_seconds.tolist() == [2.8, 3.44]
 
 
-def test_short_range_and_first_clip_do_not_index_the_file(tmp_path, monkeypatch):
+def test_short_range_high_rate_and_first_clip_do_not_index_the_file(tmp_path, monkeypatch):
     path = write_video(tmp_path / "a.avi", numbered(240), codec="mpeg4")
     monkeypatch.setattr(packet_index, "_scan_packets", lambda track: pytest.fail("all packets were read"))
-    (features,) = extracted(path, Segment(Fraction(4), Fraction("4.4")), frames(tmp_path, frame_step=5))
-    assert features.start_seconds.tolist() == [4, 4.2]
-    extractor = load(Numbers, frame_step=5, first_clip=True)
-    assert extractor.extract(path).embeddings.tolist() == [[0, 5, 10, 15]]
+    (features,) = extracted(path, Segment(Fraction(4), Fraction("4.8")), frames(tmp_path, frame_step=10))
+    assert features.start_seconds.tolist() == [4, 4.4]
+    assert len(extracted(path, None, frames(tmp_path, frame_step=4))[0]) == 60
+    extractor = load(Numbers, frame_step=10, first_clip=True)
+    assert extractor.extract(path).embeddings.tolist() == [[0, 10, 20, 30]]

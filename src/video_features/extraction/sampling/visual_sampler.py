@@ -28,6 +28,7 @@ from .change_filter import ChangeFilter
 
 # If at most one in this many frames is selected, the decoder may skip the other frames.
 SPARSE_RATIO = 2
+AVI_SPARSE_RATIO = 8  # most AVI files have only reference frames, so only the end of each GOP can be skipped
 HOLD_HINT = Hint("{gaps} repeats the frame before the gap", gaps="hold")
 
 
@@ -112,10 +113,13 @@ class VisualSampler(Sampler):
         return False
 
     @property
-    def reads_only_start_of_avi(self) -> bool:
-        """Whether `first_clip` ends the decoding of an AVI file early, so that a scan of all packets would not pay."""
+    def is_worth_indexing(self) -> bool:
+        """False if an AVI file would be scanned only to skip frames, and too few frames would be skipped."""
         is_avi = isinstance(self.track, VideoFileTrack) and self.track.container.format == "avi"
-        return is_avi and self._limit < sys.maxsize and self.choices.total is None
+        if not is_avi or self.choices.total is not None or self.choices.has_steps:
+            return True
+        stops_after_first_clip = self._limit < sys.maxsize
+        return not stops_after_first_clip and self.fps * AVI_SPARSE_RATIO <= self.track.fps
 
     def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
         """Whether any frame displayed in this time range may be selected. If not, the decoder can skip them all."""
@@ -254,10 +258,8 @@ class VisualSampler(Sampler):
 def build_frame_filter(samplers: Sequence[Sampler]) -> FramePredicate | None:
     """Return a filter of the frames that any sampler may select, or None if every frame has to be decoded."""
     frame_samplers = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
-    if not frame_samplers or all(sampler.reads_only_start_of_avi for sampler in frame_samplers):
-        return None
     try:
-        if not all(sampler.is_sparse for sampler in frame_samplers):
+        if not frame_samplers or not all(sampler.is_sparse and sampler.is_worth_indexing for sampler in frame_samplers):
             return None
     # The frames cannot be counted. The error recurs during decoding, where it fails only the affected feature.
     except MediaError:
