@@ -11,10 +11,12 @@ from itertools import islice
 from ...errors import MediaError, pluralize
 from ...media import Frame, FramePredicate, FrameTrack
 from ...media.rendering.box import Box, crop_to_box
+from ...media.source import ExactPredicate
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.segments import Segment, format_seconds
 from ...media.timeline.timestamps import FrameTimes, GapFinder, TimestampFaults
+from ...media.video.video_track import VideoFileTrack
 from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
 from ...settings.sampling_choices import SamplingChoices
@@ -26,6 +28,7 @@ from .change_filter import ChangeFilter
 
 # If at most one in this many frames is selected, the decoder may skip the other frames.
 SPARSE_RATIO = 2
+AVI_SPARSE_RATIO = 8  # most AVI files have only reference frames, so only the end of each GOP can be skipped
 HOLD_HINT = Hint("{gaps} repeats the frame before the gap", gaps="hold")
 
 
@@ -108,6 +111,15 @@ class VisualSampler(Sampler):
     def is_sparse(self) -> bool:
         """Whether so few frames are selected that skipping the others in the decoder may be faster."""
         return False
+
+    @property
+    def is_worth_indexing(self) -> bool:
+        """False if an AVI file would be scanned only to skip frames, and too few frames would be skipped."""
+        is_avi = isinstance(self.track, VideoFileTrack) and self.track.container.format == "avi"
+        if not is_avi or self.choices.total is not None or self.choices.has_steps:
+            return True
+        stops_after_first_clip = self._limit < sys.maxsize
+        return not stops_after_first_clip and self.fps * AVI_SPARSE_RATIO <= self.track.fps
 
     def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
         """Whether any frame displayed in this time range may be selected. If not, the decoder can skip them all."""
@@ -247,12 +259,16 @@ def build_frame_filter(samplers: Sequence[Sampler]) -> FramePredicate | None:
     """Return a filter of the frames that any sampler may select, or None if every frame has to be decoded."""
     frame_samplers = [sampler for sampler in samplers if isinstance(sampler, VisualSampler)]
     try:
-        if not frame_samplers or not all(sampler.is_sparse for sampler in frame_samplers):
+        if not frame_samplers or not all(sampler.is_sparse and sampler.is_worth_indexing for sampler in frame_samplers):
             return None
     # The frames cannot be counted. The error recurs during decoding, where it fails only the affected feature.
     except MediaError:
         return None
-    return lambda seconds, end_seconds: any(sampler.may_select(seconds, end_seconds) for sampler in frame_samplers)
+
+    def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
+        return any(sampler.may_select(seconds, end_seconds) for sampler in frame_samplers)
+
+    return ExactPredicate(wants) if all(sampler.segment == Segment() for sampler in frame_samplers) else wants
 
 
 def get_requested_fps(choices: SamplingChoices, track: FrameTrack) -> Fraction | None:
