@@ -55,8 +55,6 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
 
     def __init__(self, container: Container, stream: AudioStream, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
-        if not stream.codec_context.is_open:
-            stream.codec_context.thread_count = 1  # audio frames are too small to gain from threads
         self.rate: int = stream.codec_context.sample_rate  # Hz
         self.channels: int = stream.codec_context.channels
         self._custom_layout = container.custom_layouts.get(stream.index)
