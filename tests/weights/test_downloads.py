@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import http.server
 import json
@@ -14,6 +15,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner, Result
@@ -403,3 +405,28 @@ def test_built_in_weights_are_found_where_released_versions_cached_them(cache: P
     for spec in map(family.published_weights, family.list_models()):
         (path := cache / spec.url.rpartition("/")[2]).touch(exist_ok=False)
         assert find_local_weights(spec) == path
+
+
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EROFS, errno.ENOSPC, errno.EDQUOT])
+def test_an_unwritable_torch_cache_is_named(server: Server, monkeypatch: pytest.MonkeyPatch, code: int) -> None:
+    monkeypatch.setattr(downloads, "_write_response", Mock(side_effect=OSError(code, os.strerror(code), "a.part")))
+    with pytest.raises(WeightsError) as raised:
+        resolve_weights(weights(server), model="net")
+    assert str(raised.value).endswith(f"({os.strerror(code)}): set TORCH_HOME to a writable folder with free space")
+
+
+@pytest.mark.parametrize("variable", ["HF_HOME", "HF_HUB_CACHE"])
+@pytest.mark.parametrize(
+    "error",
+    [OSError(errno.ENOSPC, "No space left on device"), RuntimeError("IO Error: No space left on device (os error 28)")],
+)
+def test_a_full_hub_cache_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, error: Exception
+) -> None:
+    hub = Hub({"a" * 40: {"model.safetensors": b"weights"}}, repository="lab/net")
+    with serving_hub(hub, tmp_path / "hub"), monkeypatch.context() as patch:
+        patch.delenv("HF_HUB_CACHE", raising=False)
+        patch.setenv(variable, str(tmp_path / "hub"))
+        patch.setattr("huggingface_hub.file_download.http_get", Mock(side_effect=error))
+        with pytest.raises(WeightsError, match=rf"\(No space left on device\): set {variable} to [\w ]+$"):
+            resolve_weights(Weights(repository="lab/net", filenames=("model.safetensors",)), model="net")

@@ -31,6 +31,7 @@ from ..storage.http.retries import (
 )
 from ..storage.locks.file_lock import file_lock
 from ..storage.paths.locations import glob_user_files
+from .cache_errors import explain_unwritable_cache
 from .connectivity import check_reachable
 
 log = logging.getLogger(__name__)
@@ -158,6 +159,8 @@ def _download_unless_absent(
     except WeightsError:
         raise
     except Exception as error:  # the library raises errors of many types
+        if unwritable := explain_unwritable_cache(error, is_hub=True):
+            raise WeightsError(f"{repository}: {filename} {unwritable}") from error
         raise WeightsError(f"{failure} ({one_line_message(error)})") from error
 
 

@@ -18,6 +18,7 @@ from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import torch_hub_folder
 from ..storage.paths.locations import NOT_UTF8, display_location, glob_user_files, why_not_a_file
 from .adapters import check_not_adapter, check_not_distributed, suggest_saved_models
+from .cache_errors import explain_unwritable_cache
 from .connectivity import check_reachable
 from .digests import get_file_digests, hash_folder
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
@@ -351,10 +352,14 @@ def _download(weights: Weights, model: str, setting: str | None, command: str) -
     except Exception as error:  # the libraries raise errors of many types: DNS, HTTP, disk, digest
         from ..storage.http.connection import CERTIFICATE_ADVICE, is_certificate_error
 
-        advice = f"; {CERTIFICATE_ADVICE}" if is_certificate_error(error) else ""
-        problem = f"{_describe_missing(weights)} could not be downloaded ({one_line_message(error)}){advice}"
-        manual = f"on another machine, {_manual_download_hint(weights, command)}"
-        failure = DownloadError(f"{model}: {problem}", hints=[either(manual, *_suggest_own_file(setting))])
+        if unwritable := explain_unwritable_cache(error, is_hub=not weights.url):
+            problem = f"{_describe_missing(weights)} {unwritable}"
+            failure = DownloadError(f"{model}: {problem}")
+        else:
+            advice = f"; {CERTIFICATE_ADVICE}" if is_certificate_error(error) else ""
+            problem = f"{_describe_missing(weights)} could not be downloaded ({one_line_message(error)}){advice}"
+            manual = f"on another machine, {_manual_download_hint(weights, command)}"
+            failure = DownloadError(f"{model}: {problem}", hints=[either(manual, *_suggest_own_file(setting))])
         failure.problem = problem
         raise failure from error
 
