@@ -1,11 +1,13 @@
 """Clips that a folder scan skips are reported, with a next step that works."""
 
 import shutil
+from pathlib import Path
 
 import PIL.Image
 import pytest
 
-from support.media.media_files import gray_frames, write_video
+from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.running import extract_all
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import plan
 
@@ -54,3 +56,24 @@ def test_a_heic_photo_is_skipped_like_any_photo(tmp_path, caplog):
     (tmp_path / "photo.heic").write_bytes(b"\0\0\0\x18ftypheic\0\0\0\0mif1heic")
     assert len(list(plan(tmp_path, "colour", recursive=True))) == 1
     assert_warnings(get_warnings(caplog))
+
+
+@pytest.mark.parametrize("scan", ["flat", "recursive", "zip", "gztar"])
+@pytest.mark.parametrize("name", ["b.au", "b.caf", "B.W64"])
+def test_rare_audio_is_selected_alone_and_named_beside_other_inputs(tmp_path, caplog, name, scan):
+    folder = tmp_path / "corpus"
+    folder.mkdir()
+
+    def extract_names(**settings):
+        source = shutil.make_archive(str(folder), scan, folder) if scan in ("zip", "gztar") else folder
+        outcomes = extract_all(source, "loudness", None, recursive=scan == "recursive", **settings)
+        return [Path(outcome.location).name for outcome in outcomes if outcome.status == "done"]
+
+    write_audio(folder / name, tones(2), codec="pcm_mulaw")
+    assert extract_names() == [name]
+    assert_warnings(get_warnings(caplog))
+    write_audio(folder / "a.wav", tones(2))
+    assert extract_names() == ["a.wav"]
+    pattern = f"*{Path(name).suffix.lower()}"
+    assert_warnings(get_warnings(caplog), f'skipped 1 file ({name}); to read such files, give pattern="{pattern}"')
+    assert extract_names(pattern=pattern) == [name]

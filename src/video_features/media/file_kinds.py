@@ -49,6 +49,11 @@ RARE_VIDEO_SUFFIXES = (
 )
 HEIC_SUFFIXES = (".heic", ".heif")
 AUDIO_SUFFIXES = (".aac", ".aif", ".aiff", ".flac", ".m4a", ".mp3", ".oga", ".ogg", ".opus", ".wav", ".wma")
+# A scan selects these only if it finds no other input. Otherwise it names them among the skipped files.
+RARE_AUDIO_SUFFIXES = (
+    *(".ac3", ".aifc", ".amr", ".ape", ".au", ".caf", ".eac3", ".m4b", ".mka", ".mp2", ".mpc", ".sph", ".spx", ".tta"),
+    *(".w64", ".wv"),
+)
 PLAYLIST_SUFFIXES = (".m3u", ".m3u8", ".mpd")
 
 ANIMATION_SUFFIXES = (".apng", ".avif", ".gif", ".png", ".webp")

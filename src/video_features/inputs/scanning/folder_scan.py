@@ -18,6 +18,7 @@ from ...media.file_kinds import (
     IMAGE_SUFFIXES,
     PLAYLIST_SUFFIXES,
     PREVIEW_SUFFIXES,
+    RARE_AUDIO_SUFFIXES,
     SHARED_SUFFIXES,
     UNSUPPORTED_IMAGE_SUFFIXES,
     VIDEO_SUFFIXES,
@@ -43,9 +44,11 @@ from .selection import (
     has_media_files,
     is_output,
     is_plain_table,
+    is_rare_audio,
     may_hold_videos,
     select_inputs,
     warn_skipped_containers,
+    warn_skipped_files,
 )
 from .skip_rules import SkippedEntries, find_path_rule, find_rule, is_ordinary_video
 
@@ -103,8 +106,10 @@ def _scan_flat_folder(folder: Path, output_path: Location | None) -> Sequence[Pa
     inputs_are_files = inputs[0] in listing.files
     if inputs_are_files:
         suffixes = VIDEO_AND_GIF_SUFFIXES
-        if listing.files[inputs[0]] == "audio":  # audio in subfolders is then worth a warning too
-            suffixes += AUDIO_SUFFIXES
+        if listing.files[inputs[0]] == "audio" or is_rare_audio(inputs[0]):
+            suffixes += AUDIO_SUFFIXES  # audio in subfolders is then worth a warning too
+        if is_rare_audio(inputs[0]):
+            suffixes += RARE_AUDIO_SUFFIXES
         _warn_skipped_subfolders(folder, suffixes, output_path)
         _warn_skipped_frame_folders(folder, _first_subfolders(folder), output_path)
     return _without_outputs(folder, inputs, output_path)
@@ -158,6 +163,7 @@ def _list_flat_folder(folder: Path, output_path: Location | None) -> Listing[Pat
                 # of archives, so look a little further and warn about any archives.
                 next_files = [folder / other.name for other in islice(entries, MAX_SCANNED_ENTRIES)]
                 warn_skipped_containers(folder, filter(may_hold_videos, [*kinds, *next_files]))
+                warn_skipped_files(folder, filter(is_rare_audio, [*kinds, *next_files]))
                 return None
             else:
                 kinds[path] = _classify_by_suffix(path)

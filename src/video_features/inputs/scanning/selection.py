@@ -27,6 +27,7 @@ from ...media.file_kinds import (
     IGNORED_SUFFIXES,
     IMAGE_SUFFIXES,
     PREVIEW_SUFFIXES,
+    RARE_AUDIO_SUFFIXES,
     RARE_VIDEO_SUFFIXES,
     VIDEO_SUFFIXES,
     FileKind,
@@ -58,7 +59,9 @@ MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *
 MAX_EXAMPLES = 10  # skipped files that a warning names
 
 # "containers" are archives, and NumPy files of frames.
-InputGroup = Literal["videos", "audio", "frame folders", "containers", "all files", "all files if any is media"]
+InputGroup = Literal[
+    "videos", "audio", "rare audio", "frame folders", "containers", "all files", "all files if any is media"
+]
 PreviewRule = Literal["none", "copies and cover art", "GIFs beside other media", "all GIFs"]
 
 
@@ -101,14 +104,14 @@ class SelectionRules:
 
 
 FLAT_FOLDER = SelectionRules(
-    ("videos", "audio", "frame folders", "containers"),
+    ("videos", "audio", "frame folders", "containers", "rare audio"),
     previews="copies and cover art",
     by_suffix=True,
     root_may_be_video=True,
 )
-FOLDER_TREE = SelectionRules(("videos", "audio", "containers"))
-DATASET_TREE = SelectionRules(("videos", "audio", "frame folders"), by_suffix=True)
-ARCHIVE = SelectionRules(("videos", "audio", "frame folders"), previews="GIFs beside other media")
+FOLDER_TREE = SelectionRules(("videos", "audio", "containers", "rare audio"))
+DATASET_TREE = SelectionRules(("videos", "audio", "frame folders", "rare audio"), by_suffix=True)
+ARCHIVE = SelectionRules(("videos", "audio", "frame folders", "rare audio"), previews="GIFs beside other media")
 PARQUET_ROWS = SelectionRules(("all files", "frame folders"), applies_skip_rules=False)
 BUCKET = SelectionRules(("videos", "containers"), previews="all GIFs", by_suffix=True)
 # A pattern selects files of any kind. But if `*` matches folders of frames and a README, only the folders are taken.
@@ -184,6 +187,8 @@ def _list_group(
             if rules.by_suffix:  # `_list_candidates` has already dropped the proxies and unfinished downloads
                 return media
             return listing.skipped.select_footage(media)
+        case "rare audio":
+            return listing.skipped.select_footage([path for path in files if is_rare_audio(path)])
         case "frame folders":
             return listing.list_frame_folders()
         case "containers":
@@ -260,10 +265,11 @@ def _report_unselected(
         audio = []  # do not report these files again below
 
     archives = _list_kind(left_out, "archive")
-    rare_videos = {path for path in left_out if path.parent not in selected and _is_rare_video(path)}
-    left_out = {path: kind for path, kind in left_out.items() if path not in rare_videos}
+    rare_media = {path for path in left_out if path.parent not in selected and _is_rare_video(path)}
+    rare_media.update(filter(is_rare_audio, left_out))
+    left_out = {path: kind for path, kind in left_out.items() if path not in rare_media}
     frame_folders, single_images = _group_images(_list_kind(left_out, "image"), selected)
-    possible_inputs = [*rare_videos, *_list_possible_clips(single_images, rules)]
+    possible_inputs = [*rare_media, *_list_possible_clips(single_images, rules)]
     if rules.by_suffix:  # the content was not inspected, so a file with an unknown suffix may be an input
         unnamed_archives, unknown = _split_off_archives(_list_kind(left_out, "other"))
         archives += unnamed_archives
@@ -271,7 +277,11 @@ def _report_unselected(
     warn_skipped_containers(root, archives, frame_folders)
     # A folder without inputs may itself be read as a video. Its images are then frames, and are not skipped.
     if inputs or not rules.root_may_be_video:
-        _warn_skipped_files(root, possible_inputs)
+        warn_skipped_files(root, possible_inputs)
+
+
+def is_rare_audio(path: PurePath) -> bool:
+    return path.suffix.lower() in RARE_AUDIO_SUFFIXES
 
 
 def _is_rare_video(path: PurePath) -> bool:
@@ -367,7 +377,7 @@ def _suggest_reading_frames(root: Location, frame_folders: Collection[PurePath])
     return Hint("{pattern} reads folders of frames", pattern="**/")
 
 
-def _warn_skipped_files(root: Location, files: Iterable[PurePath]) -> None:
+def warn_skipped_files(root: Location, files: Iterable[PurePath]) -> None:
     """Warn about files that may be inputs, with one example for each suffix. Notes and outputs are ignored."""
     skipped = sorted(path for path in files if path.suffix.lower() not in IGNORED_SUFFIXES and not is_output(path))
     if not skipped:
@@ -383,7 +393,7 @@ def _warn_skipped_files(root: Location, files: Iterable[PurePath]) -> None:
 
 def _suggest_pattern(suffixes: set[str]) -> AnyHint:
     """Suggest a pattern for one of the suffixes, preferably for a known media format."""
-    readable = suffixes & MEDIA_SUFFIXES.union(RARE_VIDEO_SUFFIXES)
+    readable = suffixes & MEDIA_SUFFIXES.union(RARE_VIDEO_SUFFIXES, RARE_AUDIO_SUFFIXES)
     if not readable:
         readable = suffixes.difference(COMPRESSION_SUFFIXES)
     if not readable:
