@@ -1,6 +1,7 @@
 """Exception classes, and helpers for error messages. A message names the cause, the place and the next step."""
 
 import errno
+import mmap
 import os
 import re
 import sys
@@ -17,6 +18,13 @@ MAX_REPR_CHARACTERS = 100
 # Errors that prove that a path is missing or invalid. After any other error, such as EIO, the file may well exist.
 VERDICT_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EOVERFLOW)
 OPEN_FILES_MESSAGE = "this process has too many open files: close some, or raise the limit with `ulimit -n`"
+THREADS_MESSAGE = (
+    "this process cannot start more threads: use fewer workers, or raise `ulimit -u` or the container's limit on PIDs"
+)
+MEMORY_MESSAGE = (
+    "this process is out of memory: use fewer workers, or raise `ulimit -v`, `ulimit -d` or the job's limit"
+)
+SPARE_BYTES = 256 << 20  # more than a decoder requests at once for an 8K frame
 
 Fault = Literal["", "video", "storage", "model"]
 
@@ -66,6 +74,10 @@ class NotApplicableError(MediaError):
     """An otherwise valid input lacks the video or audio stream that a feature needs."""
 
     HINT = "omit this input, or choose another feature from `video-features models`"  # if no feature applies
+
+
+class ResourceLimitError(MediaError):
+    """A file cannot be read because the process has run out of threads or memory. The file may be intact."""
 
 
 class WeightsError(VideoFeaturesError):
@@ -154,6 +166,31 @@ def is_open_files_error(error: BaseException) -> bool:
     return False
 
 
+def raise_if_out_of_resources(location: object, error: BaseException) -> None:
+    """Raise ResourceLimitError if a reader's error is the machine's fault. Call this before blaming a file."""
+    # Decoders report a failed allocation as invalid data, and an absurd size in a damaged file as ENOMEM. So the error
+    # proves nothing about memory. A thread's stack needs memory too.
+    if not _has_spare_memory():
+        raise ResourceLimitError(f"{location}: {MEMORY_MESSAGE}") from error
+    if _is_thread_error(error):
+        raise ResourceLimitError(f"{location}: {THREADS_MESSAGE}") from error
+
+
+def _has_spare_memory() -> bool:
+    try:
+        mmap.mmap(-1, SPARE_BYTES, access=mmap.ACCESS_COPY).close()  # reserves the pages without touching them
+    except OSError as error:
+        return error.errno != errno.ENOMEM
+    return True
+
+
+def _is_thread_error(error: BaseException) -> bool:
+    if isinstance(error, BlockingIOError) and type(error).__module__ == "av.error":
+        # PyAV names the function or the file. With a file, EAGAIN means that the demuxer has lost its sync.
+        return not error.filename or error.filename.startswith("avcodec_open2")
+    return isinstance(error, RuntimeError) and str(error) == "can't start new thread"
+
+
 def shorten(text: str, length: int) -> str:
     return text if len(text) <= length else f"{text[:length]} …"
 
@@ -169,7 +206,7 @@ def iter_causes(error: BaseException | None) -> Iterator[BaseException]:
 
 def is_access_error(error: BaseException) -> bool:
     """Return whether an error, such as EACCES, EIO or ESTALE, only blocked access to a file that may be intact."""
-    if is_open_files_error(error):
+    if is_open_files_error(error) or isinstance(error, ResourceLimitError):
         return True
     for cause in iter_causes(error):
         if isinstance(cause, PermissionError):
@@ -186,7 +223,8 @@ def classify_fault(error: BaseException) -> Fault:
     "video" means that the file or its settings are at fault, so trying again on another worker would not help.
     """
     causes = list(iter_causes(error))
-    if any(isinstance(cause, (MemoryError, FloatingPointError, InputRejectedError)) for cause in causes):
+    model_errors = MemoryError, ResourceLimitError, FloatingPointError, InputRejectedError
+    if any(isinstance(cause, model_errors) for cause in causes):
         return "model"
     if any(isinstance(cause, (OSError, WriteError)) for cause in causes):
         return "storage"
@@ -202,7 +240,12 @@ def error_message(error: BaseException) -> Message:
     """Return the message of one of this package's errors, or the type and message of any other."""
     if isinstance(error, VideoFeaturesError):
         return to_message(error)
-    return to_message(format_exception(error), hints=getattr(error, "vf_hints", ()))
+    hints = getattr(error, "vf_hints", ())
+    if not hints and isinstance(error, MemoryError):
+        hints = [MEMORY_MESSAGE]
+    elif _is_thread_error(error):
+        hints = [THREADS_MESSAGE if _has_spare_memory() else MEMORY_MESSAGE]
+    return to_message(format_exception(error), hints=hints)
 
 
 def attach_hint(error: BaseException, hint: AnyHint) -> None:

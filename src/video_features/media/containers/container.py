@@ -16,7 +16,7 @@ import av.logging
 from av.format import Flags
 
 from ..._utils.logs import log_and_ignore
-from ...errors import MediaError
+from ...errors import MediaError, raise_if_out_of_resources
 from ...storage.base import SMALL_BUFFER_BYTES
 from ..archives.packed_video import SubfileUrl
 from ..audio.channel_layouts import detach_custom_layouts
@@ -217,6 +217,7 @@ class Container:
         try:
             return av.open(file, mode="r", metadata_errors="replace", hwaccel=hwaccel, **self._choose_options())
         except (*FFMPEG_ERRORS, ValueError) as error:
+            raise_if_out_of_resources(self.location, error)
             if ENCRYPTED_MP4_ENTRY.search(self.read_first_bytes(HEADER_BYTES)):
                 raise MediaError(f"{self.location}: encrypted", hints=["decrypt the file first"]) from error
             with self.open_binary() as file:

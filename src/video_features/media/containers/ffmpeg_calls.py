@@ -7,7 +7,7 @@ from fractions import Fraction
 
 import av.error
 
-from ...errors import OPEN_FILES_MESSAGE, MediaError, is_open_files_error
+from ...errors import OPEN_FILES_MESSAGE, MediaError, is_open_files_error, raise_if_out_of_resources
 
 FFMPEG_ERRORS = (av.error.FFmpegError, OSError)
 # For inputs other than local paths, FFmpeg must not open further files or URLs by itself.
@@ -15,9 +15,11 @@ NO_EXTERNAL_ACCESS = {"container_options": {"protocol_whitelist": "data"}}
 
 
 def decoding_error(location: str, decoded_until: Fraction | None, error: Exception) -> MediaError:
+    """Return the error for a file that cannot be decoded. Raises ResourceLimitError if the machine is at fault."""
+    raise_if_out_of_resources(location, error)
     return MediaError(
         f"{location}: decoding failed after {float(decoded_until or 0):.2f} s ({ffmpeg_error_text(error)})",
-        hints=["is the file damaged or truncated?"],
+        hints=[] if is_open_files_error(error) else ["is the file damaged or truncated?"],
     )
 
 
