@@ -15,7 +15,7 @@ import av.error
 
 from ..._utils.logs import log_and_ignore
 from ..._utils.process import leak_after_fork
-from ...errors import MediaError
+from ...errors import MediaError, raise_if_out_of_resources
 from ..checks.encryption import EncryptionGuard
 from ..checks.truncation import can_prove_truncation, is_truncated
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, SourceWarnings, Track, TrackMetadata
@@ -186,6 +186,7 @@ class FileTrack(Generic[S, StreamT_co]):
                     self._check_loss(decoded.pts)
                 yield from self._to_samples(decoded)
         except FFMPEG_ERRORS as error:
+            raise_if_out_of_resources(self.container.location, error)
             if self.container.is_live:
                 detail = f"it is skipped ({ffmpeg_error_text(error)})"
                 self._report_live_fault(f"a packet of the {self.kind} cannot be decoded", detail)
@@ -291,7 +292,10 @@ class FileTrack(Generic[S, StreamT_co]):
         is_tolerated = is_at_edge or self.container.format in BROADCAST_FORMATS
         if not is_tolerated or loss_end - loss_start > MAX_LOST_SECONDS:
             raise decoding_error(self.container.location, self.decoded_until, self._error)
-        self._warn_skipped(f"from {float(loss_start):.2f} s to {float(loss_end):.2f} s")
+        self._skip_loss(loss_start, loss_end)
+
+    def _skip_loss(self, start: Fraction, end: Fraction) -> None:
+        self._warn_skipped(f"from {float(start):.2f} s to {float(end):.2f} s")
 
     def _warn_skipped(self, where: str) -> None:
         """Warn about an undecodable range and clear the error."""
@@ -359,7 +363,7 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
                     reading.pop(stream).cancel()
             if not reading:
                 return
-    except av.error.InvalidDataError as error:  # for example, a truncated file
+    except (av.error.InvalidDataError, av.error.BlockingIOError) as error:  # truncation, or MPEG-TS out of sync
         read_error = error
     except FFMPEG_ERRORS as error:
         raise decoding_error(container.location, container.latest_seconds(ends), error) from error

@@ -13,7 +13,7 @@ import PIL.features
 import PIL.Image
 
 from ..._installation import suggest_install
-from ...errors import MediaError, missing_extra_message, one_line_message
+from ...errors import MediaError, missing_extra_message, one_line_message, raise_if_out_of_resources
 from ..containers.container import Container, close_on_error
 from ..identification.identity import Identity
 from ..parsers.container_elements import iter_elements, parse_riff_chunk
@@ -150,6 +150,7 @@ class Animation(Stills):
         except MediaError as error:
             yield error
         except Exception as error:  # for damaged files, Pillow raises errors of any type
+            raise_if_out_of_resources(self.location, error)
             yield MediaError(
                 f"{self.location}: Pillow cannot decode it after {float(decoded_until):.2f} s "
                 f"({one_line_message(error)})",

@@ -17,7 +17,14 @@ import numpy as np
 import numpy.typing as npt
 from PIL import Image, ImageOps
 
-from ...errors import MediaError, NotApplicableError, missing_extra_message, one_line_message, pluralize
+from ...errors import (
+    MediaError,
+    NotApplicableError,
+    missing_extra_message,
+    one_line_message,
+    pluralize,
+    raise_if_out_of_resources,
+)
 from ...messages import Hint, Message, either
 from ..archives.packed_video import MemberFile
 from ..checks.image_header import ImageTooLargeError, open_image_header
@@ -229,6 +236,7 @@ class ImageFolder(Stills):
         except ImageTooLargeError as error:
             raise MediaError(f"{path}: {error}", hints=["downscale it"]) from error
         except Exception as error:  # for damaged files, Pillow raises errors of any type
+            raise_if_out_of_resources(path, error)
             cause = describe_pointer_file(path) or f"not an image that Pillow can read ({one_line_message(error)})"
             raise MediaError(f"{path}: {cause}") from error
 

@@ -11,7 +11,7 @@ from typing import IO
 
 import PIL.Image
 
-from ...errors import MediaError, NotApplicableError, one_line_message
+from ...errors import MediaError, NotApplicableError, one_line_message, raise_if_out_of_resources
 from ..identification.identity import Identity
 from ..parsers.tiff_pages import iter_tiff_pages
 from ..source import AudioTrack, ReadOptions
@@ -56,6 +56,7 @@ def _read_description(file: IO[bytes], location: str) -> str:
         with PIL.Image.open(file) as image:
             return str(image.getexif().get(IMAGE_DESCRIPTION_TAG, ""))
     except Exception as error:  # for damaged files, Pillow raises errors of any type
+        raise_if_out_of_resources(location, error)
         raise MediaError(f"{location}: not a TIFF that Pillow can read ({one_line_message(error)})") from error
 
 
