@@ -272,9 +272,9 @@ def test_cover_art_is_not_a_video(tmp_path: Path, small_vggish: Load, vggish_wei
 
 
 def damaged(path: Path) -> Path:
-    """Replace some bytes in the middle with noise."""
+    """Replace a fifth of the bytes with noise, from the middle on."""
     whole = path.read_bytes()
-    middle, noise = len(whole) // 2, np.random.default_rng(1).bytes(3000)
+    middle, noise = len(whole) // 2, np.random.default_rng(1).bytes(len(whole) // 5)
     path.write_bytes(whole[:middle] + noise + whole[middle + len(noise) :])
     return path
 
@@ -460,7 +460,7 @@ def test_damaged_audio_does_not_fail_video_features(tmp_path: Path, small_vggish
     path = write_audio(
         tmp_path / "a.mp4", tones(3, 48_000), rate=48_000, codec="aac", pictures=(p for p in gray_frames(40))
     )
-    garbled(path, 0.5, 0.52)
+    garbled(path, 0.5, 0.9)
     settings: dict[str, Any] = {"vggish": {"weights": vggish_weights}, "timm": {"model": "tf_efficientnet_lite0"}}
     audio_outcome, video_outcome = extract(path, ["vggish", "timm"], **settings)
     assert audio_outcome.status == "failed" and "decoding failed after 1." in audio_outcome.reason

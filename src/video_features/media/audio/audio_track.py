@@ -14,10 +14,12 @@ from av.audio.frame import AudioFrame
 
 from ...errors import MediaError
 from ..containers.container import Container, get_same_stream, get_time_base, iter_packets
-from ..containers.file_track import FileTrack, decode_track
+from ..containers.ffmpeg_calls import decoding_error
+from ..containers.file_track import MAX_LOST_SECONDS, FileTrack, decode_track
 from ..formats.wav import WavHeader
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, ReadOptions, TrackMetadata
 from ..timeline.timestamps import MIN_AUDIO_GAP_SECONDS, AudioAligner
+from .losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, AudioLosses, is_padded_after, read_between, skip_tags
 from .sample_buffer import SampleBuffer
 
 if TYPE_CHECKING:
@@ -33,6 +35,8 @@ MP3_TAGS = (b"ID3", b"TAG", b"APETAGEX", b"LYRICSBEGIN")  # packets with these p
 # more than MAX_DURATION_RATIO times the duration of its samples.
 MAX_DECLARED_FRAME_SECONDS = 10
 MAX_DURATION_RATIO = 100
+MIN_WRAPPED_TICKS = 1 << 31  # in a short Ogg file, the last frame's duration can be negative, and wraps around at 2³²
+MAX_OGG_PAGE_BYTES = 65_307
 MIN_CHUNK_SECONDS = 0.25  # decoded frames are joined to this length, to amortize the per-chunk overhead
 MAX_JITTER_SECONDS = 0.9 * MIN_AUDIO_GAP_SECONDS  # what the aligner ignores, with a margin for the rounding of floats
 OPUS_DECODERS = {"opus", "libopus"}
@@ -47,7 +51,8 @@ MAX_OVERSHOOT = 0.005  # lossy decoders normally exceed full scale in up to this
 class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
     """An audio stream of a file. Implements `AudioTrack`.
 
-    Timestamp gaps are filled with silence, and in overlaps the later samples are dropped. Both cause a warning.
+    Timestamp gaps are filled with silence, and in overlaps the later samples are dropped. Silence also replaces a
+    short loss of packets. Each repair causes a warning.
     """
 
     kind = "audio"
@@ -74,6 +79,12 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         self._values_over_full_scale = self._values_seen = 0
         self._aligner = AudioAligner(container.location, self.end_seconds)
         self._last_pts: int | None = None  # of the last decoded frame
+        self._last_frame_samples = 0
+        self._last_decoded_packet: Packet[Stream] | None = None
+        self._losses = AudioLosses()
+        self._tag_bytes_left = 0
+        # True in the first chunk after a seek, where intact packets of xHE-AAC fail. The caller then starts over at 0.
+        self._has_just_seeked = False
         self._follows_timestamps = False  # the last frame was on time, by a clock that has not been reset
         self._tick_seconds = float(self._time_base)
         self._pause_frame_types = AMR_SILENCE_FRAME_TYPES.get(stream.codec_context.name, ())
@@ -189,9 +200,32 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
     def decode(self, packet: Packet[Stream]) -> Iterator[AudioChunk]:
         if self._chunk_start is None and packet.pos is not None:
             self.first_byte = packet.pos
-        if self.container.format == "mp3" and bytes(packet).startswith(MP3_TAGS):
-            return iter(())
+        if self.container.format == "mp3" and packet.size:
+            data = bytes(packet)
+            if self._skip_if_tag(data):
+                return iter(())
+            if data[0] == 0 and self._error is None:
+                self._count_zeroed_frames(data)
         return super().decode(packet)
+
+    def _count_zeroed_frames(self, data: bytes) -> None:
+        """Count the zeros before an MP3 frame as a loss. The decoder skips them without an error."""
+        frame = data.lstrip(b"\0")
+        if frame.startswith(b"\xff") and self.decoded_until is not None:
+            count = round((len(data) - len(frame)) / len(frame))
+            if count:
+                self._losses.add(self.decoded_until, count * self._last_frame_seconds, is_filled=False)
+
+    @property
+    def _last_frame_seconds(self) -> Fraction:
+        assert self._pending is not None
+        return Fraction(self._last_frame_samples, self._pending.rate)
+
+    def _skip_if_tag(self, data: bytes) -> bool:
+        """Return whether an MP3 packet starts in a tag. FFmpeg splits cover art wherever it resembles a frame."""
+        tags_end = skip_tags(data, self._tag_bytes_left)
+        self._tag_bytes_left = max(0, tags_end - len(data))
+        return tags_end > 0 or data.startswith(MP3_TAGS)
 
     def _decode_packet(self, packet: Packet[Stream]) -> Iterable[Any]:
         """Decode a packet. For a pause in AMR speech (see the frame type in bits 3–6 of byte 0), return silence."""
@@ -208,12 +242,15 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
 
     def finish(self, file_end: Fraction) -> Iterator[AudioChunk]:
         self._warn(self._aligner.warnings())
-        yield from super().finish(file_end)
+        yield from self._flush()
+        if not self._forgive_padding():
+            yield from super().finish(file_end)
+        self._check_lost_share()
         self._warn(self.list_final_warnings())
 
     def list_final_warnings(self) -> list[str]:
-        """Return the warnings about timestamps and peaks that sum up the audio so far."""
-        warnings = list(self._aligner.warnings())
+        """Return the warnings about losses, timestamps and peaks that sum up the audio so far."""
+        warnings = [*self._losses.list_warnings(), *self._aligner.warnings()]
         codec = self.stream.codec_context.codec
         tolerated = 0 if codec.lossless else MAX_OVERSHOOT * self._values_seen
         if self._values_over_full_scale > tolerated:
@@ -227,6 +264,81 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         for warning in warnings:
             self.container.warnings.add(warning)
 
+    def _check_loss(self, ticks: int | None) -> None:
+        """Like the base method, but replace a short loss with silence instead of raising, so that times are kept."""
+        try:
+            super()._check_loss(ticks)
+        except MediaError:
+            if self._has_just_seeked or ticks is None or self._last_pts is None:
+                raise
+            self._fill_loss(self._to_seconds(ticks))
+
+    def _skip_loss(self, start: Fraction, end: Fraction) -> None:
+        if self._last_pts is None:
+            super()._skip_loss(start, end)
+        elif self._losses.filled:
+            self._fill_loss(end)
+        else:
+            self._losses.add(start, self._measure_loss(end), is_filled=False)
+            self._error = self._failed_pts = None
+
+    def _fill_loss(self, next_timestamp: Fraction) -> None:
+        """Append silence for the packets that failed, and clear the error. Raises MediaError if too much is lost."""
+        assert self.decoded_until is not None and self._pending is not None and self._error is not None
+        seconds = self._measure_loss(next_timestamp)
+        self._losses.add(self.decoded_until, seconds, is_filled=True)
+        start, end = self._losses.last_range
+        if end - start > max(MAX_LOSS_SECONDS, self._last_frame_seconds):
+            raise decoding_error(self.container.location, start, self._error)
+        self._pending.add_silence(round(seconds * self._pending.rate))
+        self._error = self._failed_pts = None
+        if self._losses.filled > MAX_LOSS_SECONDS:  # a time range may end before `finish`
+            self._check_lost_share()
+
+    def _measure_loss(self, next_timestamp: Fraction) -> Fraction:
+        """Return the seconds between the last decoded frame and the current packet, which has this timestamp."""
+        assert self._last_pts is not None
+        frame_seconds = self._last_frame_seconds
+        by_timestamps = max(Fraction(0), next_timestamp - self._to_seconds(self._last_pts) - frame_seconds)
+        last, current = self._last_decoded_packet, self._last_packet
+        has_generated_timestamps = self.container.format in (*FORMATS_WITHOUT_TIMESTAMPS, "wav")
+        if not has_generated_timestamps or last is None or last.pos is None or current is None:
+            return by_timestamps
+        # Generated timestamps miss the frames whose headers are lost, so estimate their number from the bytes.
+        before, after = bytes(last).lstrip(b"\0"), bytes(current).lstrip(b"\0")  # MP3 decoders skip leading zeros
+        with self.container.open_binary() as file:
+            lost = read_between(file, last.pos, before, after)
+        if self.container.format == "aac" and len(lost) == (current.pos or 0) - last.pos - last.size:
+            return by_timestamps  # FFmpeg has found a header for every frame
+        frame_bytes = max(1, (len(before) + len(after)) / 2)
+        return max(1, round(len(lost) / frame_bytes)) * frame_seconds
+
+    def _check_lost_share(self) -> None:
+        lost, end = float(self._losses.filled), float(self.decoded_until or 0)
+        if lost and lost > MAX_LOST_SHARE * (end - self.start_seconds):
+            raise MediaError(
+                f"{self.container.location}: {lost:.2f} s of the audio up to {end:.2f} s cannot be decoded",
+                hints=["is the file damaged?"],
+            )
+
+    def _forgive_padding(self) -> bool:
+        """Return True if decoding has failed only on zeros after the end of a file that has no index."""
+        last, file_format = self._last_decoded_packet, self.container.format
+        if self._error is None or last is None or last.pos is None or self.container.is_live:
+            return False
+        end_byte = last.pos + last.size
+        if file_format == "ogg":  # a packet has the position of its page
+            end_byte += MAX_OGG_PAGE_BYTES
+        elif file_format in ("ac3", "eac3"):  # FFmpeg joins the zeros to the last frame, which may be 2 bytes longer
+            end_byte += last.size + 2
+        elif self._has_timestamps:
+            return False
+        with self.container.open_binary() as file:
+            is_padded = is_padded_after(file, self.first_byte, end_byte)
+        if is_padded and file_format in ("ac3", "eac3"):
+            self._warn_skipped(f"from {float(self.decoded_until or 0):.2f} s on")
+        return is_padded
+
     def _to_samples(self, decoded: AudioFrame) -> Iterator[AudioChunk]:
         """Append a decoded frame at the time of its timestamp, and yield the chunks that become complete."""
         self._check_duration(decoded)
@@ -237,6 +349,7 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         overlap = 0  # samples
         if self._chunk_start is None:  # this is the first frame
             self.decoded_until = self.start_seconds if pts is None else self._to_seconds(pts)
+            self._has_just_seeked = self._chunk_start_float > self.start_seconds + MAX_LOST_SECONDS
         elif pts is not None and self._has_timestamps and not self._is_consecutive(pts):
             shift_seconds = self._shift(pts, Fraction(decoded.samples, rate))
             self._follows_timestamps = self._aligner.is_aligned and self._is_on_time(pts)
@@ -246,6 +359,8 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
                 overlap = round(-shift_seconds * rate)
         if pts is not None:
             self._last_pts = pts
+        self._last_frame_samples = decoded.samples
+        self._last_decoded_packet = self._last_packet
         if overlap < decoded.samples:
             self._pending.add_frame(decoded, skip=overlap)
         if self._pending.count >= MIN_CHUNK_SECONDS * rate:
@@ -253,7 +368,10 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
 
     def _check_duration(self, decoded: AudioFrame) -> None:
         """Raise MediaError if the time base is so wrong that the resulting gaps would become hours of silence."""
-        declared = (decoded.duration or 0) * self._tick_seconds
+        ticks = decoded.duration or 0
+        if ticks >= MIN_WRAPPED_TICKS and self.container.format == "ogg":
+            return
+        declared = ticks * self._tick_seconds
         length = decoded.samples / decoded.sample_rate
         if declared > MAX_DECLARED_FRAME_SECONDS and declared > MAX_DURATION_RATIO * length:
             raise MediaError(
@@ -285,6 +403,7 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         assert start is not None and end is not None
         samples = self._pending.take()
         self.decoded_until = end
+        self._has_just_seeked = False
         rate, layout = self._pending.rate, self._pending.layout.name
         if self._custom_layout is not None and samples.shape[1] == self.channels:
             layout = self._custom_layout
