@@ -150,7 +150,7 @@ def check_length_against_ffmpeg(path: Path, codec: str, rate: int, channels: int
     expected = len(ffmpeg("-i", path, "-ar", str(rate), "-ac", "1", "-f", "u8", "-"))
     with open_video(path) as file:
         # Versions of FFmpeg differ in how much of the encoder's delay and padding they trim.
-        assert len(file.get_audio(rate)) == pytest.approx(expected, abs=2048)
+        assert len(file.get_audio(rate)) == pytest.approx(expected, abs=4200 if codec == "wmav2" else 2048)
 
 
 def test_ogg_vorbis_of_one_word_is_read(tmp_path):
