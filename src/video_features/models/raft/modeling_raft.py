@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import avg_pool2d, conv2d, grid_sample, interpolate, pad, unfold
 from torchvision.models.optical_flow import raft_large, raft_small
 
+from ...runtimes.base import Array
+from ...runtimes.pytorch import copy_to_host
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.selection import has_component
@@ -49,27 +52,40 @@ ALIASES = {
     for tensor in ("weight", "bias", "running_mean", "running_var", "num_batches_tracked")
 }
 MAX_GRID_SAMPLE_BATCH = 65535  # cuDNN's limit
+# The most correlations in one tile. Small tiles waste less arithmetic, but on a GPU they need too many kernel launches.
+MAX_CPU_TILE_VALUES = 2**18
+MAX_GPU_TILE_VALUES = 2**26
+MIN_TILE_PIXELS = 256  # such a tile is not split; even with the whole of a 4K frame, its correlations take only 133 MB
+
+Encoding = tuple[Tensor, Tensor]  # the feature map and the context map
 
 
 class Raft(nn.Module):
     """Wraps torchvision's model so that each frame is encoded only once, although it is part of two pairs."""
+
+    uses_tiles = False  # see `ModelSpec.estimate_untiled_bytes`
 
     def __init__(self, model: Any, updates: int) -> None:
         super().__init__()
         self.model = model
         self.updates = updates
 
-    def encode(self, frames: Tensor) -> tuple[Tensor, Tensor]:
+    def encode(self, frames: Tensor) -> Tensor | Encoding:
+        """With tiles, leave the frames for `forward` to encode: at 4K, each queued encoding would hold 265 MB."""
+        return frames if self.uses_tiles else self._encode(frames)
+
+    def _encode(self, frames: Tensor) -> Encoding:
         """Frames uint8 (B, 3, H, W) → features and context, each (B, D, H'/8, W'/8). H' and W' include the padding."""
         height, width = frames.shape[2:]
         images = pad(frames.float() / 255 * 2 - 1, compute_padding(height, width), mode="replicate")
         return self.model.feature_encoder(images), self.model.context_encoder(images)
 
-    def forward(self, pair: tuple[tuple[Tensor, Tensor], tuple[Tensor, Tensor]]) -> tuple[Tensor, None]:
+    def forward(self, pair: tuple[Tensor | Encoding, Tensor | Encoding]) -> tuple[Tensor, None]:
         """Encodings of both frames → flow (B, 2, H', W') in pixels, and None instead of logits."""
-        (first, context), (second, _) = pair  # each encoding is (feature map, context map)
+        (first, context), (second, _) = [self._encode(item) if isinstance(item, Tensor) else item for item in pair]
         block = self.model.corr_block
-        correlations = CorrelationPyramid(first, second, block.num_levels, block.radius)
+        correlation_class = TiledCorrelation if self.uses_tiles else CorrelationPyramid
+        correlations = correlation_class(first, second, block.num_levels, block.radius)
         update = self.model.update_block
         hidden = context[:, : update.hidden_state_size].tanh()
         context = context[:, update.hidden_state_size :].relu()
@@ -147,10 +163,8 @@ class CorrelationPyramid:
         # Scale before the matrix product. Scaling the product would copy it, which takes 4 GB at 1080p.
         first = first / math.sqrt(channels)
         maps = (first.flatten(2).transpose(1, 2) @ second.flatten(2)).view(-1, 1, height, width)  # one per pixel
-        # The offsets of the points that `look_up` samples around a target
-        offsets = torch.arange(-radius, radius + 1, device=first.device)
-        window = torch.stack(torch.meshgrid(offsets, offsets, indexing="ij"), dim=2).flatten()  # x, y, x, y, …
-        self._num_points = len(offsets) ** 2
+        window = build_window(radius, first.device)
+        self._num_points = len(window) // 2
         # (maps, scale, shift) per level. `target * scale + shift` gives the window's points for `grid_sample`.
         self._levels: list[tuple[Tensor, Tensor, Tensor]] = []
         for level in range(num_levels):
@@ -170,6 +184,80 @@ class CorrelationPyramid:
         centers = target.permute(0, 2, 3, 1).reshape(-1, 2).repeat(1, self._num_points)
         levels = [sample_bilinear(maps, centers * scale + shift) for maps, scale, shift in self._levels]
         return torch.cat(levels, dim=3).view(batch, height, width, -1).permute(0, 3, 1, 2)
+
+
+class TiledCorrelation:
+    """Computes the same as `CorrelationPyramid`, without storing the correlations of all pixel pairs.
+
+    Pooling is linear, so the second map can be pooled instead of the correlations. In each update, a tile of the first
+    map is then correlated only with the region of the second map that the windows around its targets cover.
+    """
+
+    def __init__(self, first: Tensor, second: Tensor, num_levels: int, radius: int) -> None:
+        self._first = (first / math.sqrt(first.shape[1])).permute(0, 2, 3, 1).contiguous()  # (B, h, w, D)
+        self._levels = [avg_pool2d(second, 2**level).permute(0, 2, 3, 1).contiguous() for level in range(num_levels)]
+        self._radius = radius
+        self._window = build_window(radius, first.device)
+        self._max_values = MAX_CPU_TILE_VALUES if first.device.type == "cpu" else MAX_GPU_TILE_VALUES
+
+    def look_up(self, target: Tensor) -> Tensor:
+        """Return the correlations (B, levels · points, h, w) in a window around each pixel's target (B, 2, h, w)."""
+        batch, _, height, width = target.shape
+        num_points = len(self._window) // 2
+        host_target = np.nan_to_num(copy_to_host(target.contiguous()))  # the only wait for the device
+        centers = target.permute(0, 2, 3, 1).repeat(1, 1, 1, num_points)
+        result = target.new_empty(batch, height, width, len(self._levels), num_points)
+        for level, second in enumerate(self._levels):
+            points = centers / 2**level + self._window
+            for pair in range(batch):
+                tiles = self._split(slice(0, height), slice(0, width), host_target[pair] / 2**level, second[pair].shape)
+                for rows, columns, region in tiles:
+                    tile = pair, rows, columns
+                    result[tile][:, :, level] = correlate_tile(self._first[tile], second[pair], region, points[tile])
+        return result.flatten(3).permute(0, 3, 1, 2)
+
+    def _split(
+        self, rows: slice, columns: slice, target: Array, second_shape: torch.Size
+    ) -> Iterator[tuple[slice, slice, tuple[slice, slice]]]:
+        """Halve a tile until its correlations are few enough. Yield the rows, columns and region of each piece."""
+        x, y = target[:, rows, columns]
+        region = self._find_range(y, second_shape[0]), self._find_range(x, second_shape[1])
+        num_values = x.size * math.prod(side.stop - side.start for side in region)
+        if num_values <= self._max_values or x.size <= MIN_TILE_PIXELS:
+            yield rows, columns, region
+        elif x.shape[0] > x.shape[1]:
+            for half in halve(rows):
+                yield from self._split(half, columns, target, second_shape)
+        else:
+            for half in halve(columns):
+                yield from self._split(rows, half, target, second_shape)
+
+    def _find_range(self, centers: Array, size: int) -> slice:
+        """Return the pixels of an axis that the windows read: at least two, which `sample_bilinear` needs."""
+        start = math.floor(centers.min()) - self._radius
+        stop = math.ceil(centers.max()) + self._radius + 1
+        return slice(min(max(start, 0), size - 2), min(max(stop, 2), size))
+
+
+def halve(span: slice) -> tuple[slice, slice]:
+    middle = (span.start + span.stop) // 2
+    return slice(span.start, middle), slice(middle, span.stop)
+
+
+def correlate_tile(tile: Tensor, second: Tensor, region: tuple[slice, slice], points: Tensor) -> Tensor:
+    """Correlate a tile (h, w, D) with a region of a map (H, W, D) at the map's points (h, w, 2 P) → (h, w, P)."""
+    rows, columns = region
+    height, width, _ = second[region].shape
+    maps = (tile.flatten(0, 1) @ second[region].flatten(0, 1).T).view(-1, 1, height, width)
+    x = (points[..., 0::2] - columns.start) * (2 / (width - 1))
+    y = (points[..., 1::2] - rows.start) * (2 / (height - 1))
+    return sample_bilinear(maps.float(), torch.stack([x, y], dim=3) - 1).view(x.shape)
+
+
+def build_window(radius: int, device: torch.device) -> Tensor:
+    """Return the offsets of the points that are sampled around a target, as x, y, x, y, …"""
+    offsets = torch.arange(-radius, radius + 1, device=device)
+    return torch.stack(torch.meshgrid(offsets, offsets, indexing="ij"), dim=2).flatten()
 
 
 def sample_bilinear(maps: Tensor, points: Tensor) -> Tensor:
