@@ -32,12 +32,13 @@ from video_features import load
 from video_features._utils.process import mark_as_own_process
 from video_features.extraction import WithHead
 from video_features.extraction.inference import model_host
+from video_features.models.raft import modeling_raft
 from video_features.runtimes import cuda_graphs
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.cuda_graphs import capture_cuda_graph
 from video_features.runtimes.devices import Device
 from video_features.runtimes.model_runner import ModelRunner
-from video_features.runtimes.pytorch import TorchRuntime
+from video_features.runtimes.pytorch import TorchRuntime, copy_to_host
 from video_features.weights.resolve import Weights, resolve_weights
 
 MISSING = cuda_stub.find_missing_requirement()
@@ -172,6 +173,51 @@ def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: A
     raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--device", "cuda", option]
     _, (process,) = extract(*raft, lengths=[12, 6], size=(1080, 1920), mib=12 * 1024, wsl=wsl, spill_mib=wsl * 32768)
     assert process.peak < 12 * GIB
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize(
+    ("size", "machine"),
+    [
+        ((2160, 3840), {"mib": 11 * 1024}),
+        ((1080, 1920), {"mib": 8 * 1024, "taken_mib": 4 * 1024}),
+        ((1080, 1920), {**WSL, "mib": 6 * 1024}),
+    ],
+    ids=["4K", "shared", "wsl"],
+)
+def test_raft_uses_tiles_on_a_small_gpu(extract: Any, synthetic_checkpoint: Any, size: Any, machine: Any) -> None:
+    raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--num-flow-updates", 2]
+    output, (process,) = extract(*raft, "--device", "cuda", "--fast", lengths=[5, 2], size=size, **machine)
+    assert process.peak < machine["mib"] * 2**20 and "system RAM" not in output
+
+
+@pytest.mark.sweep
+def test_queued_frames_of_tiled_raft_do_not_fill_the_gpu(extract: Any, synthetic_checkpoint: Any) -> None:
+    raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--num-flow-updates", 1, "--batch-size", 128]
+    _, (process,) = extract(*raft, "--device", "cuda", lengths=[48], size=(1080, 1920), mib=4096)
+    assert process.peak < 4 * GIB
+
+
+@pytest.mark.sweep
+@on_stub()
+def test_tiled_lookup_at_4k_waits_once_and_has_bounded_memory() -> None:
+    maps = torch.empty(1, 256, 270, 480, device="cuda")
+    correlation = modeling_raft.TiledCorrelation(maps, maps, num_levels=4, radius=4)
+    target = modeling_raft.coords_grid(maps)
+
+    def count_kernels(positions: Any) -> int:
+        before = get_own_counters()
+        # The stub returns zeros, so add the positions on the host.
+        with mock.patch.object(modeling_raft, "copy_to_host", lambda tensor: copy_to_host(tensor) + positions):
+            correlation.look_up(target)
+        after = get_own_counters()
+        assert (after.sleeps - before.sleeps, after.spins - before.spins) == (1, 0)
+        assert after.peak < 2 * GIB
+        return after.kernels - before.kernels
+
+    still = np.mgrid[:270, :480][::-1]
+    scattered = np.random.default_rng(0).uniform(0, 480, still.shape)
+    assert count_kernels(still) < 1000 < count_kernels(scattered)
 
 
 @pytest.mark.sweep

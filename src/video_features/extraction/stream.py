@@ -102,6 +102,7 @@ class ModelSlot:
         tunable_builder: The `build_model` of a built-in model that suits `CpuTunedModel`. A copy of the stream with
             another `build_model`, such as a user's or the one for `layers`, is not tuned.
         prefers_cpu_batches: Whether OpenVINO gets batches in fp32 too. Set by `enable_cpu_batches`.
+        estimate_untiled_bytes: See `ModelSpec`.
     """
 
     host: object = None
@@ -110,6 +111,7 @@ class ModelSlot:
     signature: ModelSignature | None = None
     tunable_builder: Callable[[Path], nn.Module] | None = None
     prefers_cpu_batches: bool = False
+    estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None = None
 
 
 class _Inferred(int):

@@ -83,6 +83,8 @@ class ModelSpec:
         passes_are_long: Whether a video needs few but slow forward passes, as with clip models.
         usual_length: The usual length of the inputs' last axis, if it varies. OpenVINO converts the model once
             for this length, and once for all others.
+        estimate_untiled_bytes: For a model that needs less memory in PyTorch if its attribute `uses_tiles` is set.
+            Maps the shape of a preprocessed item to the memory that one input needs without tiles.
     """
 
     model: str
@@ -90,6 +92,7 @@ class ModelSpec:
     key: str
     passes_are_long: bool = False
     usual_length: int | None = None
+    estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None = None
 
     def build(self) -> nn.Module:
         """Build the model on the CPU. Raises WeightsError if the weights do not match it."""

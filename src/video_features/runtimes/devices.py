@@ -41,6 +41,8 @@ PCI_VENDOR_NVIDIA, PCI_CLASS_DISPLAY = "0x10de", "0x03"
 WINDOWS_DRIVERS = ("nvcuda.dll", "amdhip64*.dll")
 # Substrings of the out-of-memory errors of PyTorch, cuBLAS, cuDNN 9 and MPS.
 OUT_OF_MEMORY_MESSAGES = ("out of memory", "_STATUS_ALLOC_FAILED", "_ALLOCATION_FAILED", "Invalid buffer size")
+# The same for host memory, from PyTorch, OpenVINO and C++.
+HOST_MEMORY_MESSAGES = ("DefaultCPUAllocator", "Failed to allocate", "bad_alloc", "bad allocation")
 DEVICE_NAME = re.compile(r"cpu|mps|cuda:[0-9]+")
 AMD_VARIABLES = {"HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"}
 
@@ -300,6 +302,12 @@ def is_device_failure(error: BaseException | None) -> bool:
 def is_out_of_memory(error: BaseException) -> bool:
     """Whether a GPU ran out of memory, which is recoverable."""
     return isinstance(error, RuntimeError) and any(message in str(error) for message in OUT_OF_MEMORY_MESSAGES)
+
+
+def is_allocation_failure(error: BaseException) -> bool:
+    """Whether a GPU or the host ran out of memory."""
+    is_on_host = isinstance(error, RuntimeError) and any(message in str(error) for message in HOST_MEMORY_MESSAGES)
+    return is_on_host or isinstance(error, MemoryError) or is_out_of_memory(error)
 
 
 def assign_gpu_processes(*, are_small: bool) -> list[str]:

@@ -7,18 +7,29 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 
+from .._utils.capture_lock import gpu_work
 from ..errors import SettingsError, missing_extra_message
 from ..messages import Hint, Message, Setting, either
 from .base import Array, ModelSpec, Placement, Runtime, Session, StartConversion
 from .cache_limit import get_cache_limit
 from .conversion_status import is_openvino_disabled
-from .devices import Device, has_openvino, is_compiler_inherited, is_openvino_inherited, is_out_of_memory
+from .devices import (
+    Device,
+    get_total_bytes,
+    has_openvino,
+    is_allocation_failure,
+    is_compiler_inherited,
+    is_openvino_inherited,
+    is_out_of_memory,
+)
 from .gpu_allocator import retry_with_spilling
+from .memory_budget import get_memory_budget
 from .nvidia import query_gpus
 
 if TYPE_CHECKING:
@@ -50,6 +61,8 @@ class ModelRunner:
         # One lock per process ID, because a lock that is inherited through a fork may be held forever.
         self._locks: dict[int, threading.Lock] = {}
         self._max_batch_size = sys.maxsize
+        self._tiled_runner: ModelRunner | None = None
+        self._oversized_shapes: set[tuple[int, ...]] = set()  # of the items that need tiles
         self._runtime = create_runtime(spec, placement)
         tf32 = "on" if placement.tf32 else "off"
         log.debug("%s runs in %s (runtime=%s, TF32 %s)", spec.model, self._runtime.name, placement.runtime, tf32)
@@ -88,6 +101,32 @@ class ModelRunner:
         """
         if hasattr(self._runtime, "start_conversion"):
             self._runtime.start_conversion = start_conversion
+
+    def select_for(self, item_shape: tuple[int, ...]) -> ModelRunner:
+        """Return this runner or, if an input would not fit in memory, a runner that computes it in tiles."""
+        if self._spec.estimate_untiled_bytes is None:
+            return self
+        limit = get_memory_budget().limit
+        if self.device.type == "cuda":
+            limit = get_total_bytes(self.device) or sys.maxsize  # an unusable GPU is reported by the forward pass
+        if self._spec.estimate_untiled_bytes(item_shape) <= limit and item_shape not in self._oversized_shapes:
+            return self
+        self._oversized_shapes.add(item_shape)  # `encode` and `forward` must agree, even if the limit is raised
+        with gpu_work(), self._lock:
+            if self._tiled_runner is None:
+                self._tiled_runner = _create_tiled_runner(self._spec, self._placement)
+            return self._tiled_runner
+
+    def run_or_tile(self, item_shape: tuple[int, ...], inputs: Sequence[Any], size: int) -> tuple[Array, Array | None]:
+        """Run a batch. If even one input runs out of memory and the model supports tiles, use tiles from then on."""
+        runner = self.select_for(item_shape)
+        try:
+            return runner(inputs, size)
+        except Exception as error:
+            if runner._spec.estimate_untiled_bytes is None or not is_allocation_failure(error):
+                raise
+        self._oversized_shapes.add(item_shape)
+        return self.select_for(item_shape)(inputs, size)
 
     def __call__(self, inputs: Sequence[Any], size: int | None = None) -> tuple[Array, Array | None]:
         """See `Runtime.forward`. `size` is the full batch size, for runtimes that pad."""
@@ -131,6 +170,7 @@ class ModelRunner:
 
         If the runtime needs a fixed batch size, a short batch is padded to `size` by repeating its last input.
         """
+        can_tile = self._spec.estimate_untiled_bytes is not None and run == runtime.forward
         start = 0
         while start < len(inputs):
             batch = inputs[start : start + self._max_batch_size]
@@ -139,8 +179,8 @@ class ModelRunner:
                 num_missing = min(size, self._max_batch_size) - len(batch)
                 padded += [batch[-1]] * num_missing
             try:
-                # A single input cannot be split, so its last resort is to let the driver use system RAM.
-                result = run(padded) if len(padded) > 1 else retry_with_spilling(partial(run, padded))
+                # Without a smaller batch or tiles, the last resort is to let the driver use system RAM.
+                result = run(padded) if len(padded) > 1 or can_tile else retry_with_spilling(partial(run, padded))
             except Exception as error:
                 if len(padded) == 1 or not is_out_of_memory(error):
                     raise
@@ -151,6 +191,22 @@ class ModelRunner:
                 continue
             yield len(batch), result
             start += len(batch)
+
+
+def _create_tiled_runner(spec: ModelSpec, placement: Placement) -> ModelRunner:
+    """Load a second copy of a model, which uses tiles and takes one input at a time."""
+
+    def build_model() -> nn.Module:
+        model: Any = spec.build_model()
+        model.uses_tiles = True
+        return model
+
+    # The tiles depend on the input's values, so they can be neither converted to OpenVINO nor captured in a graph.
+    runtime = "torch" if placement.device.type == "cpu" else placement.runtime
+    tiled_spec = ModelSpec(f"{spec.model} (tiled)", build_model, spec.key)
+    runner = ModelRunner(tiled_spec, replace(placement, runtime=runtime, cuda_graphs=False))
+    runner._max_batch_size = 1
+    return runner
 
 
 def concatenate_outputs(outputs: Sequence[tuple[Array, Array | None]]) -> tuple[Array, Array | None]:

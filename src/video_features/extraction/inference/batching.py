@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor, Future
 from contextlib import contextmanager
 from dataclasses import dataclass
+from fractions import Fraction
 from functools import cached_property, partial
 from itertools import groupby
 from typing import Any, NamedTuple
@@ -97,10 +98,11 @@ class PreprocessingChunk:
         results: list[Any] = []
         preprocessed = self.preprocessed.result()
         selected = [preprocessed[position] for position in positions]
-        for _, same_shape in groupby(selected, key=lambda array: array.shape):
+        for shape, same_shape in groupby(selected, key=lambda array: array.shape):
             arrays = list(same_shape)
+            runner = self._host.runner.select_for(shape)
             for start in range(0, len(arrays), batch_size):
-                encodings, num_bytes = self._host.runner.encode(arrays[start : start + batch_size], batch_size)
+                encodings, num_bytes = runner.encode(arrays[start : start + batch_size], batch_size)
                 self._reservations.append(get_memory_budget().reserve(num_bytes))
                 results += encodings
         return results
@@ -145,6 +147,7 @@ class ItemRef(NamedTuple):
     chunk: PreprocessingChunk
     position: int
     excerpt: AdaptiveExcerpt | None = None  # kept for `Stream.generate_embeddings`
+    source_seconds: Fraction | None = None  # of a frame; its repeats have the same value
 
 
 @dataclass(frozen=True, eq=False)
@@ -312,7 +315,9 @@ def compute_embeddings(
         pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
         return model.generate(stream.generate_embeddings, pairs, size)
     probe = stream.vf_model_slot.probe
-    forward = model if probe is None else partial(probe.run_batch, model, tuple(shape))
+    forward = partial(model.run_or_tile, shape)
+    if probe is not None:
+        forward = partial(probe.run_batch, model.select_for(shape), tuple(shape))
     features, logits = _run_passes(stream, forward, size, windows)
     with _hint_numpy_inputs(f"postprocess of {stream.key}"):
         values = np.asarray(stream.postprocess(features, shape))

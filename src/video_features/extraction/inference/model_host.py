@@ -131,6 +131,8 @@ class ModelHost:
             # On a GPU, the default runtime without graphs already runs the model itself as it is.
             keeps_runtime = placement.device.type == "cuda" and placement.runtime == "auto"
             placement = replace(placement, runtime="auto" if keeps_runtime else "torch", cuda_graphs=False)
+        if placement.runtime in ("auto", "torch"):
+            spec = replace(spec, estimate_untiled_bytes=stream.vf_model_slot.estimate_untiled_bytes)
         if self._is_tuned_for_cpu(placement):
             spec = replace(spec, build_model=self._build_tuned_model)
         with gpu_work(), cache_load_warnings(self.local_weights.path, spec.key):
@@ -203,6 +205,8 @@ class ModelHost:
         max_size = stream.get_max_batch_size(stream.window.size * item.nbytes)
         if max_size < size:
             size, reason = max_size, "the largest that fits in memory_limit"
+        if self.runner.select_for(item.shape) is not self.runner:
+            size, reason = 1, "because it needs tiles"
         if size != self._logged_batch_size:
             self._logged_batch_size = size
             log.debug("%s uses batch size %d, %s", stream.model, size, reason)

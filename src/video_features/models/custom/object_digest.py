@@ -453,7 +453,8 @@ def _stabilize_reduced(value: Any, reduced: Any, read: EntryReader) -> Any:
     # Every `Stream` has a `ModelSlot`. Restore the attribute that it had in 0.4.0, which saved digests include.
     if isinstance(value, ModelSlot):
         state = {"legacy_verdicts": {}, **read(vars(value))}
-        for name in ("tunable_builder", "prefers_cpu_batches"):  # they affect only the speed; saved digests lack them
+        # These affect only speed and memory, and saved digests lack them.
+        for name in ("tunable_builder", "prefers_cpu_batches", "estimate_untiled_bytes"):
             state.pop(name, None)
         return _with_state(reduced, state)
     if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":  # it has no custom `__reduce__`

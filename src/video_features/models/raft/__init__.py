@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import MediaError
-from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
+from ...extraction import ImageTransform, ModelCard, Paper, Stream, StreamFields
 from ...messages import Hint, Message
 from ...settings import Bounds, setting
 from ...weights import Weights, sha256_prefix_from_url
@@ -125,6 +125,12 @@ class Raft(FlowModel):
     settings: Settings
     Settings = Settings
 
+    def get_streams(self) -> list[Stream]:
+        streams = super().get_streams()
+        if type(self).build_model is Raft.build_model:  # the model of a plug-in's subclass may not support tiles
+            streams[0].vf_model_slot.estimate_untiled_bytes = estimate_volume_bytes
+        return streams
+
     def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "model": f"raft {self.model_name}", "postprocess": crop_padding}
 
@@ -136,6 +142,13 @@ class Raft(FlowModel):
         others = {"sintel": False, "raft_small": True} if self.weights_setting == "weights" else {}
         is_small = self.model_name.startswith("raft_small")
         return load(checkpoint, is_small=is_small, updates=self.settings.num_flow_updates, others=others)
+
+
+def estimate_volume_bytes(frame_shape: tuple[int, ...]) -> int:
+    """Return the size of the float32 correlations of all pixel pairs, for two frames (3, H, W)."""
+    num_pixels = math.prod(math.ceil(side / STRIDE) for side in frame_shape[1:])
+    finest_bytes = 4 * num_pixels**2
+    return finest_bytes + finest_bytes // 3  # each further level of the pyramid is a quarter of the previous level
 
 
 def compute_padding(height: int, width: int) -> tuple[int, int, int, int]:
