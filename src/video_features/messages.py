@@ -23,6 +23,8 @@ from typing import Any
 
 # Workers do not forward a log record on which this attribute is true, because the parent logs the same message.
 LOGGED_BY_PARENT = "is_logged_by_parent"
+# Of the workers' log records that have the same value of this attribute, the parent logs only the first.
+LOG_TOPIC = "log_topic"
 
 # {setting: its shorter name as a keyword and option}. Config files and metadata use the long names, which are accepted
 # everywhere.

@@ -20,6 +20,7 @@ from ..errors import (
     pluralize,
 )
 from ..extraction import Extractor
+from ..extraction.flow_notices import has_side_size, warn_if_flow_is_large
 from ..extraction.output_spec import FirstFrames, SamplingEstimate
 from ..inputs.tasks import Task, flatten_tasks
 from ..media import MediaSource
@@ -231,6 +232,9 @@ class DryRun:
             elif action.writes:
                 names_to_write.append(name)
             changes.append(decision.get_change(name))
+        for extractor in self._extractors:
+            if extractor.name in names_to_write and extractor.name in plan.shapes:
+                _warn_about_large_flow(extractor, plan)
         # Simulate the writes in memory, because they affect the decisions about later videos.
         self._folder.apply(decision, names_to_write)
         return replace(
@@ -266,6 +270,13 @@ class DryRun:
             return index
         self._folder.remove(output for removal in removals for output in removal.outputs)
         return self._folder.open_index()
+
+
+def _warn_about_large_flow(extractor: Extractor, plan: Plan) -> None:
+    for stream in extractor.streams:
+        if has_side_size(stream, extractor.settings):
+            num_pairs, *_, height, width = plan.shapes[extractor.name][stream.key]
+            warn_if_flow_is_large(stream, plan.location, height, width, num_pairs)
 
 
 def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]]:

@@ -19,17 +19,19 @@ from typing import Any
 import numpy as np
 
 from ..._utils.garbage_collection import release_free_memory
-from ...errors import MediaError, failure_reason
+from ...errors import MediaError, attach_hint, failure_reason
 from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
 from ...media.audio.shared_pass import SharedPasses
 from ...messages import AnyHint, Hint, Setting
 from ...outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
 from ...outputs.provenance import Provenance
 from ...results import Features, LazyArrays, Prediction
+from ...runtimes.devices import is_allocation_failure
 from ...runtimes.timing import add_timing
 from ...settings import FeatureSettings
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.views import read_raw
+from ..flow_notices import SMALLER_FRAMES_HINT, FlowNotices, has_side_size
 from ..sampling.audiovisual_sampler import AudioPairing, share_resamplers
 from ..sampling.base import Sampler
 from ..sampling.keyframe_sampler import build_keyframe_filter
@@ -107,6 +109,11 @@ class FeaturePipeline(Pipeline):
         self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
         self._num_taken = 0  # the number of time steps that `take_finished` has removed from `_spans`
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
+        self._has_side_size = has_side_size(streams[0], settings)
+        if any(stream.is_frame_sized for stream in flatten_streams(streams)):
+            can_count = segmentation is None and not getattr(source, "is_live", False)
+            notices = FlowNotices(self._name, source.location, settings, sampler if can_count else None)
+            inference = replace(inference, on_window=notices.add_window)
         on_frame = staging.show if read_raw(settings).preview else None
         self._processor = (
             SegmentProcessor(streams, sampler, inference, on_frame)
@@ -229,9 +236,17 @@ class FeaturePipeline(Pipeline):
         yield from self.take_finished()
 
     def _take_each(self, embeddings: KeyedEmbeddings, keep: int = 0) -> Iterator[Features]:
-        for embedding in embeddings:
-            self._append(iter([embedding]))
-            yield from self.take_finished(keep=keep)
+        try:
+            for embedding in embeddings:
+                self._append(iter([embedding]))
+                yield from self.take_finished(keep=keep)
+        except Exception as error:
+            self._suggest_side_size(error)
+            raise
+
+    def _suggest_side_size(self, error: Exception) -> None:
+        if self._has_side_size and is_allocation_failure(error):
+            attach_hint(error, SMALLER_FRAMES_HINT)
 
     @property
     def dropped_share(self) -> float:
@@ -258,6 +273,7 @@ class FeaturePipeline(Pipeline):
         self._staging.close()  # frees disk space that other videos may need
         self.cancel()
         self.is_done = True
+        self._suggest_side_size(error)
         if isinstance(error, MediaError):
             located = MediaError(failure_reason(error, self._source.location))
             located.__cause__ = error
@@ -400,7 +416,11 @@ class FeaturePipeline(Pipeline):
         )
 
     def _get_runtime_names(self) -> dict[str, str]:
-        return {stream.key: self._get_host(stream).runner.runtime.name for stream in flatten_streams(self._streams)}
+        names = {}
+        for stream in flatten_streams(self._streams):
+            runner = self._get_host(stream).runner.select_for(self._item_shapes.get(stream.key, ()))
+            names[stream.key] = runner.runtime.name
+        return names
 
     def _take_scales(self, count: int) -> dict[str, Array]:
         """Return the scales of the first `count` time steps, for each output that is quantized to int8."""

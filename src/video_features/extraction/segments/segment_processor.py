@@ -57,6 +57,7 @@ class Inference:
     batch_size: int | None  # as requested by the user
     item_shapes: dict[str, tuple[int, ...]] = field(default_factory=dict)  # each stream's latest input shape
     window_counter: WindowCounter = field(default_factory=WindowCounter)
+    on_window: Callable[[Stream, PendingWindow], None] | None = None  # called for each submitted window
 
 
 class SegmentProcessor:
@@ -230,6 +231,7 @@ class StreamChain:
             self._first._num_retained = stream.frames_per_embedding
         self._item_shapes = inference.item_shapes
         self._window_counter = inference.window_counter
+        self._on_window = inference.on_window
         self._batcher = inference.batcher
         self._host = inference.get_host(stream)
         self._requested_batch_size = inference.batch_size
@@ -434,6 +436,9 @@ class StreamChain:
         for batch, index in self._batcher.add(self._stream, self._host.runner, self._batch_size, pending):
             self._running.append((batch, index))
             self._window_counter.add(batch)
+        if self._on_window is not None:
+            for submitted in pending:
+                self._on_window(self._stream, submitted)
 
     def _count_excess(self) -> int:
         """Return how many pending windows (model inputs) must finish before decoding continues; 0 or less for none.
@@ -484,4 +489,4 @@ def _refer_to(item: InputItem, chunk: PreprocessingChunk, position: int) -> Item
         return ItemRef(item.span, chunk, position)
     span = EmbeddingSpan(item.seconds, item.end_seconds, getattr(item, "padding", 0))
     excerpt = item if isinstance(item, AdaptiveExcerpt) else None
-    return ItemRef(span, chunk, position, excerpt)
+    return ItemRef(span, chunk, position, excerpt, item.source_seconds if isinstance(item, Frame) else None)

@@ -24,7 +24,7 @@ from typing import Any
 from ..._utils.logs import PACKAGE, get_record_message, route_hub_logs
 from ..._utils.message_queue import MessageQueue
 from ..._utils.process import on_fork
-from ...messages import LOGGED_BY_PARENT
+from ...messages import LOG_TOPIC, LOGGED_BY_PARENT
 
 LOG_HISTORY_SIZE = 1000  # how many recent log messages are checked for repeats
 
@@ -38,6 +38,7 @@ class LogMessage:
     logger: str
     level: int
     message: str
+    topic: str = ""  # see `LOG_TOPIC`
 
 
 class LogForwarder(logging.Handler):
@@ -51,9 +52,10 @@ class LogForwarder(logging.Handler):
         if getattr(record, LOGGED_BY_PARENT, False):
             return
         if record.name.partition(".")[0] == PACKAGE or record.levelno >= logging.WARNING:
+            topic = getattr(record, LOG_TOPIC, "")
             # The worker will detect the closed channel when it sends its next reply.
             with suppress(ChannelClosed):
-                self._send(LogMessage(record.name, record.levelno, get_record_message(record)))
+                self._send(LogMessage(record.name, record.levelno, get_record_message(record), topic))
 
 
 class LogRelay:
@@ -69,11 +71,12 @@ class LogRelay:
 
     def log(self, worker: str, entry: LogMessage) -> None:
         logger = logging.getLogger(entry.logger)
+        key = entry.topic or entry.message
         # Debug messages are not deduplicated, because it matters which worker sent them.
         if entry.level < logging.INFO:
             logger.log(entry.level, "[%s] %s", worker, entry.message)
-        elif entry.message not in self._history:
-            self._history.append(entry.message)
+        elif key not in self._history:
+            self._history.append(key)
             logger.log(entry.level, "%s", entry.message)
             if entry.level == logging.INFO:
                 self._on_step(entry.message)

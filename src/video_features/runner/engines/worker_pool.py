@@ -10,8 +10,9 @@ from dataclasses import replace
 from typing import ClassVar, Generic, TypeVar
 
 from ...errors import VideoFeaturesError
+from ...extraction.flow_notices import SMALLER_FRAMES_HINT
 from ...inputs.tasks import Task
-from ...messages import Hint, Message
+from ...messages import Hint, Message, to_message
 from ...results import Outcome
 from ..video_processor import WorkerConfig
 from .base import MAX_WAIT_SECONDS, Completed, Observer
@@ -169,6 +170,8 @@ class WorkerPool(ABC, Generic[W]):
             if self._deaths[task.index] < self.tries:
                 retried.append(task)
             else:
-                self._fail(worker, task, f"the {self.worker_name} reading it died {self.tries} times ({cause})")
+                reason = f"the {self.worker_name} reading it died {self.tries} times ({cause})"
+                has_flow = any(hasattr(settings, "side_size") for settings in self._config.by_feature.values())
+                self._fail(worker, task, to_message(reason, hints=[SMALLER_FRAMES_HINT] if has_flow else []))
         self._retries.extend(retried)
         return retried

@@ -1,0 +1,76 @@
+"""Warnings about optical flow, each logged once per run or loaded extractor."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+from weakref import WeakKeyDictionary
+
+import numpy as np
+
+from ..errors import escape_unprintable
+from ..messages import LOG_TOPIC, Hint, to_message
+from ..runtimes.memory_budget import format_gigabytes
+from .inference.batching import PendingWindow
+from .sampling.base import Sampler
+from .stream import ModelSlot, Stream
+
+log = logging.getLogger(__name__)
+
+LARGE_FRAME_PIXELS = 10**6  # more than 720p, and over twice the size of Sintel's and KITTI's frames
+SMALLER_FRAMES_HINT = Hint("to use less memory, reduce the frames with {side_size}")
+
+_logged_topics: WeakKeyDictionary[ModelSlot, set[str]] = WeakKeyDictionary()
+
+
+@dataclass
+class FlowNotices:
+    """Checks the frame pairs of one video, as they are submitted to the model."""
+
+    name: str
+    location: str
+    settings: object
+    sampler: Sampler | None  # None if the video is segmented or live, so that the number of pairs is unknown
+    has_checked_size: bool = False
+
+    def add_window(self, stream: Stream, window: PendingWindow) -> None:
+        if not stream.is_frame_sized or stream.over is not None or len(window.items) != 2:
+            return
+        if not self.has_checked_size and has_side_size(stream, self.settings):
+            self.has_checked_size = True
+            height, width = window.check_shape(stream.model)[-2:]
+            warn_if_flow_is_large(stream, self.location, height, width, self._estimate_pairs())
+        first, second = window.items
+        if first.source_seconds == second.source_seconds:
+            video = escape_unprintable(self.location)
+            cause = f"{self.name}: flow is computed between repeated frames of {video}, and shows no motion there"
+            hint = Hint("to avoid that, sample no more frames than the video has, as with a lower {extraction_fps}")
+            _warn_once(stream, "repeated frames", to_message(cause, hints=[hint]))
+
+    def _estimate_pairs(self) -> int | None:
+        if self.sampler is None or self.sampler.has_uneven_steps or self.sampler.end_seconds is None:
+            return None
+        return max(1, self.sampler.expected_count() - 1)
+
+
+def has_side_size(stream: Stream, settings: object) -> bool:
+    """Return whether a stream's output is optical flow, whose size the setting `side_size` determines."""
+    return stream.is_frame_sized and hasattr(settings, "side_size")
+
+
+def warn_if_flow_is_large(stream: Stream, location: str, height: int, width: int, num_pairs: int | None) -> None:
+    if height * width <= LARGE_FRAME_PIXELS:
+        return
+    pair_bytes = 2 * height * width * np.dtype(stream.dtype).itemsize
+    cause = f"{stream.key}: the flow of {width}×{height} frames takes {format_gigabytes(pair_bytes)} per pair"
+    if num_pairs:
+        cause += f", about {format_gigabytes(num_pairs * pair_bytes)} for {escape_unprintable(location)}"
+    hint = Hint("{side_size} makes it smaller and faster, and is closer to the model's training size", side_size=480)
+    _warn_once(stream, "large flow", to_message(cause, hints=[hint]))
+
+
+def _warn_once(stream: Stream, topic: str, message: str) -> None:
+    topics = _logged_topics.setdefault(stream.vf_model_slot, set())
+    if topic not in topics:
+        topics.add(topic)
+        log.warning(message, extra={LOG_TOPIC: f"{stream.model}: {topic}"})
