@@ -85,7 +85,7 @@ def main() -> None:
             output = (options.output or folder) / str(index)
             arguments += [write_pair(folder / "pair.mkv", height), "-o", output, *flags.split()]
             rows.append([f"`{model}`", f"{height}p", f"`{flags}`" if flags else "", *measure(arguments, folder)])
-    print_table(["model", "frames", "options", "CPU time", "peak memory"], rows, "torch", "openvino")
+    print_table(["model", "frames", "options", "CPU time", "peak memory"], rows)
 
 
 if __name__ == "__main__":

@@ -299,15 +299,15 @@ def is_device_failure(error: BaseException | None) -> bool:
     )
 
 
-def is_out_of_memory(error: BaseException) -> bool:
-    """Whether a GPU ran out of memory, which is recoverable."""
-    return isinstance(error, RuntimeError) and any(message in str(error) for message in OUT_OF_MEMORY_MESSAGES)
-
-
 def is_allocation_failure(error: BaseException) -> bool:
     """Whether a GPU or the host ran out of memory."""
     is_on_host = isinstance(error, RuntimeError) and any(message in str(error) for message in HOST_MEMORY_MESSAGES)
     return is_on_host or isinstance(error, MemoryError) or is_out_of_memory(error)
+
+
+def is_out_of_memory(error: BaseException) -> bool:
+    """Whether a GPU ran out of memory, which is recoverable."""
+    return isinstance(error, RuntimeError) and any(message in str(error) for message in OUT_OF_MEMORY_MESSAGES)
 
 
 def assign_gpu_processes(*, are_small: bool) -> list[str]:

@@ -201,6 +201,7 @@ def _create_tiled_runner(spec: ModelSpec, placement: Placement) -> ModelRunner:
         model.uses_tiles = True
         return model
 
+    log.info("Loading %s with PyTorch to compute large frames in tiles, which need less memory", spec.model)
     # The tiles depend on the input's values, so they can be neither converted to OpenVINO nor captured in a graph.
     runtime = "torch" if placement.device.type == "cpu" else placement.runtime
     tiled_spec = ModelSpec(f"{spec.model} (tiled)", build_model, spec.key)
