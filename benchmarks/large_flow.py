@@ -32,7 +32,6 @@ ALL_PAIRS = "--runtime torch --memory-limit 8GB"
 CASES = [
     ("raft_small", 1080, ALL_PAIRS),
     ("raft_small", 1080, "--memory-limit 1GB"),
-    ("raft_small", 2160, ""),
     ("raft", 1080, ALL_PAIRS),
     ("raft", 1080, "--memory-limit 1GB"),
     ("raft", 2160, ""),
