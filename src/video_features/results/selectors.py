@@ -4,22 +4,33 @@ hf_image                        the feature, with any model
 facebook/dinov2-small           the model
 hf_image facebook/dinov2-small  both
 dinov2                          a well-known name: any model of its feature that has this word in its name
+my_model.py                     the models that this file defines; it is parsed, and never run
 """
 
 from __future__ import annotations
 
+import ast
+import logging
 import re
 from collections.abc import Iterable
+from functools import lru_cache
+from pathlib import Path
 
+from .._utils.logs import log_and_ignore
 from ..errors import escape_unprintable
 from ..model_info.model_catalog import WELL_KNOWN, find_short_name
 
+log = logging.getLogger(__name__)
+
+FILE_ARGUMENT = re.compile(r"(?P<path>.+\.py)(:(?P<class_name>[\w-]+))?")
 MULTI_ARCHITECTURE_FEATURES = {entry.feature for entry in WELL_KNOWN.values()}
 
 
 def matches_selector(selector: str | None, feature: str, model: str) -> bool:
     """Return whether `selector` names this feature or model. None matches everything."""
     if selector in (None, feature, f"{feature} {model}"):
+        return True
+    if isinstance(selector, str) and feature in _list_features_in_file(selector):
         return True
     if not model or not isinstance(selector, str):
         return False
@@ -32,6 +43,43 @@ def matches_selector(selector: str | None, feature: str, model: str) -> bool:
     # Also try the selector as it would have been saved. Metadata keeps only the last part of `timm/resnet18`, and a
     # model name that comes from a folder name has `ViT-B_32` for `ViT-B/32`.
     return not names.isdisjoint({selector, selector.rstrip("/").rpartition("/")[2], selector.replace("/", "_")})
+
+
+def _list_features_in_file(selector: str) -> list[str]:
+    """Return the features that `model.py`, `model.py:Class` or `model.py:name` selects. Other selectors have none."""
+    match = FILE_ARGUMENT.fullmatch(selector)
+    if match is None:
+        return []
+    names: dict[str, str] = {}
+    with log_and_ignore((OSError, RuntimeError, SyntaxError, ValueError), log, "Cannot parse %s", selector):
+        names = _parse_model_names(Path(match["path"]).expanduser().read_bytes())
+    return [name for class_name, name in names.items() if match["class_name"] in (None, class_name, name)]
+
+
+@lru_cache(maxsize=8)
+def _parse_model_names(source: bytes) -> dict[str, str]:
+    """Return {class: its `name`} for Python source. The name is "" if only running the code would give it."""
+    module = ast.parse(source)
+    constants = _find_strings(module.body, {})
+    names: dict[str, str] = {}
+    for node in module.body:
+        if isinstance(node, ast.ClassDef) and node.bases:
+            inherited = names.get(ast.unparse(node.bases[0]), "")
+            names[node.name] = _find_strings(node.body, constants).get("name", inherited)
+    return names
+
+
+def _find_strings(statements: Iterable[ast.stmt], constants: dict[str, str]) -> dict[str, str]:
+    """Return {variable: value} for assignments. The value is "" unless it is a literal or one of the `constants`."""
+    strings = {}
+    for node in statements:
+        if isinstance(node, ast.Assign | ast.AnnAssign) and node.value is not None:
+            variable = ast.unparse(node.targets[0] if isinstance(node, ast.Assign) else node.target)
+            if isinstance(node.value, ast.Constant):
+                strings[variable] = str(node.value.value)
+            else:
+                strings[variable] = constants.get(ast.unparse(node.value), "")
+    return strings
 
 
 def suggest_selector(feature: str, model: str) -> str:

@@ -22,7 +22,7 @@ from ...inputs.tables.cells import TableRow, cell_text
 from ...inputs.tables.column_mapping import format_columns
 from ...inputs.tables.table_readers import read_text_table
 from ...messages import Hint, Message, either
-from ...models.custom.model_file import FILE_ARGUMENT
+from ...results.selectors import FILE_ARGUMENT
 from ...results.vectors import Vectors
 from ...runtimes.devices import CPU, choose_device
 from ...settings.views import read_shared

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, describe_os_error, format_exception
 from ...messages import shell_quote, to_message
+from ...results.selectors import FILE_ARGUMENT
 from ...storage.atomic_write import short_hash
 from .base import CustomFeature, ModelIdentity
 from .library_paths import is_library_path
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-FILE_ARGUMENT = re.compile(r"(?P<path>.+\.py)(:(?P<class_name>[\w-]+))?")
 READ_AHEAD_LINE = re.compile(rb"^[ \t]+read_ahead(: bool)? *= *(True|False) *(#.*)?(\r?\n|\Z)", re.MULTILINE)
 READ_AHEAD_PARAGRAPH = re.compile(rb"^\r?\n" + READ_AHEAD_LINE.pattern + rb"(?=\r?\n|\Z)", re.MULTILINE)
 
