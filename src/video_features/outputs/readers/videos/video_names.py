@@ -27,6 +27,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import tee
 from pathlib import PurePath
 from unicodedata import normalize
 from urllib.parse import unquote
@@ -117,7 +118,7 @@ class VideoNames:
         """
         if path in self._by_path:  # without resolving links
             return _without_stale_videos(self._by_path[path])
-        paths = _list_absolute_forms(path)
+        paths = list(_iter_absolute_forms(path))
         if videos := _look_up(self._by_path, paths):
             return _without_stale_videos(videos)
         file = get_fingerprint(path)
@@ -128,9 +129,10 @@ class VideoNames:
 
         A stored path matches directly. Otherwise, if the name is an existing file, the content must match too.
         """
-        paths = _list_absolute_forms(name)
-        if videos := _look_up(self._by_path, paths):
+        forms, all_forms = tee(_iter_absolute_forms(name))
+        if videos := _look_up(self._by_path, forms):
             return Match(_without_stale_videos(videos), is_exact=True)
+        paths = list(all_forms)
         fingerprint = get_fingerprint(os.path.expanduser(name))  # noqa: PTH111
         if fingerprint is None:  # not a readable file
             return self._match_by_name_only(name, paths)
@@ -358,7 +360,7 @@ def list_lookup_names(name: str) -> list[str]:
     time_range = TIME_RANGE_PATTERN.fullmatch(name)
     names = [name] if time_range is None else [name, time_range[1]]
     last_parts = [part for item in names for part in _split_name(item)[-1:]]
-    return [*names, *last_parts, *map(unquote, last_parts), *_list_absolute_forms(names[-1])]
+    return [*names, *last_parts, *map(unquote, last_parts), *_iter_absolute_forms(names[-1])]
 
 
 def _split_name(name: str) -> list[str]:
@@ -423,22 +425,23 @@ def _group_by_name(items: list[tuple[str, SavedVideo]]) -> VideosByName:
     return groups
 
 
-def _look_up(videos: VideosByName, names: list[str]) -> list[SavedVideo]:
+def _look_up(videos: VideosByName, names: Iterable[str]) -> list[SavedVideo]:
     for name in map(_normalize, names):
         if name in videos:
             return videos[name]
     return []
 
 
-def _list_absolute_forms(name: str) -> list[str]:
-    """Return the spellings under which metadata may store a path: as given, absolute, and with symlinks resolved."""
+def _iter_absolute_forms(name: str) -> Iterator[str]:
+    """Yield the spellings under which metadata may store a path: as given, absolute, and with symlinks resolved."""
     if is_remote(name):
-        return [display_location(canonical_location(name))]
-    forms = [name]
+        yield display_location(canonical_location(name))
+        return
+    yield name
     with suppress(OSError, ValueError):  # not a valid path on this system
         path = os.path.expanduser(to_local_path(name))  # noqa: PTH111
-        forms += [str(absolute_path(path)), local_address(path), os.path.realpath(path)]
-    return forms
+        yield str(absolute_path(path))
+        yield from (local_address(path), os.path.realpath(path))  # slow, and rarely needed
 
 
 def _without_stale_videos(videos: list[SavedVideo]) -> list[SavedVideo]:
