@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from collections import Counter
 from pathlib import Path
 
 import numpy as np
@@ -14,9 +15,9 @@ from sklearn.preprocessing import StandardScaler
 
 from support.media.media_files import write_video
 from support.outputs.viewer_run import write_features
-from support.running import check_line, extract_colour, run_line
-from support.warning_lists import assert_warnings
-from video_features import SegmentRow, SegmentTable, SettingsError, classify, read_segment_table
+from support.running import check_line, extract_colour, run_in_terminal, run_line
+from support.warning_lists import assert_warnings, get_warnings
+from video_features import SegmentRow, SegmentTable, SettingsError, classify, read_segment_table, table
 
 SUBJECTS = [f"s{number}" for number in range(6)]
 PATHS = [f"data/{label}/{subject}_take{take}.mp4" for label in "ab" for subject in SUBJECTS for take in range(3)]
@@ -256,3 +257,51 @@ def test_unextracted_inputs_of_another_kind_are_counted(suffix):
     for path in ("data/demo.mp4", f"data/c/1{suffix}", f"data/c/2{suffix}"):
         touch(path)
     assert classify("out", "data").num_missing == 2
+
+
+def test_published_folds_get_a_remedy_and_their_own_accuracies(dataset):
+    folds = np.array([str(13 - SUBJECTS.index(group)) for group in GROUPS])
+    write_table("all.csv", label=LABELS, fold=folds)
+    assert "--group fold --folds 6" in run_line("classify out --labels all.csv --split-column fold").output
+    report = check_line("classify out --labels all.csv --group fold --folds 6")
+    expected = ["fold  accuracy"]
+    for fold in map(str, range(8, 14)):
+        is_test = folds == fold
+        accuracy = PROBE.fit(VECTORS[~is_test], LABELS[~is_test]).score(VECTORS[is_test], LABELS[is_test])
+        expected.append(f"{fold:4}  {accuracy:.1%}")
+    assert "\n".join(expected) in report
+    assert expected[0] not in check_line("classify out --labels all.csv --group fold --folds 3")
+
+
+def test_only_unnamed_columns_are_called_ignored(dataset, caplog):
+    numbers = [group[1] for group in GROUPS]
+    write_table("all.csv", Target=np.where(LABELS == "a", "0", "1"), person=numbers, take=numbers)
+    classify("out", "all.csv", label_column="target", group="person")
+    table("out", segments="all.csv", where='"take" > 1 and target = 0')
+    assert_warnings(get_warnings(caplog), "unknown columns: take;", "unknown columns: person;")
+
+
+def test_blank_test_labels_are_the_cause(dataset):
+    columns = {"label": np.where(IS_TEST, "", LABELS), "split": np.where(IS_TEST, "Test", "train")}
+    with pytest.raises(SettingsError, match="every row whose split is Test has an empty label"):
+        classify("out", write_table("all.csv", **columns), split_column="split")
+    with pytest.raises(SettingsError, match="every row of test_labels has an empty label"):
+        classify("out", "all.csv", test_labels=write_table("test.csv", IS_TEST, **columns))
+    assert classify("out", "all.csv").num_predicted == IS_TEST.sum()
+
+
+def test_numeric_target_is_the_cause(dataset):
+    write_table("all.csv", label=[f"{number / 7:.2f}" for number in range(len(PATHS))])
+    assert_warnings(classify("out", "all.csv").warnings, "36 different numbers", "the accuracy is unknown")
+
+
+def test_wide_matrix_gives_way_to_the_largest_confusions(dataset):
+    names = np.array([label * 25 for label in LABELS])
+    write_table("all.csv", label=names, split=np.where(IS_TEST, "test", "train"))
+    predicted = PROBE.fit(VECTORS[~IS_TEST], names[~IS_TEST]).predict(VECTORS[IS_TEST])
+    wrong = Counter(pair for pair in zip(names[IS_TEST], predicted, strict=True) if pair[0] != pair[1])
+    command = "classify out --labels all.csv --split-column split"
+    lines = run_in_terminal(*command.split()).lines
+    printed = [line.split() for line in lines[lines.index("Largest confusions:") + 1 :] if line]
+    assert printed[1:] == [[*pair, str(count)] for pair, count in wrong.most_common()]
+    assert f"as {names[0]}" in check_line(command)

@@ -36,7 +36,7 @@ from ..settings.column_map import ColumnMap, parse_column_map
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path, canonical_location, display_location, get_address, is_remote
 from ..storage.paths.member_paths import get_holding_file
-from .tables.cells import TextCell, cell_text, path_exists
+from .tables.cells import TableRow, TextCell, cell_text, path_exists
 from .tables.columns import PATH_ROLES, column_role
 from .tables.label_files import video_stems
 from .tables.path_resolution import decode_cp1252
@@ -76,6 +76,13 @@ def read_segment_table(
         SettingsError: The table cannot be read or is ambiguous. The message names the line.
     """
     entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names, precut, column_map))
+    return build_segment_table(entries, column_map)
+
+
+def build_segment_table(
+    entries: Sequence[tuple[Video, TableRow]], column_map: Mapping[str, str] | str | None
+) -> SegmentTable:
+    """Return the rows of `iter_annotated_videos` as a table with typed columns."""
     is_untyped = any(row.separator for _, row in entries)  # CSV or .xlsx
     records = [row.cells for _, row in entries]
     spellings = type_columns(records, is_untyped=is_untyped)

@@ -233,12 +233,21 @@ def iter_annotated_videos(
     allow_names: bool,
     precut: bool | None = None,
     column_map: Mapping[str, str] | str | None = None,
+    named_columns: Collection[str] = (),
 ) -> Iterator[tuple[Video, TableRow]]:
     """Yield each row's video, and the row without the cells that hold its path and times."""
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
-    reader = _ListReader(name, video_root, source_fps, allow_names=allow_names, precut=precut, column_map=column_map)
+    reader = _ListReader(
+        name,
+        video_root,
+        source_fps,
+        allow_names=allow_names,
+        precut=precut,
+        column_map=column_map,
+        named_columns=named_columns,
+    )
     for entry in _read_entries(name, reader, display_location(name)):
         yield entry.video, entry.row._replace(cells=entry.get_other_cells())
 
@@ -335,6 +344,7 @@ class _ListReader:
     Args:
         needs_times: Whether the table is only used for its time ranges, as with `--segments`.
         allow_names: Whether to accept a video's name or ID in place of a path, because the file will not be opened.
+        named_columns: The columns that the command's options name, in any letter case. They are not unknown.
     """
 
     def __init__(
@@ -348,6 +358,7 @@ class _ListReader:
         precut: bool | None = None,
         uses_columns: bool = False,
         column_map: Mapping[str, str] | str | None = None,
+        named_columns: Collection[str] = (),
     ) -> None:
         self._file = file
         self.column_map = parse_column_map(column_map)
@@ -360,6 +371,7 @@ class _ListReader:
         self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
         self.fields = [] if self._root is None else self._root.fields  # the column names in a `video_root` pattern
+        self._named_columns = {name.casefold() for name in (*named_columns, *self.fields)}
         self.has_root = video_root is not None
         self._precut = precut
         self._fps = parse_cell_fps(source_fps)
@@ -584,6 +596,7 @@ class _ListReader:
             )
         if range_column:
             return columns | {"start": range_column, "end": range_column}
+        unknown_columns = [name for name in unknown_columns if name.casefold() not in self._named_columns]
         if unknown_columns and not self._uses_columns:
             hint = Hint(
                 "if they are times, name them with {column_map}", column_map="start_seconds=COLUMN,end_seconds=COLUMN"

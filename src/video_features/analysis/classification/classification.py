@@ -6,6 +6,7 @@ A video or group is never split between training and test, since its near-identi
 from __future__ import annotations
 
 import os
+import sys
 import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,7 +18,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ..._utils.hints import make_plain, render
-from ..._utils.text_tables import format_full_table, shorten_rows
+from ..._utils.text_tables import COLUMN_GAP, format_full_table, get_terminal_columns, shorten_rows
 from ...errors import SettingsError, escape_unprintable, missing_extra_message, pluralize, shorten
 from ...inputs.segment_tables import parse_names
 from ...messages import Message
@@ -38,6 +39,7 @@ FIGURE_FORMATS = ("png", "svg", "pdf")
 
 MAX_MATRIX_CLASSES = 12
 MAX_PRINTED_PREDICTIONS = 10
+MAX_PRINTED_CONFUSIONS = 10
 MAX_ANNOTATED_CLASSES = 20
 MAX_NAMED_CLASSES = 120
 MAX_SOURCES_LENGTH = 200  # characters; there may be one label file per video
@@ -295,6 +297,12 @@ def _iter_paragraphs(result: Classification, where_all: str, shortens: bool) -> 
         yield f"{_describe_evaluation(result, result.group)}, classifying {unit}:"
         yield _format_ranking(result.evaluations)
         yield "\n".join(_iter_protocol(result))
+        accuracies = result.evaluations[0].fold_accuracies
+        if result.group and accuracies and len(accuracies) == len(result.folds):  # each fold is one group
+            width = max(map(len, result.folds))
+            names = sorted(result.folds, key=lambda name: name.zfill(width) if name[-1].isdigit() else name)
+            rows = [[name, f"{accuracies[result.folds[name]]:.1%}"] for name in names]
+            yield format_full_table([result.group, "accuracy"], shorten_rows(rows, list) if shortens else rows)
         yield _format_classes(result.evaluations[0], shortens)
     if result.num_predicted:
         ranges = pluralize(len(result.predictions), "time range")
@@ -349,21 +357,30 @@ def _format_ranking(evaluations: Sequence[Evaluation]) -> str:
 def _format_classes(evaluation: Evaluation, shortens: bool) -> str:
     """Format the F1 scores, with the confusion matrix beside them if it fits.
 
-    If the matrix does not fit, each row names the most frequent wrong prediction. `shortens` omits the middle rows of a
-    long table.
+    If the matrix does not fit, each row names the most frequent wrong prediction, and the largest confusions follow.
+    `shortens` omits the middle rows of a long table.
     """
     classes = list(evaluation.f1)
-    has_matrix = len(classes) <= MAX_MATRIX_CLASSES
-    rows = []
-    for name, counts in zip(classes, evaluation.confusion_matrix, strict=True):
-        if has_matrix:
-            confusions = [f"{count:,}" for count in counts]
-        else:
-            count, other = max((count, other) for count, other in zip(counts, classes, strict=True) if other != name)
-            confusions = [f"{other} ({count:,})" if count else ""]
-        rows.append([name, f"{evaluation.support[name]:,}", f"{evaluation.f1[name]:.3f}", *confusions])
-    headers = [f"as {name}" for name in classes] if has_matrix else ["most often predicted as"]
-    return format_full_table(["true class", "samples", "F1", *headers], shorten_rows(rows, list) if shortens else rows)
+    headers = ["true class", "samples", "F1"]
+    rows = [[name, f"{evaluation.support[name]:,}", f"{evaluation.f1[name]:.3f}"] for name in classes]
+    if len(classes) <= MAX_MATRIX_CLASSES:
+        matrix = [headers + [f"as {name}" for name in classes]]
+        for row, counts in zip(rows, evaluation.confusion_matrix, strict=True):
+            matrix.append(row + [f"{count:,}" for count in counts])
+        width = len(COLUMN_GAP.join(max(column, key=len) for column in zip(*matrix, strict=True)))
+        if width <= (get_terminal_columns(sys.stdout) or width):
+            return format_full_table(matrix[0], matrix[1:])
+    confusions = Counter[tuple[str, str]]()
+    for name, row, counts in zip(classes, rows, evaluation.confusion_matrix, strict=True):
+        wrong = [(count, other) for count, other in zip(counts, classes, strict=True) if count and other != name]
+        confusions.update({(name, other): count for count, other in wrong})
+        count, other = max(wrong, default=(0, ""))
+        row.append(f"{other} ({count:,})" if count else "")
+    text = format_full_table([*headers, "most often predicted as"], shorten_rows(rows, list) if shortens else rows)
+    largest = [[*pair, f"{count:,}"] for pair, count in confusions.most_common(MAX_PRINTED_CONFUSIONS)]
+    if largest:
+        text += f"\n\nLargest confusions:\n\n{format_full_table(['true class', 'predicted as', 'samples'], largest)}"
+    return text
 
 
 def _format_predictions(result: Classification, where_all: str) -> str:

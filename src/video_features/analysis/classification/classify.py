@@ -20,7 +20,7 @@ from ...outputs.comparability import check_same_embedding_space
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
-from ...outputs.segments import SegmentTable, check_segment_path
+from ...outputs.segments import SegmentTable, check_segment_path, parse_cell
 from ...results.selectors import name_model, name_models
 from ...settings import unknown_name_message
 from ...settings.validation import check_number
@@ -51,6 +51,7 @@ log = logging.getLogger(__name__)
 Predict = Literal["unlabeled", "all", "evaluated"]
 
 MAX_DEFAULT_SMOOTHING = 5.0  # seconds
+MIN_NUMERIC_TARGET_VALUES = 4  # fewer numbers are probably the IDs of classes
 
 
 @dataclass
@@ -327,7 +328,7 @@ def _train(
             "only held-out videos have features",
             hints=[either("extract the training videos", Hint("give {classifier}"))],
         )
-    warnings = list(labels.split_warnings)
+    warnings = [*labels.split_warnings, *_iter_numeric_target_caveats(labels)]
     for feature_set in feature_sets.values():
         warnings += check_same_embedding_space(feature_set.videos, labels.index.name)
     all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
@@ -515,6 +516,19 @@ def _get_only_feature(candidates: Sequence[Samples]) -> Samples:
             hints=[Hint("choose one, such as {feature}{}", key, feature=names[0])],
         )
     return candidates[0]
+
+
+def _iter_numeric_target_caveats(labels: Labels) -> Iterator[str]:
+    """Yield a warning if the labels are numbers that occur less than twice on average, as ratings or counts do."""
+    names = [labeled.label for labeled in labels]
+    classes = set(names)
+    are_rare = len(classes) >= MIN_NUMERIC_TARGET_VALUES and 2 * len(classes) > len(names)
+    if are_rare and all(isinstance(parse_cell(name), int | float) for name in classes):
+        yield to_message(
+            f"the {len(names):,} labels are {len(classes):,} different numbers, which looks like a numeric target, "
+            "but `classify` treats each number as a class",
+            hints=[either("bin the numbers into a few classes", "train a regression head on the features")],
+        )
 
 
 def _iter_sample_caveats(all_samples: Sequence[Samples], usable_names: Collection[str]) -> Iterator[str]:

@@ -26,9 +26,10 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, pluralize
 from ...inputs.scanning.folder_scan import list_tree_quietly
 from ...inputs.scanning.globbing import walk_files
-from ...inputs.segment_tables import is_missing_cell, read_segment_table
+from ...inputs.segment_tables import build_segment_table, is_missing_cell
 from ...inputs.tables.cells import cell_text, path_exists
 from ...inputs.tables.column_mapping import format_columns
+from ...inputs.video_lists import iter_annotated_videos
 from ...media.timeline.segments import is_empty_range
 from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.base import SavedOutput
@@ -116,6 +117,7 @@ class Labels:
         groups: The cross-validation group of each file, by path: the path itself, or a value of the group column.
         unmatched: The paths that have no saved features, each with a label.
         excluded: The videos that a source names without a label, or in a split that is not used.
+        blank_rows: The rows of tables whose label is empty.
         held_out_sources: Where the held-out labels come from, for the report.
         split_warnings: Warnings about the validation and test rows of tables. They apply only to training.
     """
@@ -128,6 +130,7 @@ class Labels:
     held_out_sources: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     split_warnings: list[str] = field(default_factory=list)
+    blank_rows: list[LabelRow] = field(default_factory=list)
 
     def add(self, video: SavedVideo, labeled: LabeledRange, group: str | None = None) -> None:
         self.ranges.setdefault(video, []).append(labeled)
@@ -224,18 +227,23 @@ def read_labels(
                 Message("{column_map} says that no column holds labels"),
                 hints=[Hint("name the column with {column_map}", column_map="label=COLUMN")],
             )
-        table = read_segment_table(
-            source, source_fps, video_root, allow_names=True, precut=precut, column_map=column_map
+        named = [column for column in columns.values() if column]
+        entries = iter_annotated_videos(
+            source, video_root, source_fps, allow_names=True, precut=precut, column_map=column_map, named_columns=named
         )
+        table = build_segment_table(list(entries), column_map)
         return _read_table(labels, table, display_location(os.fspath(source)), columns, required)
 
     rows = [row for source in main_sources for row in read(source)]
     if held_out_sources:
         # A folder with splits gives its training split as `sources`, and its held-out split as `test_sources`.
         rows = [row for row in rows if not row.is_held_out]
+        num_blank = len(labels.blank_rows)
         for source_rows in map(read, held_out_sources):
             test_rows = [row for row in source_rows if row.is_held_out] or source_rows
             rows += [replace(row, is_held_out=True) for row in test_rows]
+        if len(labels.blank_rows) > num_blank and not any(row.is_held_out for row in rows):
+            raise _explain_blank_labels(Message("every row of {test_labels}"), label_column, "test_labels")
         labels.held_out_sources = list(map(_name_source, held_out_sources))
     else:  # a video in a test folder stays held out, even if a table labels it too
         held_out = {video for row in rows if row.is_held_out for video in row.videos}
@@ -250,7 +258,7 @@ def read_labels(
         labels.warnings += _iter_pooled_source_warnings(main_sources)
         labels.split_warnings += _iter_split_warnings(rows, label_column.casefold())
     else:
-        rows = _apply_split_column(labels, rows, split_column)
+        rows = _apply_split_column(labels, rows, split_column, label_column, pattern)
     if held_out_sources and not any(row.videos for row in rows if row.is_held_out):
         cause = Message("none of the labeled videos of {test_labels} has saved features")
         raise SettingsError(cause, hints=["extract them into the same folder as the training videos"])
@@ -337,11 +345,29 @@ def _select_splits(rows: Sequence[LabelRow], splits: Sequence[str]) -> tuple[lis
     return kept, held_out
 
 
-def _apply_split_column(labels: Labels, rows: Sequence[LabelRow], column: str) -> list[LabelRow]:
+def _explain_blank_labels(rows: str, label_column: str, setting: str) -> SettingsError:
+    cause = Message("{} has an empty {}, so there is nothing to evaluate", rows, label_column)
+    hint = Hint("omit {} to cross-validate, and to predict the unlabeled videos", Setting(setting))
+    return SettingsError(cause, hints=[either("fill in the labels", hint)])
+
+
+def _apply_split_column(
+    labels: Labels, rows: Sequence[LabelRow], column: str, label_column: str, pattern: PathPattern | None
+) -> list[LabelRow]:
     cells = [row.cells.get(column.casefold(), "") for row in rows]
     kept, held_out = _select_splits(rows, list(map(_normalize_split, cells)))
     if held_out is None:
+        splits = set(map(_normalize_split, cells))
+        for row in labels.blank_rows:
+            from_path = None if pattern is None else pattern.match(row.path)
+            cell = (row.cells | (from_path or {})).get(column.casefold(), "")
+            if _normalize_split(cell) in set(HELD_OUT_SPLITS) - splits:
+                raise _explain_blank_labels(f"every row whose {column} is {cell}", label_column, "split_column")
         values = format_columns(dict.fromkeys(cells))
+        if len(splits) > 1 and splits.isdisjoint(["", TRAIN_SPLIT, *EVALUATION_CELLS]):
+            hint = Hint("if these are folds, use {group} {folds} instead", group=column, folds=len(set(cells)))
+            cause = Message("{split_column} needs train and test or val in {}, whose values are {}", column, values)
+            raise SettingsError(cause, hints=[hint])
         raise SettingsError(
             f"no video with saved features has test or val as its {column}, whose values are {values}",
             hints=[either("extract the held-out videos", Hint("list them in {test_labels} instead"))],
@@ -710,6 +736,7 @@ def _read_table(
         if label_column and is_missing_cell(label_column, cells[label_column.casefold()]):
             unlabeled_cells.append(cells[label_column.casefold()])
             labels.excluded.update(videos_by_path[row.path])
+            labels.blank_rows.append(LabelRow(row.path, videos_by_path[row.path], cells))
         elif group_column and is_missing_cell(group_column, cells[group_column.casefold()]):
             raise SettingsError(
                 f"{name}: a row of {row.path} has no {group_column} "

@@ -91,6 +91,11 @@ def quote_name(name: str) -> str:
     return f"`{name.replace('`', '``')}`"
 
 
+def list_names(where: str) -> list[str]:
+    """Return the tokens of a condition, with the names of columns unquoted."""
+    return [match[0].strip('`"[]') for match in TOKEN.finditer(where)]
+
+
 def requote_names(where: str) -> str:
     """Replace the double quotes around column names with backticks, so that a misspelled name is an error.
 

@@ -9,7 +9,8 @@ from typing import Literal, NamedTuple, get_args
 
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, short_repr
-from ...inputs.segment_tables import read_segment_table
+from ...inputs.segment_tables import build_segment_table
+from ...inputs.video_lists import iter_annotated_videos
 from ...messages import Hint, Message, Setting
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
@@ -27,6 +28,7 @@ from ...storage.paths.locations import parse_location
 from ...storage.write_guard import WriteGuard
 from ..search.query_model import FeatureInput, open_query_model
 from .columns import list_pairs_files
+from .condition import list_names
 from .row_store import RowStore
 from .saved_videos import SavedRun
 from .table_builder import TableBuilder
@@ -143,9 +145,17 @@ def open_table(
     texts = [text] if isinstance(text, str) else list(text)
     _check_arguments(folder, per, segments, texts, where)
     if isinstance(segments, str | os.PathLike):
-        segments = read_segment_table(
-            segments, source_fps, video_root, allow_names=True, precut=precut, column_map=column_map
+        named = list_names(where or "")
+        entries = iter_annotated_videos(
+            segments,
+            video_root,
+            source_fps,
+            allow_names=True,
+            precut=precut,
+            column_map=column_map,
+            named_columns=named,
         )
+        segments = build_segment_table(list(entries), column_map)
     elif column_map:
         raise SettingsError(Message("{column_map} needs a file as {segments}"))
     elif segments is not None and not isinstance(segments, SegmentTable):

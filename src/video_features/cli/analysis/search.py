@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 from functools import partial
+from itertools import groupby
 from typing import Any
 
 import click
 
 from ..._utils.strict_json import dump_json
+from ..._utils.text_tables import is_terminal
 from ...errors import escape_unprintable, pluralize
 from ...messages import shell_quote
 from ...storage.paths.locations import display_location
@@ -15,6 +18,7 @@ from .. import completion
 from ..hidden_aliases import AliasedOption
 
 CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` reads back
+MAX_PRINTED_QUERIES = 3  # in a terminal, if the hits of --queries are saved
 
 
 @click.command(short_help="Find moments by text, image, example or spoken words.")
@@ -98,7 +102,12 @@ def search(folder: str, as_json: bool, **options: Any) -> None:
     if as_json:
         click.echo(dump_json(hits.to_dicts(), indent=2))
     else:
-        click.echo(format_hits(hits, style_query=partial(click.style, bold=True)))
+        by_query = [list(group) for _, group in groupby(hits, lambda hit: hit.query)]
+        is_brief = options["queries"] and options["output"] and is_terminal(sys.stdout)
+        printed = by_query[:MAX_PRINTED_QUERIES] if is_brief else by_query
+        click.echo(format_hits([hit for group in printed for hit in group], partial(click.style, bold=True)))
+        if len(printed) < len(by_query):
+            click.echo(f"\n… (the first {len(printed)} of {len(by_query):,} queries with hits)")
     if options["contact_sheet"]:
         click.echo(f"{escape_unprintable(display_location(options['contact_sheet']))}: contact sheet", err=True)
     if options["output"]:
