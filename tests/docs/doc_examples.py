@@ -245,9 +245,9 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "highlight_val_release.jsonl").write_text('{"qid": 1, "query": "a dog"}\n')
     for name in ("last.ckpt", "checkpoint.pth", "i3d_rgb.pt", "i3d_flow.pt", "raft-sintel.pth"):
         (folder / name).touch()  # fake models read no weights
-    splits = {"train": "a.mp4,eat,train\nb.mp4,groom,train\n", "test": "bikes.mp4,eat,test\n"}
+    splits = {"train": "a.mp4,eat,train,1\nb.mp4,groom,train,1\n", "test": "bikes.mp4,eat,test,2\n"}
     for name, rows in {**splits, "all": "".join(splits.values())}.items():
-        (folder / f"{name}.csv").write_text(f"path,label,subset\n{rows}")
+        (folder / f"{name}.csv").write_text(f"path,label,subset,fold\n{rows}")
     return folder
 
 
