@@ -93,6 +93,41 @@ def test_curve_has_the_best_score_at_each_time(tmp_path: Path) -> None:
     assert np.delete(curve["scores"], 3) == pytest.approx([0.6, 1, 0.6, -0.5], abs=0.02)
 
 
+@pytest.mark.parametrize("shape", [(4,), (4, 1)])
+@pytest.mark.parametrize("scale", [1, 1e-6])
+def test_numbers_are_a_curve_and_positions_have_no_lane(shape: tuple[int, ...], scale: float, tmp_path: Path) -> None:
+    result = {"start_seconds": [0, 0, 1, 2], "end_seconds": [1, 1, 2, 3], "box": np.ones((4, 4))}
+    result |= {"keypoints": np.ones((4, 5, 2)), "score": scale * np.reshape([0.2, 0.9, np.nan, -0.5], shape)}
+    with serve_result(result, tmp_path) as url:
+        (lane,) = fetch(url, "api/videos/0/lanes")[1][0]["lanes"]
+        assert fetch(url, "figures/0.svg")[0] == 200
+    (curve,) = lane["curves"]
+    assert curve["gaps"] == [1] and curve["values"][::2] == pytest.approx([0.9 * scale, -0.5 * scale])
+
+
+LATE_BOX = {"start_seconds": [0, 0.4], "end_seconds": [0.4, 0.8], "box": [[np.nan] * 4, [20, 10, 100, 75]]}
+
+
+def test_boxes_alone_are_drawn_as_their_time_ranges(tmp_path: Path) -> None:
+    with serve_result(LATE_BOX, tmp_path) as url:
+        (lane,) = fetch(url, "api/videos/0/lanes")[1][0]["lanes"]
+        assert fetch(url, "figures/0.svg")[0] == 200
+    assert lane["layers"] == [[[0, 0.4], [0.4, 0.8]]]
+
+
+@needs_chromium
+@pytest.mark.slow
+@pytest.mark.sweep
+def test_video_opens_paused_at_its_first_box(open_page: Any, tmp_path: Path) -> None:
+    with serve_result({**LATE_BOX, "score": [np.nan, 0.25]}, tmp_path) as url:
+        page = open_page(url + "#/videos/a.mp4")
+        page.locator(".detections rect").wait_for()
+        state = page.locator(".stage video").evaluate("video => [video.paused, video.currentTime]")
+        assert state == [True, pytest.approx(0.6, abs=0.01)]
+        playwright.expect(page.locator(".lane .legend")).to_have_text("score 0.250")
+        page.close()
+
+
 def seek(page: Any, seconds: float) -> None:
     video = page.locator(".stage video[src]")
     wait_for(page, lambda: video.evaluate("video => video.readyState >= 2"))

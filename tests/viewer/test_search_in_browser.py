@@ -350,6 +350,7 @@ def test_spoken_words_are_found_and_escaped(has_embeddings: bool, open_page: Any
         playwright.expect(page.locator(".hit-lane canvas")).to_be_hidden()
         search_for(page, "4")
         page.get_by_text("Not said in any transcript.").wait_for()
+        assert page.locator("main .said:last-child").count() == 1
         page.close()
 
 

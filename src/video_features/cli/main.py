@@ -121,7 +121,7 @@ for command in COMMANDS:
     "--segments",
     metavar="FILE",
     multiple=True,
-    help="Show a table of time ranges, such as labels or predictions, on the timeline. Can be repeated.",
+    help="Show a table of labels or predictions on the start page and the timeline. Can be repeated.",
 )
 @column_map_option
 @click.option(

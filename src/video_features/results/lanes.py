@@ -31,6 +31,7 @@ from .vectors import (
     compute_principal_axes,
     cosine_similarity_matrix,
     get_measurement,
+    is_detection,
     is_flow,
     l2_normalize,
     sample_evenly,
@@ -63,12 +64,13 @@ class Lane:
         key: The array's key, such as `clip` or `rgb`, or the name of a quality measure.
         edges: (M + 1,) bin edges.
         colors: (M, 3) RGB, similar for similar embeddings, and black for NaN. None for a lane of curves.
-        curves: `{label: (M,)}` class probabilities, the mean flow magnitude, or a quality measure.
+        curves: `{label: (M,)}` class probabilities, the mean flow magnitude, a quality measure, or an array
+            with one number per step, which is NaN where nothing was measured.
         unit: The unit of the curves, such as `probability` or `pixels`.
         layers: For a lane of time ranges, such as shots or sentences: one (n, 2) array of starts and ends for each row
             of the lane. Ranges in one row do not overlap.
         is_exact: False if the bins of a curve cover several time steps. A bin then has the maximum of a class
-            probability, the mean of a quality measure, or the flow magnitude of its middle step.
+            probability or a number, the mean of a quality measure, or the flow magnitude of its middle step.
     """
 
     key: str
@@ -135,6 +137,8 @@ class LaneBuilder:
         else:
             palettes = {} if palettes is None else palettes
             lanes = [*self._iter_value_lanes(bounds, palettes), *self._iter_window_lanes(first, stop)]
+            if not lanes:  # there are only boxes or keypoints
+                lanes.append(self._build_window_lane(first, stop))
         if self._segments:
             lanes.append(self._build_segment_lane("segments", np.array(self._segments)))
         return lanes
@@ -178,12 +182,15 @@ class LaneBuilder:
         largest_mismatch = np.abs(starts[1:] - ends[:-1]).max()
         hop = np.median(np.diff(starts))
         if largest_mismatch > MAX_WINDOW_MISMATCH * hop:
-            layers = _split_into_layers(np.stack([starts, ends], axis=1)[first:stop])
-            yield Lane("windows", self._edges[[first, stop]], layers=layers)
+            yield self._build_window_lane(first, stop)
+
+    def _build_window_lane(self, first: int, stop: int) -> Lane:
+        layers = _split_into_layers(np.stack([self._starts, self._ends], axis=1)[first:stop])
+        return Lane("windows", self._edges[[first, stop]], layers=layers)
 
     def _iter_value_lanes(self, bounds: Indices, palettes: dict[str, Palette]) -> Iterator[Lane]:
         for key, values in self._features.values.items():
-            if not self._is_flow(values):
+            if not (self._is_flow(values) or _is_scalar(values) or is_detection(key, values.shape)):
                 if key not in palettes:
                     sample = l2_normalize(self._pool(key, sample_evenly(len(self._starts), PALETTE_SAMPLE_SIZE)))
                     palettes[key] = Palette(sample, compute_principal_axes(sample, 3))
@@ -194,13 +201,19 @@ class LaneBuilder:
             yield from self._iter_curve_lanes(key, bounds, MAX_LANE_CLASSES)
 
     def _iter_curve_lanes(self, key: str, bounds: Indices, max_classes: int | None) -> Iterator[Lane]:
-        """Yield the curves of one array, if it has any: flow magnitude, quality measures or class probabilities.
+        """Yield the curves of one array, if any: its numbers, flow magnitude, quality measures or probabilities.
 
         `bounds` are the edges of the bins, as time step indices. Each curve has one value per bin.
         """
         values = self._features.values[key]
         edges = self._edges[bounds]
         is_exact = bool(np.diff(bounds).max() == 1)  # every bin has a single time step
+        if _is_scalar(values) and key not in (SHOTS, SPEECH):
+            firsts = self._firsts[bounds]
+            numbers = to_vectors(self._features, key, self._order[firsts[0] : firsts[-1]])[:, 0]
+            highest = np.fmax.reduceat(numbers, firsts[:-1] - firsts[0])
+            unit = "" if len(self._starts) == len(self._order) else "highest at each time"
+            yield Lane(key, edges, curves={key: highest}, unit=unit, is_exact=is_exact)
         if self._is_flow(values):
             motion = _mean_flow_magnitude(values, self._order[self._firsts[_get_middle_steps(bounds)]])
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
@@ -232,6 +245,10 @@ class LaneBuilder:
     @cached_property
     def _classes(self) -> dict[str, _ClassProbabilities]:
         return {key: _ClassProbabilities(steps) for key, steps in (self._features.predictions or {}).items()}
+
+
+def _is_scalar(values: Floats) -> bool:
+    return math.prod(values.shape[1:]) == 1
 
 
 def _get_middle_steps(bounds: Indices) -> Indices:

@@ -89,6 +89,7 @@ def _draw_classes(figure: Figure, axes: Axes, lane: Lane) -> None:
 def _draw_curve(axes: Axes, lane: Lane) -> None:
     ((label, values),) = lane.curves.items()
     axes.stairs(values, lane.edges, baseline=None, linewidth=1.2, clip_on=False)
-    axes.set_ylabel(textwrap.fill(f"{label}, {lane.unit}", CURVE_LABEL_WIDTH), fontsize=8, color=LABEL_COLOR)
+    title = f"{label}, {lane.unit}" if lane.unit else label
+    axes.set_ylabel(textwrap.fill(title, CURVE_LABEL_WIDTH), fontsize=8, color=LABEL_COLOR)
     if values.min() >= 0:  # loudness is negative
         axes.set_ylim(bottom=0)

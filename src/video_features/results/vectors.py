@@ -17,6 +17,7 @@ Vectors = npt.NDArray[np.float32]
 SHOTS = "shots"
 SPEECH = "speech"
 SENTENCES = "sentences"
+BOX, KEYPOINTS = "box", "keypoints"
 SEGMENTING_FEATURES = {SHOTS: SHOTS, SENTENCES: SPEECH}  # {value of the setting `segments`: the feature it needs}
 NON_EMBEDDING_FEATURES = (SHOTS, SPEECH, QUALITY)  # each has one array of measurements, named after the feature
 
@@ -52,6 +53,11 @@ def is_flow(shape: Sequence[int], settings: Mapping[str, Any] | None = None) -> 
     """
     has_tokens = settings is not None and (settings.get("pool") == "tokens" or settings.get("layers"))
     return len(shape) == 4 and shape[1] == 2 and not has_tokens
+
+
+def is_detection(key: str, shape: Sequence[int]) -> bool:
+    """Return whether an array holds positions in pixels: `box` (N, 4) or `keypoints` (N, K, 2)."""
+    return (key == BOX and tuple(shape[1:]) == (4,)) or (key == KEYPOINTS and tuple(shape[2:]) == (2,))
 
 
 def get_measurement(key: str, shape: Sequence[int]) -> str | None:

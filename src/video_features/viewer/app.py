@@ -56,6 +56,13 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
     def lanes(request: Request, id: int) -> object:
         return api.lanes(id, _get_seconds(request, "start", 0.0), _get_seconds(request, "end", MAX_SECONDS))
 
+    def overview(request: Request, id: int) -> object:
+        return api.overview(id, int(request.query_params.get("table", 0)), request.query_params.get("column"))
+
+    def mistakes(request: Request, id: int) -> object:
+        params = request.query_params
+        return api.get_table(id).list_mistakes(api.contents, params.get("true_label"), params.get("label"))
+
     def duplicates(request: Request, id: int) -> object:
         return api.duplicates(id, refresh="anew" in request.query_params)
 
@@ -73,12 +80,12 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         return {"share": job.progress, "is_ready": job.is_ready, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
-        table = SegmentTable(parse_rows(api.contents, request.state.body))
+        table = SegmentTable(parse_rows(api, request.state.body))
         media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
         return Response(render_segments(table, format, table.columns), media_type=media_type)
 
     def clips(request: Request) -> Response:
-        archive, failed = cut_into_archive(parse_rows(api.contents, request.state.body))
+        archive, failed = cut_into_archive(parse_rows(api, request.state.body))
         blocks = iter(lambda: archive.read(DOWNLOAD_BLOCK_BYTES), b"")
         headers = {"X-Failed-Clips": str(failed)}
         return StreamingResponse(blocks, 200, headers, "application/zip", BackgroundTask(archive.close))
@@ -120,6 +127,8 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/", lambda request: FileResponse(STATIC / "index.html")),
         Mount("/static", StaticFiles(directory=STATIC)),
         _route("/api/run", lambda request: api.run(request.query_params.get("known", ""))),
+        _route("/api/tables", lambda request: api.tables()),
+        _route("/api/tables/{id:int}/mistakes", mistakes),
         _route("/api/silent", lambda request: api.silent_videos()),
         _route("/api/texts", lambda request: api.search.list_text_searchable()),
         _route("/api/said", lambda request: api.search.find_spoken(request.query_params["text"])),
@@ -130,7 +139,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/api/features/{id:int}/transcript", lambda request, id: api.transcript(id)),
         _route("/api/features/{id:int}/values", lambda request, id: api.values(id, _get_seconds(request))),
         _route("/api/features/{id:int}/detections", lambda request, id: api.detections(id, _get_seconds(request))),
-        _route("/api/features/{id:int}/overview", lambda request, id: api.overview(id)),
+        _route("/api/features/{id:int}/overview", overview),
         _route("/api/features/{id:int}/duplicates", duplicates),
         _route("/api/features/{id:int}/region", region),
         _route("/api/features/{id:int}/search", search, methods=["GET", "POST"]),

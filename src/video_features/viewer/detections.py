@@ -7,13 +7,23 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from ..analysis.search.folder_items import BOX, KEYPOINTS, FeatureItem
+from ..analysis.search.folder_items import FeatureItem
 from ..analysis.search.hit_boxes import measure_frame
+from ..results.vectors import BOX, KEYPOINTS
 
 # A response reaches this far from the playhead in each direction, by whichever limit comes first.
 NEAR_SECONDS, NEAR_STEPS = 10, 1000
 DEFAULT_FPS = 25
 FRACTION_DECIMALS = 4  # less than a pixel of an 8K frame
+
+
+def find_first_detection(item: FeatureItem) -> float | None:
+    """Return the time of the frame that an output's earliest box or keypoint belongs to, if it has any."""
+    features = item.features
+    for step in np.argsort(features.start_seconds):
+        if any(np.isfinite(features.values[key][step]).any() for key in item.detection_keys):
+            return item.get_frame_seconds(float(features.start_seconds[step]), float(features.end_seconds[step]))
+    return None
 
 
 class Detections:

@@ -6,6 +6,7 @@ import json
 import zipfile
 from collections.abc import Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
 from typing import IO
@@ -14,7 +15,7 @@ from .._utils.hints import render
 from ..cutting import cut
 from ..errors import MediaError, SettingsError
 from ..outputs.segments import SegmentRow
-from .folder_contents import FolderContents
+from .payloads import ViewerApi
 
 # Maps the JSON keys of a search hit to the column names that the `search` command writes.
 HIT_COLUMNS = {"query": "query", "rank": "rank", "score": "score", "best": "best_seconds"}
@@ -22,13 +23,17 @@ HIT_COLUMNS |= {name: name for name in ("probability", "sentence", "label", "ste
 FAILURES_FILE = "failed.txt"
 
 
-def parse_rows(contents: FolderContents, content: bytes) -> list[SegmentRow]:
+def parse_rows(api: ViewerApi, content: bytes) -> list[SegmentRow]:
     """Parse a JSON list of {video, start, end}. Videos are given by id, so a request cannot access arbitrary files."""
     rows = []
     for span in json.loads(content):
-        video = contents.get_video(span["video"])
+        video = api.contents.get_video(span["video"])
         columns = {column: span[key] for key, column in HIT_COLUMNS.items() if span.get(key, "") != ""}
-        rows.append(SegmentRow(video.key, span["start"], span["end"], columns, video.fps))
+        row = SegmentRow(video.key, span["start"], span["end"], columns, video.fps)
+        if "table" in span:  # a row of the user's table keeps its columns
+            listed = api.get_table(span["table"]).rows[span["row"]]
+            row = replace(row, columns=listed.columns, written_as=listed.written_as, is_named_by_id=False)
+        rows.append(row)
     return rows
 
 

@@ -213,6 +213,15 @@ class FolderWatcher:
         if time.monotonic() >= self._next_scan and self._scanning.acquire(blocking=False):
             threading.Thread(target=self._rescan, name="listing", daemon=True).start()
 
+    def wait_for_listing(self) -> FolderContents:
+        """Return a snapshot that has all outputs. Raises OutputError if the folder has become unreadable."""
+        if not self.contents.is_complete:
+            self.refresh()
+            with self._scanning:
+                if not self.contents.is_complete:
+                    raise OutputError(f"{self.contents.index.name}: cannot be listed; reload the page to retry")
+        return self.contents
+
     def _rescan(self) -> None:
         """Reload the folder, update the search indexes, and release the `_scanning` lock that the caller acquired."""
         started = time.monotonic()

@@ -7,12 +7,11 @@ import logging
 import secrets
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import lru_cache
-from os import PathLike, fspath
-from pathlib import PurePath
+from os import PathLike
+from os.path import commonprefix
 from typing import Any
 
 import numpy as np
@@ -21,20 +20,17 @@ import numpy.typing as npt
 from .._utils.hints import EXTRACT, render
 from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.search_index import IndexSnapshot
-from ..errors import MediaError, OutputError, SettingsError, VideoFeaturesError, escape_unprintable, pluralize
-from ..inputs.segment_tables import is_missing_cell, read_segment_table
-from ..media.timeline.segments import is_empty_range
+from ..errors import MediaError, OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..messages import Message
-from ..outputs.readers.index import OutputIndex
-from ..outputs.segments import SegmentRow
 from ..results.lanes import Lane, Palette
 from ..results.transcript import get_words, restore_spacing, split_sentences
 from ..results.vectors import SPEECH, is_flow
-from ..settings.column_map import ColumnMap, parse_column_map
+from ..settings.column_map import parse_column_map
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import display_location, is_remote
-from .detections import Detections
+from .detections import Detections, find_first_detection
 from .folder_contents import FolderContents, FolderWatcher
+from .label_tables import LabelTable
 from .overview import DuplicateSampler, class_totals, find_video_neighbors, map_points, spans_in_region
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
 from .thumbnails import get_video_seconds, video_has_audio
@@ -47,9 +43,7 @@ PLAYHEAD_STEPS = 50  # time steps on each side of the playhead whose exact value
 MAX_EAGERLY_INDEXED_STEPS = 50_000  # indexing a larger output for its colors would slow down the video's page
 CACHED_DETECTIONS = 16  # outputs; a video has one per model and extracted time range
 MAX_SIMILARITY_SIZE = 300  # side of the self-similarity matrix
-
-LABEL_COLUMNS = ("label", "text")  # a range is labeled with the first of these columns that its table has
-MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
+MIN_ROUNDED_PEAK = 0.01  # rounding would flatten a lower curve
 
 
 class ViewerApi:
@@ -61,9 +55,8 @@ class ViewerApi:
         if column_map and not segments:
             raise SettingsError(Message("{column_map} needs {segments}"))
         shared_map = parse_column_map(column_map).for_tables(len(segments))
-        self._tables = [SegmentLane(file, shared_map) for file in segments]
-        for table in self._tables:
-            table.check_videos(contents.index)
+        colors: dict[str, int] = {}
+        self._tables = [LabelTable(file, shared_map, contents, colors) for file in segments]
         self._watcher = FolderWatcher(contents)
         self._server_id = secrets.token_hex(4)  # lets an open tab detect a restart, which reassigns the ids
         self._loaded: list[FeatureItem] = []
@@ -89,12 +82,14 @@ class ViewerApi:
         # Take one feature per embedding space, with the requested feature first, and then visual models.
         searchable = sorted((group[0] for group in contents.spaces.values()), key=lambda item: not item.is_visual)
         searchable.sort(key=lambda item: not item.output.matches(contents.feature))
+        paths = zip(contents.videos.values(), _list_relative_paths(contents.videos.values()), strict=True)
         return {
             "version": version,
             "server": self._server_id,
             "is_whole": contents.is_complete,
             "folder": escape_unprintable(display_location(contents.root)),
-            "videos": [video_summary(video) for video in contents.videos.values()],
+            "videos": [{**video_summary(video), "path": path} for video, path in paths],
+            "tables": [table.title for table in self._tables],
             "searchable": list(_searchable_payload(searchable)),
             "has_speech": bool(contents.transcripts),
             "has_other_texts": any(item.output.feature != SPEECH for item in contents.transcripts),
@@ -104,13 +99,26 @@ class ViewerApi:
         """Return the ids of the videos known to have no audio. The first call opens every video."""
         return [video.id for video in self.contents.videos.values() if video_has_audio(video) is False]
 
-    def overview(self, feature_id: int) -> JsonObject:
-        """Return the indexing progress and, once there is an index, the overview."""
+    def get_table(self, number: int) -> LabelTable:
+        """Return a table with its rows matched to the videos. Waits until all videos are listed."""
+        if not 0 <= number < len(self._tables):
+            raise SettingsError(f"unknown table {number}; reload the page")
+        self._tables[number].match_videos(self._watcher.wait_for_listing())
+        return self._tables[number]
+
+    def tables(self, video_id: int | None = None) -> list[JsonObject]:
+        """Return the labels and confusions of each table, for all videos or for one."""
+        return [self.get_table(number).summarize(video_id) for number in range(len(self._tables))]
+
+    def overview(self, feature_id: int, table: int = 0, column: str | None = None) -> JsonObject:
+        """Return the indexing progress and, once there is an index, the overview. A `column` labels the points."""
         index = self._watcher.get_index(self.contents.get_features(feature_id).space)
         index.wait(INDEX_WAIT_SECONDS)
         response: JsonObject = {"indexed": index.progress}
         if snapshot := index.snapshot:
             response |= self._overview(snapshot)
+            if column is not None:
+                response["point_labels"] = self.get_table(table).label_points(response["points"], column)
         return response
 
     def duplicates(self, feature_id: int, *, refresh: bool) -> JsonObject:
@@ -143,9 +151,8 @@ class ViewerApi:
 
     def table_lanes(self, video_id: int) -> list[JsonObject]:
         """Return a timeline lane for each of the user's segment tables, in the same JSON format as a feature."""
-        contents = self.contents
-        video = contents.get_video(video_id)
-        return [_table_payload(table, contents, video) for table in self._tables]
+        video = self.contents.get_video(video_id)
+        return [self.get_table(number).build_lane(video) for number in range(len(self._tables))]
 
     def transcript(self, feature_id: int) -> JsonObject:
         """Return a transcript's sentences, each as a list of [start, end, word with its leading space].
@@ -213,78 +220,6 @@ class ViewerApi:
         raise OutputError(f"{item.title} has no optical flow")
 
 
-@dataclass(frozen=True)
-class LabeledRange:
-    """A row of a segment table, as it is drawn on the timeline. The field names are JSON keys.
-
-    Attributes:
-        details: The other columns, as text.
-        color: A color index. A label has the same index in all videos.
-        layer: The range's vertical position in the lane, where overlapping ranges are stacked.
-    """
-
-    start: float
-    end: float
-    label: str
-    details: str
-    color: int
-    layer: int
-
-
-class SegmentLane:
-    """A segment table as a lane of labeled time ranges. Raises SettingsError if the file cannot be read."""
-
-    def __init__(self, file: str | PathLike[str], column_map: ColumnMap) -> None:
-        table = read_segment_table(file, allow_names=True, column_map=column_map)
-        self.title = escape_unprintable(PurePath(display_location(fspath(file))).name)
-        candidates = () if column_map.excludes("label") else LABEL_COLUMNS
-        self._label_column = next((name for name in candidates if name in table.columns), "")
-        labels = dict.fromkeys(self._get_label(row) for row in table)
-        self._colors = {label: number for number, label in enumerate(labels)}
-        self._rows = defaultdict[str, list[SegmentRow]](list)
-        for row in table:
-            if not is_empty_range(row.start_seconds, row.end_seconds):
-                self._rows[row.path].append(row)
-        self._get_rows_by_video = lru_cache(maxsize=1)(self._match_rows)
-
-    def check_videos(self, index: OutputIndex) -> None:
-        """Warn about the table's videos that have no outputs. Raises SettingsError if a path matches several videos."""
-        unknown = [path for path, videos in index.match_paths(self._rows).items() if not videos]
-        if unknown:
-            count = pluralize(len(unknown), "video")
-            example = escape_unprintable(display_location(unknown[0]))
-            log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
-
-    def iter_ranges(self, contents: FolderContents, video: VideoItem, video_seconds: float) -> Iterator[LabeledRange]:
-        """Yield a video's labeled time ranges, sorted by start time.
-
-        Overlapping ranges are stacked in layers: each range goes into the first free layer, or else into the last
-        layer.
-        """
-        rows = self._get_rows_by_video(contents).get(video, [])
-        layer_ends: list[float] = [0.0] * MAX_LAYERS
-        for row in sorted(rows, key=lambda row: row.start_seconds or 0):
-            start = row.start_seconds or 0
-            end = video_seconds if row.end_seconds is None else row.end_seconds
-            layer = next((layer for layer, last in enumerate(layer_ends) if last <= start), MAX_LAYERS - 1)
-            layer_ends[layer] = end
-            label = self._get_label(row)
-            cells = {name: _format_cell(row, name) for name in row.columns if name != self._label_column}
-            details = ", ".join(f"{name} {text}" for name, text in cells.items() if text)
-            yield LabeledRange(start, end, label, details, self._colors[label], layer)
-
-    def _match_rows(self, contents: FolderContents) -> dict[VideoItem, list[SegmentRow]]:
-        by_video = defaultdict[VideoItem, list[SegmentRow]](list)
-        for path, match in contents.index.match_all(self._rows).items():
-            videos = {contents.get_video_for(video) for video in match.videos}
-            if len(videos) == 1:  # a running extraction can make a name ambiguous
-                by_video[videos.pop()] += self._rows[path]
-        return by_video
-
-    def _get_label(self, row: SegmentRow) -> str:
-        return _format_cell(row, self._label_column)
-
-
 def video_summary(video: VideoItem) -> JsonObject:
     """Return a video's item in the video list."""
     return {
@@ -313,12 +248,12 @@ def lanes_payload(
         return {**header, "lanes": [], "problem": render(error)}
 
 
-def _table_payload(table: SegmentLane, contents: FolderContents, video: VideoItem) -> JsonObject:
-    ranges = [vars(span) for span in table.iter_ranges(contents, video, get_video_seconds(video))]
-    header = {"id": None, "title": table.title, "is_searchable": False, "sees_pictures": False}
-    if not ranges:
-        return {**header, "lanes": [], "problem": "The table has no rows for this video."}
-    return {**header, "lanes": [{"ranges": ranges}]}
+def _list_relative_paths(videos: Iterable[VideoItem]) -> list[str]:
+    """Return each video's path below the folder that all of them share."""
+    paths = [display_location(video.key).replace("\\", "/") for video in videos]
+    common = commonprefix([path for path in paths if "/" in path])  # noqa: RUF071  # `commonpath` fails on URLs
+    folder = common[: common.rfind("/") + 1]
+    return [escape_unprintable(path.removeprefix(folder)) for path in paths]
 
 
 def _searchable_payload(features: Sequence[FeatureItem]) -> Iterator[JsonObject]:
@@ -348,9 +283,10 @@ def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
 
 def _feature_summary(item: FeatureItem) -> JsonObject:
     """Return a feature's item in the details of a video. Settings that are unset or off are omitted."""
-    num_steps = None
+    num_steps = first_detection = None
     with suppress(OutputError):  # `lanes_payload` reports this error
         num_steps = item.num_steps
+        first_detection = find_first_detection(item) if item.detection_keys else None
     recorded = item.metadata.provenance.settings if item.metadata else {}
     settings = {name: value for name, value in recorded.items() if value not in (None, False, "", [])}
     return {
@@ -361,6 +297,7 @@ def _feature_summary(item: FeatureItem) -> JsonObject:
         "is_transcript": item.output.feature == SPEECH,
         "is_searchable": item.is_searchable,
         "has_detections": bool(item.detection_keys and num_steps),
+        "first_detection": first_detection,
     }
 
 
@@ -369,11 +306,20 @@ def _lane_payload(lane: Lane) -> JsonObject:
         "key": lane.key,
         "edges": _to_list(lane.edges),
         "colours": None if lane.colors is None else _to_base64(lane.colors),  # RGB bytes for each bin
-        "curves": [{"label": label, "values": _to_list(curve)} for label, curve in lane.curves.items()],
+        "curves": [_curve_payload(label, curve) for label, curve in lane.curves.items()],
         "unit": lane.unit,
         "layers": None if lane.layers is None else [np.round(windows, 3).tolist() for windows in lane.layers],
         "is_exact": lane.is_exact,
     }
+
+
+def _curve_payload(label: str, curve: npt.NDArray[np.floating[Any]]) -> JsonObject:
+    """Return a curve. `gaps` lists the bins that have no value, if there are any."""
+    gaps = np.flatnonzero(~np.isfinite(curve)).tolist()
+    values = np.nan_to_num(curve, posinf=0, neginf=0)
+    is_tiny = np.abs(values).max() < MIN_ROUNDED_PEAK
+    payload = {"label": label, "values": values.tolist() if is_tiny else _to_list(values)}
+    return {**payload, "gaps": gaps} if gaps else payload
 
 
 def _playback_payload(video: VideoItem) -> dict[str, str]:
@@ -392,12 +338,3 @@ def _to_list(array: npt.NDArray[np.floating[Any]]) -> list[float]:
 
 def _to_base64(array: npt.NDArray[np.uint8]) -> str:
     return base64.b64encode(array.tobytes()).decode()
-
-
-def _format_cell(row: SegmentRow, column: str) -> str:
-    value = row.columns.get(column)
-    if is_missing_cell(column, value):
-        return ""
-    if column in LABEL_COLUMNS and column in row.written_as:
-        return row.written_as[column]
-    return str(round(value, 3) if isinstance(value, float) else value)

@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from .._utils.hints import render
 from ..analysis.search import queries
-from ..analysis.search.folder_items import BOX, FeatureItem
+from ..analysis.search.folder_items import FeatureItem
 from ..analysis.search.indexed_output import Seconds, get_step_times
 from ..analysis.search.query_model import QueryModel
 from ..analysis.search.query_parsing import INSTANT_SECONDS
@@ -23,7 +23,7 @@ from ..analysis.search.search_index import IndexEntry
 from ..analysis.search.spoken_words import compile_phrase, find_phrase_in_all
 from ..errors import OutputError, SettingsError, escape_unprintable
 from ..results import Features
-from ..results.vectors import Vectors, l2_normalize, to_vectors
+from ..results.vectors import BOX, Vectors, l2_normalize, to_vectors
 from .folder_contents import FolderWatcher
 
 MAX_DISTINCT_HITS = 24

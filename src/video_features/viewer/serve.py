@@ -41,7 +41,7 @@ def serve(
     """Serve the viewer until interrupted, and pass its URL to `announce`.
 
     Unless `host` is a loopback address, the URL includes an access token. The default port is the first free one from
-    8642. Each of the `segments` files is displayed as a lane on the timeline. `feature` is as for `search`.
+    8642. The `segments` files appear on the start page and on the timeline. `feature` is as for `search`.
 
     Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError if the folder has neither
     outputs nor a logged run.
@@ -77,9 +77,7 @@ def prepare_server(
     except ImportError as error:
         raise SettingsError(f"{missing_extra_message('view', 'view')} ({error})") from None
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
-    # List all outputs at once if there are segment tables, because their paths are checked against all videos.
-    limit = None if segments else INITIAL_OUTPUTS
-    api = ViewerApi(FolderContents(folder, limit=limit, feature=feature), segments, column_map)
+    api = ViewerApi(FolderContents(folder, limit=INITIAL_OUTPUTS, feature=feature), segments, column_map)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):

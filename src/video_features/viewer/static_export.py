@@ -92,6 +92,7 @@ def _collect_responses(api: ViewerApi, video: VideoItem, details: dict[str, Any]
     lanes = [lanes_payload(item, EXPORT_LANE_BINS) for item in video.features]
     responses: dict[str, Any] = {
         "api/run": {"folder": escape_unprintable(video.name), "videos": videos, "searchable": [], "is_whole": True},
+        "api/tables": api.tables(video.id),
         f"api/videos/{video.id}": details,
         f"api/videos/{video.id}/lanes": [*api.table_lanes(video.id), *lanes],
     }

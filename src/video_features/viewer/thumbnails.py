@@ -11,7 +11,7 @@ import numpy.typing as npt
 from PIL import Image
 
 from .._utils.logs import log_and_ignore
-from ..analysis.search.folder_items import BOX, FeatureItem, VideoItem
+from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.hit_boxes import SavedBox
 from ..errors import (
     MediaError,
@@ -27,6 +27,7 @@ from ..media.source import PLAYBACK_READ_OPTIONS
 from ..results.flow_image import flow_to_image
 from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
+from ..results.vectors import BOX
 from .transcoding import IMAGE_FOLDER_FPS
 
 log = logging.getLogger(__name__)

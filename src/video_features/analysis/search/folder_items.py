@@ -23,14 +23,12 @@ from ...results import Features
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title, name_model
 from ...results.time_ranges import starts_with_frame
-from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes
+from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes, is_detection
 from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import is_remote
 from ..classification.layer_keys import get_array_key, list_layers, select_array
 
 log = logging.getLogger(__name__)
-
-BOX, KEYPOINTS = "box", "keypoints"
 
 
 @dataclass(frozen=True)
@@ -129,11 +127,7 @@ class FeatureItem:
     def detection_keys(self) -> list[str]:
         """The keys of the arrays that are drawn: `box` (N, 4) and `keypoints` (N, K, 2), in pixels."""
         shapes = self.metadata.shapes if self.metadata else {}
-        is_drawn = {
-            BOX: tuple(shapes.get(BOX, ())[1:]) == (4,),
-            KEYPOINTS: tuple(shapes.get(KEYPOINTS, ())[2:]) == (2,),
-        }
-        return [key for key in is_drawn if is_drawn[key]]
+        return [key for key in sorted(shapes) if is_detection(key, shapes[key])]
 
     @cached_property
     def features(self) -> Features:

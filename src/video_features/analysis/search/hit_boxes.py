@@ -15,8 +15,9 @@ from ...media import iter_samples, open_source
 from ...media.source import ReadOptions
 from ...outputs.provenance import OutputMetadata
 from ...outputs.segments import SegmentRow
+from ...results.vectors import BOX
 from ...storage.paths.locations import display_location
-from .folder_items import BOX, FeatureItem
+from .folder_items import FeatureItem
 
 log = logging.getLogger(__name__)
 

@@ -18,7 +18,7 @@ from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, load_index
 from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs, save_segments
-from ...results.vectors import Vectors
+from ...results.vectors import BOX, Vectors
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
 from ...settings.validation import check_number
@@ -28,7 +28,7 @@ from ...storage.paths.locations import Location, display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .contact_sheet import check_contact_sheet_path, write_contact_sheet
-from .folder_items import BOX, FeatureItem, FolderItems, SpaceItems, get_index_key
+from .folder_items import FeatureItem, FolderItems, SpaceItems, get_index_key
 from .hit_boxes import BoxSteps, identify_hit, read_hit_boxes
 from .hit_table import Hit, HitTable
 from .indexed_output import CLASSES_CHUNK, ListedOutput

@@ -17,8 +17,8 @@ class Lane {
       this.element.append(legend(h("small", {}, description)), (this.canvas = canvas(description)));
     }
     for (const curve of this.curves) {
-      Object.assign(curve, { canvas: canvas(`${this.unit} of ${curve.label}`), value: h("b") });
-      this.element.append(legend(`${shortLabel(curve.label)} `, curve.value, this.isMeasure && h("small", {}, ` (${this.unit})`)), curve.canvas);
+      Object.assign(curve, { canvas: canvas(`${this.unit || "value"} of ${curve.label}`), value: h("b") });
+      this.element.append(legend(`${shortLabel(curve.label)} `, curve.value, this.isMeasure && this.unit !== "" && h("small", {}, ` (${this.unit})`)), curve.canvas);
     }
     if (this.unit === "probability") this.element.append(legend(colorLegend("0", "100%", this.is_exact ? "probability" : "probability, maximum per pixel")));
   }
@@ -27,17 +27,19 @@ class Lane {
   draw(width, x) {
     if (this.layers) this.drawWindows(hiDpiContext(this.canvas, width, this.layers.length * HEIGHTS.layer), x);
     if (this.colours) this.drawColors(hiDpiContext(this.canvas, width, HEIGHTS.colors), x);
-    for (const { canvas, values } of this.curves) {
+    for (const { canvas, values, gaps } of this.curves) {
       if (this.unit === "probability") this.drawHeat(hiDpiContext(canvas, width, HEIGHTS.heat), values, width, x);
-      else if (this.isMeasure) this.drawMeasure(hiDpiContext(canvas, width, HEIGHTS.measure), values, x);
+      else if (this.isMeasure) this.drawMeasure(hiDpiContext(canvas, width, HEIGHTS.measure), values, new Set(gaps), x);
       else drawSteps(hiDpiContext(canvas, width, HEIGHTS.motion), this.edges, values, x, HEIGHTS.motion, Math.max(0.01, ...values), " px");
     }
   }
 
   /** The axis includes 0, which is at the top for loudness. */
-  drawMeasure(context, values, x) {
+  drawMeasure(context, values, gaps, x) {
     const min = Math.min(0, ...values);
-    drawSteps(context, this.edges, values, x, HEIGHTS.measure, Math.max(min + 0.01, 0, ...values), "", min);
+    const max = Math.max(0, ...values);
+    const measured = values.map((value, bin) => (gaps.has(bin) ? null : value));
+    drawSteps(context, this.edges, measured, x, HEIGHTS.measure, max > min ? max : 0.01, "", min);
   }
 
   drawColors(context, x) {
@@ -76,9 +78,11 @@ class Lane {
     const known = [(this.is_exact || exported) && this, this.exact].find((lane) => lane && binAt(lane.edges, seconds) >= 0);
     if (!known && this.curves.length && !exported) this.fetchExactValues(seconds);
     for (const { label, value } of this.curves) {
-      const number = known?.curves.find((curve) => curve.label === label)?.values[binAt(known.edges, seconds)] ?? 0;
-      const [text, roughly] = this.unit === "probability" ? [percent(number), "up to "] : [this.isMeasure ? number.toFixed(number < 0 ? 1 : 3) : `${number.toFixed(1)} px`, "about "];
-      value.textContent = known ? (known.is_exact ? "" : roughly) + text : "";
+      const curve = known?.curves.find((other) => other.label === label);
+      const bin = known && binAt(known.edges, seconds);
+      const number = curve?.values[bin] ?? 0;
+      const [text, roughly] = this.unit === "probability" ? [percent(number), "up to "] : [this.isMeasure ? formatNumber(number, number <= -10 ? 1 : 3) : `${number.toFixed(1)} px`, "about "];
+      value.textContent = known && !curve?.gaps?.includes(bin) ? (known.is_exact ? "" : roughly) + text : "";
     }
   }
 
@@ -87,7 +91,7 @@ class Lane {
     if (this.isFetching || seconds === this.fetchedSeconds) return;
     [this.isFetching, this.fetchedSeconds] = [true, seconds];
     const lanes = await fetchJson(`api/features/${this.feature.id}/values?seconds=${seconds}`).catch(() => []);
-    [this.isFetching, this.exact] = [false, lanes.find((lane) => lane.key === this.key)];
+    [this.isFetching, this.exact] = [false, lanes.find((lane) => lane.key === this.key && lane.unit === this.unit)];
     this.showValues(this.seconds);
   }
 }

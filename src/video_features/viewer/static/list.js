@@ -34,21 +34,21 @@ class VideoList {
   overview = { neighbours: {}, labels: {} };
   order = ORDERS.Name;
 
-  /** `onchange` is called with the listed videos. */
-  constructor(onchange) {
-    this.onchange = onchange;
+  /** `onchange` is called with the listed videos. `tables` is the LabelPanel. */
+  constructor(tables, onchange) {
+    Object.assign(this, { tables, onchange });
     const oninput = () => this.fill();
-    this.text = h("input", { type: "search", placeholder: "Filter by name, folder or top class", "aria-label": "Filter by name, folder or top class", oninput });
+    this.text = h("input", { type: "search", placeholder: "Filter by name, folder or label", "aria-label": "Filter by name, folder or label", oninput });
     this.state = h("select", { "aria-label": "Status", oninput: () => this.update() }, Object.keys(STATES).map((name) => h("option", {}, name)));
     this.lengths = ["from", "to"].map((word) => h("input", { type: "number", min: 0, step: "any", placeholder: word, "aria-label": `Duration ${word}, in seconds`, oninput }));
     const orders = Object.entries(ORDERS).map(([name, order]) =>
       h("label", {}, h("input", { type: "radio", name: "order", checked: order === this.order, oninput: () => this.fill(order) }), name));
     this.heading = h("h2");
     this.about = h("p", { class: "faint" });
-    this.items = new LazyList(h("ul", { class: exported ? "videos filmstrips" : "videos" }), videoItem, ({ near, ...video }) => JSON.stringify(video));
+    this.items = new LazyList(h("ul", { class: exported ? "videos filmstrips" : "videos" }), (video) => videoItem(video, tables), ({ near, ...video }) => JSON.stringify(video));
     const entireVideos = () => this.listed.map((video) => ({ video: video.id, start: 0, end: video.seconds }));
     this.element = h("section", { class: "listing" },
-      h("div", { class: "heading" }, this.heading, !exported && h("button", { type: "button", onclick: () => download("txt", entireVideos()) }, "Export list")),
+      h("div", { class: "heading" }, this.heading, tables.clear, !exported && h("button", { type: "button", onclick: () => download("txt", entireVideos()) }, "Export list")),
       h("div", { class: "tools", hidden: Boolean(exported) }, this.text, this.state, h("span", { class: "tools" }, h("small", {}, "Duration (s)"), this.lengths), h("span", { class: "tools", role: "radiogroup", "aria-label": "Sort by" }, h("small", {}, "Sort by"), orders)),
       this.about, this.items.list, this.items.end);
   }
@@ -69,15 +69,16 @@ class VideoList {
     this.order = order;
     const { neighbours: neighbors, labels } = this.overview;
     const [shortest, longest] = this.lengths.map((input) => input.valueAsNumber);
-    const [text, hasState] = [this.text.value.toLowerCase(), STATES[this.state.value]];
+    const [text, hasState] = [foldText(this.text.value), STATES[this.state.value]];
     const hasFolders = run.videos.some((video) => video.folder !== run.videos[0].folder);
     const hasSameFeatures = run.videos.every((video) => String(video.titles) === String(run.videos[0].titles));
+    const hasText = (video) => foldText([video.path, `${video.folder}/${video.name}`, video.label, ...this.tables.getPairs(video).flat()].join("\n")).includes(text);
     this.listed = run.videos
       .map((video) => ({ ...video, titles: hasSameFeatures ? [] : video.titles, folder: hasFolders ? video.folder : "", near: neighbors[video.id], label: labels[video.id] ?? "", isSilent: this.silent?.has(video.id) }))
-      .filter((video) => `${video.folder}/${video.name} ${video.label}`.toLowerCase().includes(text) && hasState(video))
+      .filter((video) => hasState(video) && this.tables.isChosen(video) && (!text || hasText(video)))
       .filter((video) => !(video.seconds < shortest || video.seconds > longest) && (!order.needs || order.needs(video)))
       .sort((a, b) => order.by(b) - order.by(a));
-    this.items.show(this.listed.map((video) => ({ ...video, note: order.note?.(video) })));
+    this.items.show(this.listed.map((video) => ({ ...video, note: order.note?.(video), pairs: this.tables.getPairs(video) })));
     const isWaiting = this.silentRequest || (order.needs && !this.overview.points && run.searchable.length);
     this.items.end.textContent = this.listed.length ? "" : isWaiting ? "Checking the videos…" : "No videos match.";
     this.heading.textContent = this.listed.length === run.videos.length ? "Videos" : `${this.listed.length.toLocaleString("en")} of ${pluralize(run.videos.length, "video")}`;
@@ -86,12 +87,16 @@ class VideoList {
   }
 }
 
-function videoItem(video) {
-  const facts = [video.is_missing && "missing", video.folder && `${video.folder}/`, video.label && `mostly “${shortLabel(video.label)}”`, ...video.titles];
+const foldText = (text) => text.normalize().toLowerCase().replaceAll("\\", "/");
+
+function videoItem(video, tables) {
+  const folder = video.path?.slice(0, video.path.lastIndexOf("/") + 1);
+  const facts = [video.is_missing && "missing", folder, video.label && `mostly “${shortLabel(video.label)}”`, ...video.titles];
   return h("li", {}, h("a", { href: videoUrl(video.name) },
     exported ? thumbnail(video, fileUrl(`strips/${video.id}.jpg`)) : new Scrubber(video).element,
     h("span", {},
       h("span", { class: "name" }, video.name, h("small", {}, video.seconds ? formatTime(video.seconds, 0) : "")),
       video.note && h("span", { class: "note" }, video.note),
+      tables.createTags(video.pairs),
       h("span", { class: "tags" }, facts.filter(Boolean).map((fact) => h("span", {}, fact))), unfinished(video, "small"))));
 }

@@ -8,9 +8,9 @@ const ARROWS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], Arrow
 class EmbeddingMap {
   points = [];
 
-  /** `onselect` is called with [left, bottom, right, top] in PCA coordinates, or null. */
-  constructor(onselect) {
-    this.onselect = onselect;
+  /** `onselect` is called with [left, bottom, right, top] in PCA coordinates, or null. `tables` is the LabelPanel. */
+  constructor(tables, onselect) {
+    Object.assign(this, { tables, onselect, legend: h("div", { class: "map-legend" }) });
     const at = (event) => [event.offsetX, event.offsetY];
     this.canvas = h("canvas", {
       tabindex: 0, role: "application", "aria-label": "PCA plot of all embeddings. The arrow keys move the selection",
@@ -19,7 +19,7 @@ class EmbeddingMap {
     });
     this.tip = h("div", { class: "tip", hidden: true });
     this.caption = h("p", { class: "faint" }, "Indexing…");
-    this.element = h("section", {}, h("h2", {}, "Embeddings (PCA)"), h("div", { class: "map" }, this.canvas, this.tip), this.caption);
+    this.element = h("section", {}, h("h2", {}, "Embeddings (PCA)"), tables.coloring, h("div", { class: "map" }, this.canvas, this.tip), this.legend, this.caption);
   }
 
   /** Show a text in place of the dots. The empty plot keeps its place only if they are still to come. */
@@ -30,9 +30,11 @@ class EmbeddingMap {
     this.draw();
   }
 
-  show({ points, rows }, title) {
+  show({ points, rows, point_labels: labels }, title) {
     this.canvas.parentElement.hidden = false;
     this.points = points.map(([video, seconds, x, y, color]) => ({ video, seconds, place: [x, y], color }));
+    labels?.forEach((label, index) => Object.assign(this.points[index], { label, color: this.tables.getColor(label) }));
+    this.legend.replaceChildren(labels ? chipList("Legend", [...new Set(labels)].sort(compareLabels), (label) => this.tables.createLabel(label)) : "");
     this.ranges = [0, 1].map((axis) => {
       const values = this.points.map((point) => point.place[axis]);
       const [low, high] = [Math.min(...values), Math.max(...values)];
@@ -88,7 +90,7 @@ class EmbeddingMap {
     this.hovered = point;
     this.tip.hidden = !point;
     if (!point) return;
-    this.tip.replaceChildren(frameThumbnail(point.video, point.seconds), `${videoById.get(point.video).name} ${formatTime(point.seconds)}`);
+    this.tip.replaceChildren(frameThumbnail(point.video, point.seconds), `${videoById.get(point.video).name} ${formatTime(point.seconds)}`, point.label ? h("p", {}, point.label) : "");
     const [x, y] = point.pixel.map((value, axis) => (value < this.size[axis] / 2 ? `${value + HOVER_RADIUS}px` : `calc(${value - HOVER_RADIUS}px - 100%)`));
     this.tip.style.translate = `${x} ${y}`;
   }

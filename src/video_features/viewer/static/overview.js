@@ -10,8 +10,9 @@ class OverviewPage {
   summary = h("p", { class: "faint" });
   duplicates = h("a", { href: "#/duplicates" }, "Duplicates");
   region = h("section", { class: "region", "aria-label": "Segments selected in the PCA plot", hidden: true });
-  map = new EmbeddingMap((corners) => this.select(corners).catch(showError));
-  list = new VideoList((videos) => this.map.highlight(videos));
+  tables = new LabelPanel(() => this.list.fill(), () => this.update().catch(showError));
+  map = new EmbeddingMap(this.tables, (corners) => this.select(corners).catch(showError));
+  list = new VideoList(this.tables, (videos) => this.map.highlight(videos));
   classes = new LazyList(h("tbody"), classRow, (total) => `${total.label} ${total.seconds} ${total.share}`);
   table = h("div", { class: "scrolled" },
     h("table", {}, h("thead", {}, h("tr", {}, ["Class", "Duration", "Videos", "Top frame"].map((name) => h("th", {}, name)))), this.classes.list), this.classes.end);
@@ -24,7 +25,7 @@ class OverviewPage {
     narrowScreen.addEventListener("change", () => (this.panels.open = !narrowScreen.matches));
     this.element.replaceChildren(
       h("div", { class: "title" }, h("h1", {}, run.folder), this.summary, this.duplicates),
-      h("div", { class: "columns" }, this.panels, h("div", { class: "samples" }, this.region, this.list.element)));
+      h("div", { class: "columns" }, this.panels, h("div", { class: "samples" }, this.tables.element, this.region, this.list.element)));
     this.update().catch(showError);
   }
 
@@ -34,9 +35,10 @@ class OverviewPage {
     this.duplicates.hidden = !run.searchable.length;
     this.list.update();
     this.panels.hidden = !run.searchable.length;
+    await this.tables.load().catch(showError); // before indexing for the map keeps the server busy
     while (run.is_whole && run.searchable.length && page === this) {
       const feature = byId("space").value;
-      const found = await fetchJson(`api/features/${feature}/overview`); // long poll
+      const found = await fetchJson(`api/features/${feature}/overview${this.tables.coloring.value}`); // long poll
       if (request !== this.request) return;
       if (found.points) return this.show(feature, found);
       this.map.showStatus(found.indexed < 1 ? `Indexing: ${percent(found.indexed)}` : "No features could be read. Open a video to see why.", found.indexed < 1);

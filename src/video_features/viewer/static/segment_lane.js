@@ -2,9 +2,11 @@
 
 const BAR_HEIGHT = 22; // pixels
 const MIN_LABELED_WIDTH = 24; // pixels
-const GOLDEN_ANGLE = 137.5; // degrees of hue; keeps any number of consecutive colors apart
+const GOLDEN_ANGLE = 137.508; // degrees of hue; keeps any number of consecutive colors apart
 
-/** The lane of a segment table: labeled bars, and the rows at the playhead. See segment_lanes.py. */
+const labelColor = (index) => `hsl(${200 + GOLDEN_ANGLE * index} 65% 68%)`;
+
+/** The lane of a segment table: labeled bars, and the rows at the playhead. See label_tables.py. */
 class SegmentLane {
   constructor(feature, { ranges }) {
     this.ranges = ranges;
@@ -23,7 +25,7 @@ class SegmentLane {
       if (right <= left) continue;
       const bar = new Path2D();
       bar.rect(left, top, Math.max(1, right - left - 1), BAR_HEIGHT - 2);
-      context.fillStyle = `hsl(${200 + GOLDEN_ANGLE * color} 60% 75%)`;
+      context.fillStyle = labelColor(color);
       context.fill(bar);
       if (right - left < MIN_LABELED_WIDTH) continue;
       context.save();

@@ -1,0 +1,222 @@
+"""The tables of `--segments`: their lanes, label counts and mistakes. The scripts in static/ read their JSON keys."""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import re
+import threading
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from itertools import groupby
+from pathlib import Path, PurePath
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from .._utils.hints import render
+from ..analysis.search.folder_items import VideoItem
+from ..errors import SettingsError, escape_unprintable, pluralize
+from ..inputs.segment_tables import is_missing_cell, read_segment_table
+from ..inputs.tables.precut import may_be_precut
+from ..media.timeline.segments import is_empty_range
+from ..outputs.segments import SegmentRow
+from ..settings.column_map import ColumnMap
+from ..storage.paths.locations import display_location
+from .folder_contents import FolderContents
+from .search_api import JsonObject
+from .thumbnails import get_video_seconds
+
+log = logging.getLogger(__name__)
+
+LABEL_COLUMNS = ("label", "text")  # a range is labeled with the first of these columns that its table has
+MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
+MAX_EAGER_BYTES = 100_000  # about 2,000 rows; reading more would delay the first page
+WHOLE_FLOAT = re.compile(r"(-?\d+)\.0+")
+
+
+class LabelPair(NamedTuple):
+    """The labels of a row, as the table spells them. A blank or absent label is ""."""
+
+    true_label: str
+    label: str
+
+    @property
+    def is_mistake(self) -> bool:
+        return bool(self.true_label and self.label) and self.true_label != self.label
+
+
+class LabelTable:
+    """A segment table in the viewer. Raises SettingsError if it cannot be read, or if a path matches several videos.
+
+    A large folder is served before all of it is listed. Matching the paths, and reading a large table, are then left to
+    `match_videos`, whose errors are shown in the viewer.
+
+    Args:
+        colors: The color index of each label, which all tables share and extend.
+    """
+
+    def __init__(
+        self, file: str | os.PathLike[str], column_map: ColumnMap, contents: FolderContents, colors: dict[str, int]
+    ) -> None:
+        self.title = escape_unprintable(PurePath(display_location(os.fspath(file))).name)
+        self._file, self._column_map, self._colors = file, column_map, colors
+        self._lock = threading.Lock()
+        self._matched_videos: list[tuple[int, str, int]] = []
+        self._by_video: dict[int, list[int]] = {}  # row numbers, by video id
+        self._problem = ""
+        self._is_checked = False
+        # Detecting precut clips opens every video. In a large folder, the saved durations show later if it is needed.
+        self._defers_precut = not contents.is_complete and os.path.isfile(file)  # noqa: PTH113  # or a URL or a pipe
+        self.rows: dict[int, SegmentRow] = {}
+        if not self._defers_precut or Path(file).stat().st_size <= MAX_EAGER_BYTES:
+            self._read()
+        if contents.is_complete:
+            self._match_rows(contents)
+
+    def _read(self) -> None:
+        precut = False if self._defers_precut else None
+        table = read_segment_table(self._file, allow_names=True, precut=precut, column_map=self._column_map)
+        self.rows = dict(enumerate(row for row in table if not is_empty_range(row.start_seconds, row.end_seconds)))
+        names = {name.casefold(): name for name in sorted(table.columns)}  # a lowercase name comes last, and wins
+        candidates = () if self._column_map.excludes("label") else LABEL_COLUMNS
+        label_column = next((names[name] for name in candidates if name in names), "")
+        self._columns = LabelPair(names.get("true_label", ""), label_column)
+        cells = [[self._format_cell(row, column) for column in self._columns] for row in self.rows.values()]
+        spellings = {label: label for pair in cells for label in reversed(pair)}
+        for label in spellings:
+            whole = WHOLE_FLOAT.fullmatch(label)
+            if whole and whole[1] in spellings:  # pandas writes the class 1 as 1.0 in a column with blanks
+                spellings[label] = whole[1]
+            if label:
+                self._colors.setdefault(spellings[label], len(self._colors))
+        self._pairs = [LabelPair(spellings[truth], spellings[label]) for truth, label in cells]
+
+    def match_videos(self, contents: FolderContents) -> None:
+        """Assign the rows to the videos of a complete snapshot, unless the videos are the same as before."""
+        videos = [(video.id, video.key, len(video.features)) for video in contents.videos.values()]
+        with self._lock:
+            if videos == self._matched_videos or self._problem:
+                return
+            try:
+                if self._defers_precut and not self.rows:
+                    self._read()
+                self._match_rows(contents)
+                if self._defers_precut and self._may_have_precut_clips(contents):
+                    self._defers_precut = False
+                    self._read()
+                    self._match_rows(contents)
+            except SettingsError as error:
+                self._problem = render(error)
+                log.warning("%s: %s", self.title, self._problem)
+            self._matched_videos = videos
+
+    def _match_rows(self, contents: FolderContents) -> None:
+        """Fill `_by_video`. Only the first call warns about unknown paths, and raises for an ambiguous path."""
+        paths = dict.fromkeys(row.path for row in self.rows.values())
+        if self._is_checked:
+            matches = {path: match.videos for path, match in contents.index.match_all(paths).items()}
+        else:
+            matches = contents.index.match_paths(paths)
+            self._is_checked = True
+            unknown = [path for path, videos in matches.items() if not videos]
+            if unknown:
+                count = pluralize(len(unknown), "video")
+                example = escape_unprintable(display_location(unknown[0]))
+                log.warning("%s: not showing %s without saved features, such as %s", self.title, count, example)
+        ids = {path: {contents.get_video_for(video).id for video in videos} for path, videos in matches.items()}
+        by_video = defaultdict[int, list[int]](list)
+        for number, row in self.rows.items():
+            if len(ids[row.path]) == 1:  # a running extraction can make a name ambiguous
+                (video_id,) = ids[row.path]
+                by_video[video_id].append(number)
+        self._by_video = by_video
+
+    def _may_have_precut_clips(self, contents: FolderContents) -> bool:
+        firsts = ((self.rows[rows[0]], contents.videos[id]) for id, rows in self._by_video.items())
+        return any(may_be_precut(row.to_video().segment, video.seconds) for row, video in firsts if row.start_seconds)
+
+    def summarize(self, video_id: int | None = None) -> JsonObject:
+        """Return the number of rows per label and per confusion, most frequent first, and each video's labels."""
+        pairs = {
+            id: [self._pairs[row] for row in rows] for id, rows in self._by_video.items() if video_id in (None, id)
+        }
+        totals = Counter(pair for video_pairs in pairs.values() for pair in video_pairs)
+        columns = defaultdict[str, list[JsonObject]](list)
+        for position, column in enumerate(LabelPair._fields):
+            for label, count in Counter(pair[position] for pair in totals.elements() if pair[position]).most_common():
+                columns[column].append({"label": label, "count": count, "color": self._colors[label]})
+        num_hidden = len(self.rows) - totals.total() if video_id is None else 0
+        hidden = f"Not counted: {pluralize(num_hidden, 'row')} of videos without saved features." if num_hidden else ""
+        return {
+            "title": self.title,
+            "rows": totals.total(),
+            "problem": self._problem or hidden,
+            "columns": columns,
+            "confusions": [
+                {**pair._asdict(), "count": count} for pair, count in totals.most_common() if pair.is_mistake
+            ],
+            "videos": {id: list(dict.fromkeys(video_pairs)) for id, video_pairs in pairs.items()},
+        }
+
+    def list_mistakes(self, contents: FolderContents, true_label: str | None, label: str | None) -> list[JsonObject]:
+        """Return the wrongly labeled rows in the form of search hits. None matches any label."""
+        spans = []
+        for video in contents.videos.values():
+            for row in self._by_video.get(video.id, []):
+                pair = self._pairs[row]
+                if pair.is_mistake and true_label in (None, pair.true_label) and label in (None, pair.label):
+                    start, end = self._get_range(row, get_video_seconds(video))
+                    middle = round((start + video.limit_end(start, end)) / 2, 3)
+                    sentence = ", ".join([" → ".join(pair), *self._list_details(row, self._columns)])
+                    span = {"video": video.id, "name": escape_unprintable(video.name), "row": row, "alike": []}
+                    spans.append({**span, "start": start, "end": end, "best": middle, "sentence": sentence})
+        return spans
+
+    def label_points(self, points: Sequence[Sequence[Any]], column: str) -> list[str]:
+        """Return the label at each (video id, seconds, …), or "". Of overlapping rows, the tightest one counts."""
+        position = LabelPair._fields.index(column)
+        labels = []
+        for video_id, video_points in groupby(points, lambda point: point[0]):
+            rows = [row for row in self._by_video.get(video_id, []) if self._pairs[row][position]]
+            starts, ends = np.reshape([self._get_range(row, math.inf) for row in rows], (-1, 2)).round(3).T
+            for _, seconds, *_ in video_points:
+                covering = np.flatnonzero((starts <= seconds) & (seconds < ends))
+                reach = np.maximum(seconds - starts[covering], ends[covering] - seconds)
+                labels.append(self._pairs[rows[covering[reach.argmin()]]][position] if len(covering) else "")
+        return labels
+
+    def build_lane(self, video: VideoItem) -> JsonObject:
+        """Return a video's rows as a feature with one lane. Each row goes into the first free layer, or the last."""
+        header = {"id": None, "title": self.title, "is_searchable": False, "sees_pictures": False}
+        video_seconds = get_video_seconds(video)
+        layer_ends: list[float] = [0.0] * MAX_LAYERS
+        ranges = []
+        for row in sorted(self._by_video.get(video.id, []), key=lambda row: self.rows[row].start_seconds or 0):
+            start, end = self._get_range(row, video_seconds)
+            layer = next((layer for layer, last in enumerate(layer_ends) if last <= start), MAX_LAYERS - 1)
+            layer_ends[layer] = end
+            label = self._pairs[row].label
+            bar = {"start": start, "end": end, "label": label, "color": self._colors.get(label, len(self._colors))}
+            ranges.append({**bar, "layer": layer, "details": ", ".join(self._list_details(row, [self._columns.label]))})
+        if not ranges:
+            return {**header, "lanes": [], "problem": self._problem or "The table has no rows for this video."}
+        return {**header, "lanes": [{"ranges": ranges}]}
+
+    def _get_range(self, number: int, video_seconds: float) -> tuple[float, float]:
+        row = self.rows[number]
+        return row.start_seconds or 0, video_seconds if row.end_seconds is None else row.end_seconds
+
+    def _list_details(self, number: int, omitted: Sequence[str]) -> list[str]:
+        row = self.rows[number]
+        cells = {name: self._format_cell(row, name) for name in row.columns if name not in omitted}
+        return [f"{name} {text}" for name, text in cells.items() if text]
+
+    def _format_cell(self, row: SegmentRow, column: str) -> str:
+        value = row.columns.get(column)
+        if is_missing_cell(column, value):
+            return ""
+        if column in self._columns or column in LABEL_COLUMNS:
+            return row.written_as.get(column, str(value))
+        return str(round(value, 3) if isinstance(value, float) else value)
