@@ -68,6 +68,9 @@ def classify() -> None:
     run("head -5 labels.csv")
     run("video-features extract resnet18.a1_in1k *.mp4 --fps 4 -o features --quiet")
     run("video-features classify features --labels labels.csv -o predicted.csv --figure confusion.png")
+    run("video-features classify features --labels labels.csv --predict evaluated -o evaluated.csv")
+    with serving(Path("features"), segments=["evaluated.csv"]) as address:
+        save_screenshot("mistakes.png", address, height=720)
     run("video-features extract clip *.mp4 --fps 4 -o features --quiet")
     run("video-features classify features --labels labels.csv")
     shutil.copy("confusion.png", IMAGES)

@@ -56,7 +56,9 @@ def save_screenshot(
         )
         page = browser.new_page(viewport={"width": WIDTH, "height": height}, device_scale_factor=1.5)
         page.goto(address)
-        page.locator(".lane canvas, .classes td, .duplicates video").first.wait_for()
+        page.locator(".lane canvas, .classes td, .duplicates video, .confusions").first.wait_for()
+        if page.get_by_label("Color by").is_visible():
+            page.get_by_label("Color by").select_option(index=1)
         page.wait_for_timeout(12_000)  # for the thumbnails
         page.locator("video").evaluate_all(
             "(all, at) => all.map(video => { video.pause(); video.currentTime = at })", seconds
