@@ -1,4 +1,4 @@
-"""Reports when this process is converting a model to OpenVINO.
+"""Reports when this process is converting a model to OpenVINO, or advances within a very long forward pass.
 
 A conversion is not part of any video. Whoever supervises a worker therefore pauses its time limits meanwhile, and
 restarts it without OpenVINO if it dies or hangs.
@@ -27,14 +27,19 @@ class ConversionEnded:
     seconds: float
 
 
+@dataclass(frozen=True)
+class PassAdvanced:
+    """A forward pass that may outlast the stall limit has finished a step, so it does not hang."""
+
+
 ConversionEvent = ConversionStarted | ConversionEnded
 
-_listener: Callable[[ConversionEvent], object] | None = None
+_listener: Callable[[ConversionEvent | PassAdvanced], object] | None = None
 _is_converting = False
 _is_openvino_disabled = False
 
 
-def set_conversion_listener(listener: Callable[[ConversionEvent], object]) -> None:
+def set_conversion_listener(listener: Callable[[ConversionEvent | PassAdvanced], object]) -> None:
     global _listener
     _listener = listener
 
@@ -55,6 +60,11 @@ def _report(event: ConversionEvent) -> None:
     _is_converting = isinstance(event, ConversionStarted)
     if _listener is not None:
         _listener(event)
+
+
+def report_pass_advanced() -> None:
+    if _listener is not None:
+        _listener(PassAdvanced())
 
 
 def is_converting() -> bool:

@@ -346,6 +346,12 @@ def _train(
             warnings.append("the best feature is chosen on the held-out videos, so its accuracy is somewhat too high")
     else:
         group_folds = assign_folds(list(usable.values()), folds)
+        num_folds = len(set(group_folds.values()))
+        if num_folds < len(group_folds) == folds:  # the user probably expects one group per fold
+            warnings.append(
+                f"balancing the classes has put the {folds} groups into {num_folds} folds, "
+                "so the accuracy is not that of holding out one group at a time"
+            )
         attempts = [cross_validate(samples, method, group_folds, progress) for samples in usable.values()]
         results = [result for result in attempts if result is not None]
     evaluations = list(map(summarize, results))

@@ -208,6 +208,10 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
                 self._count_zeroed_frames(data)
         return super().decode(packet)
 
+    def close(self) -> None:
+        super().close()
+        self._last_decoded_packet = None
+
     def _count_zeroed_frames(self, data: bytes) -> None:
         """Count the zeros before an MP3 frame as a loss. The decoder skips them without an error."""
         frame = data.lstrip(b"\0")

@@ -20,6 +20,7 @@ from torch.nn.functional import avg_pool2d, conv2d, grid_sample, interpolate, pa
 from torchvision.models.optical_flow import raft_large, raft_small
 
 from ...runtimes.base import Array
+from ...runtimes.conversion_status import report_pass_advanced
 from ...runtimes.pytorch import copy_to_host
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
@@ -203,6 +204,7 @@ class TiledCorrelation:
     def look_up(self, target: Tensor) -> Tensor:
         """Return the correlations (B, levels · points, h, w) in a window around each pixel's target (B, 2, h, w)."""
         batch, _, height, width = target.shape
+        report_pass_advanced()  # on a CPU, one pair of 4K frames takes minutes
         num_points = len(self._window) // 2
         host_target = np.nan_to_num(copy_to_host(target.contiguous()))  # the only wait for the device
         centers = target.permute(0, 2, 3, 1).repeat(1, 1, 1, num_points)

@@ -10,6 +10,7 @@ exchange these messages, over a `Channel` or a queue:
                            VideoRead,                                the next task may follow `VideoRead`
                            ComputeProgress ..., TaskDone
                            ConversionStarted, ConversionEnded        processes only, at any time after `LoadModels`
+                           PassAdvanced                              likewise
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...results import Outcome
-from ...runtimes.conversion_status import ConversionEvent, set_conversion_listener
+from ...runtimes.conversion_status import ConversionEvent, PassAdvanced, set_conversion_listener
 from ...runtimes.devices import Device, available_devices, choose_device, describe_device, is_out_of_memory
 from ...runtimes.gpu_allocator import configure_allocator
 from ...runtimes.timing import pop_timings
@@ -151,6 +152,7 @@ WorkerMessage = (
     ProbeDone
     | ModelsLoaded
     | ConversionEvent
+    | PassAdvanced
     | ReadProgress
     | ReadWaiting
     | VideoRead
