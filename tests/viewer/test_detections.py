@@ -17,7 +17,9 @@ from support.chromium import browser, needs_chromium, open_page, playwright, wai
 from support.media.media_files import write_video
 from support.outputs.painted_boxes import KINDS, MARKUP, extract_painted, find_edges, find_red
 from support.outputs.viewer_run import address, fetch, fetch_when_indexed, run, serving, text_encoder
+from video_features import Features
 from video_features.models.base import VideoModel
+from video_features.results.lanes import LaneBuilder
 from video_features.viewer.static_export import export_viewer
 
 __all__ = ["address", "browser", "open_page", "run", "text_encoder"]
@@ -200,3 +202,11 @@ def test_find_similar_starts_from_a_clicked_box(open_page: Any, tmp_path: Path) 
         playwright.expect(page.locator(".detections .chosen text")).to_have_text("moved")
         playwright.expect(page.locator(".hit-lane .legend")).to_have_text("cosine similarity 0.60")
         page.close()
+
+
+def test_curve_has_no_value_between_detections() -> None:
+    starts = np.array([1.0, 2.0, 9.0])
+    features = Features({"score": np.array([0.25, 0.5, 0.75], np.float32)}, starts, starts + 1, fps=1)
+    lane = LaneBuilder(features).build(100)[0]
+    assert lane.edges.tolist() == [1, 2, 3, 9, 10]
+    np.testing.assert_array_equal(lane.curves["score"], [0.25, 0.5, np.nan, 0.75])

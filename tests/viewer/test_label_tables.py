@@ -140,3 +140,18 @@ def test_export_has_only_the_labels_of_its_video(open_page: Any, run: Path, eval
     file = export_viewer(run, tmp_path / "page", "a.mp4", segments=[evaluated])
     playwright.expect(open_page(file.as_uri()).locator(".card-labels > span")).to_have_text([f"{MARKUP} → run", "run"])
     assert "swim" not in file.with_name("saved.js").read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize(
+    ("cells", "expected"),
+    [
+        ({"label": "None", "true_label": "Mild"}, [("Mild", "None", 1)]),
+        ({"label": ["b", "a"], "true_label": ["a", "b"]}, []),
+        ({"text": "a dog", "true_label": "dog"}, []),
+    ],
+)
+def test_what_counts_as_a_mistake(cells: Any, expected: Any, run: Path, tmp_path: Path) -> None:
+    (tmp_path / "t.jsonl").write_text(json.dumps({"path": "a.mp4", **cells}))
+    with serving(run, segments=[tmp_path / "t.jsonl"]) as url:
+        (table,) = fetch(url, "api/tables")[1]
+    assert table["rows"] == 1 and [tuple(item.values()) for item in table["confusions"]] == expected

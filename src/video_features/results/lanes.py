@@ -23,6 +23,8 @@ from .predictions import Prediction
 from .quality_measures import MEASURE_UNITS, QUALITY, split_measures
 from .transcript import split_sentences
 from .vectors import (
+    BOX,
+    KEYPOINTS,
     SHOTS,
     SPEECH,
     FeaturesLike,
@@ -31,7 +33,6 @@ from .vectors import (
     compute_principal_axes,
     cosine_similarity_matrix,
     get_measurement,
-    is_detection,
     is_flow,
     l2_normalize,
     sample_evenly,
@@ -190,7 +191,7 @@ class LaneBuilder:
 
     def _iter_value_lanes(self, bounds: Indices, palettes: dict[str, Palette]) -> Iterator[Lane]:
         for key, values in self._features.values.items():
-            if not (self._is_flow(values) or _is_scalar(values) or is_detection(key, values.shape)):
+            if not (self._is_flow(values) or _is_scalar(values) or key in (BOX, KEYPOINTS)):
                 if key not in palettes:
                     sample = l2_normalize(self._pool(key, sample_evenly(len(self._starts), PALETTE_SAMPLE_SIZE)))
                     palettes[key] = Palette(sample, compute_principal_axes(sample, 3))
@@ -213,7 +214,8 @@ class LaneBuilder:
             numbers = to_vectors(self._features, key, self._order[firsts[0] : firsts[-1]])[:, 0]
             highest = np.fmax.reduceat(numbers, firsts[:-1] - firsts[0])
             unit = "" if len(self._starts) == len(self._order) else "highest at each time"
-            yield Lane(key, edges, curves={key: highest}, unit=unit, is_exact=is_exact)
+            curve_edges, highest = self._insert_gaps(bounds, highest)
+            yield Lane(key, curve_edges, curves={key: highest}, unit=unit, is_exact=is_exact)
         if self._is_flow(values):
             motion = _mean_flow_magnitude(values, self._order[self._firsts[_get_middle_steps(bounds)]])
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
@@ -227,6 +229,16 @@ class LaneBuilder:
         elif key in self._classes:
             peaks = self._classes[key].get_peaks(bounds, max_classes)
             yield Lane(key, edges, curves=peaks, unit="probability", is_exact=is_exact)
+
+    def _insert_gaps(self, bounds: Indices, curve: Floats) -> tuple[Seconds, Floats]:
+        """Return a curve's edges and values, with NaN where time steps are missing, as between a model's detections."""
+        edges, inner = self._edges[bounds], bounds[1:-1]
+        if not len(inner):
+            return edges, curve
+        usual_hop = np.quantile(np.diff(self._starts), 0.5, method="lower")
+        before = np.flatnonzero(self._starts[inner] - self._ends[inner - 1] > usual_hop)  # the bins that a gap follows
+        edges[before + 1] = self._starts[inner[before]]
+        return np.insert(edges, before + 1, self._ends[inner[before] - 1]), np.insert(curve, before + 1, np.nan)
 
     def _pool(self, key: str, steps: Indices) -> Vectors:
         """Return (n, D) vectors with the mean direction of each step's embeddings, or NaN if none was measured."""

@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from pathlib import Path
 
+from .._utils.log_once import log_once
 from .._utils.logs import log_and_ignore
 from ..errors import escape_unprintable
 from ..model_info.model_catalog import WELL_KNOWN, find_short_name
@@ -53,6 +54,8 @@ def _list_features_in_file(selector: str) -> list[str]:
     names: dict[str, str] = {}
     with log_and_ignore((OSError, RuntimeError, SyntaxError, ValueError), log, "Cannot parse %s", selector):
         names = _parse_model_names(Path(match["path"]).expanduser().read_bytes())
+    if not any(names.values()):
+        log_once(f"{selector}: no model's name can be read from this file without running it; pass the feature's name")
     return [name for class_name, name in names.items() if match["class_name"] in (None, class_name, name)]
 
 

@@ -20,10 +20,14 @@ FRACTION_DECIMALS = 4  # less than a pixel of an 8K frame
 def find_first_detection(item: FeatureItem) -> float | None:
     """Return the time of the frame that an output's earliest box or keypoint belongs to, if it has any."""
     features = item.features
-    for step in np.argsort(features.start_seconds):
-        if any(np.isfinite(features.values[key][step]).any() for key in item.detection_keys):
-            return item.get_frame_seconds(float(features.start_seconds[step]), float(features.end_seconds[step]))
-    return None
+    is_detected = np.zeros(len(features), bool)
+    for key in item.detection_keys:
+        values = features.values[key]
+        is_detected |= np.isfinite(values).any(axis=tuple(range(1, values.ndim)))
+    if not is_detected.any():
+        return None
+    step = np.where(is_detected, features.start_seconds, np.inf).argmin()
+    return item.get_frame_seconds(float(features.start_seconds[step]), float(features.end_seconds[step]))
 
 
 class Detections:

@@ -82,7 +82,8 @@ class LabelTable:
         names = {name.casefold(): name for name in sorted(table.columns)}  # a lowercase name comes last, and wins
         candidates = () if self._column_map.excludes("label") else LABEL_COLUMNS
         label_column = next((names[name] for name in candidates if name in names), "")
-        self._columns = LabelPair(names.get("true_label", ""), label_column)
+        has_captions = label_column.casefold() == "text"  # they are no predictions, so they cannot be mistakes
+        self._columns = LabelPair("" if has_captions else names.get("true_label", ""), label_column)
         cells = [[self._format_cell(row, column) for column in self._columns] for row in self.rows.values()]
         spellings = {label: label for pair in cells for label in reversed(pair)}
         for label in spellings:
@@ -215,6 +216,10 @@ class LabelTable:
 
     def _format_cell(self, row: SegmentRow, column: str) -> str:
         value = row.columns.get(column)
+        if column in self._columns and isinstance(value, str):  # a class may be called None or NA
+            return value.strip()
+        if column in self._columns and isinstance(value, list):
+            return ", ".join(sorted(map(str, value)))
         if is_missing_cell(column, value):
             return ""
         if column in self._columns or column in LABEL_COLUMNS:

@@ -18,7 +18,7 @@ from ....errors import OutputError
 from ....inputs.tasks import Task
 from ....messages import Hint, Message
 from ....results import Outcome
-from ....runtimes.conversion_status import ConversionEvent, ConversionStarted, set_conversion_listener
+from ....runtimes.conversion_status import ConversionEvent, ConversionStarted, PassAdvanced, set_conversion_listener
 from ....runtimes.devices import choose_device
 from ...video_processor import VideoProcessor, WorkerConfig
 from ..base import Completed, Observer
@@ -53,7 +53,9 @@ class ConversionTracker(Observer):
         super().__init__()
         self.key = f"video_features/converting/{uuid.uuid4().hex}"
 
-    def converting(self, event: ConversionEvent) -> None:
+    def converting(self, event: ConversionEvent | PassAdvanced) -> None:
+        if isinstance(event, PassAdvanced):
+            return
         with log_and_ignore(Exception, log, "Cannot record the conversion"):  # the store is an experimental API
             from ray.experimental import internal_kv
 
