@@ -58,9 +58,12 @@ def test_interlaced_mpeg4_keeps_its_threads_and_pixels(tmp_path):
     np.testing.assert_array_equal(read_pixels(path), expected)
 
 
-def test_truncation_is_named_on_one_core(tmp_path):
+def test_truncation_is_reported_alike_on_one_core(tmp_path):
     path = written(tmp_path / "a.mp4", muxing={"movflags": "faststart"})
     path.write_bytes(path.read_bytes()[: path.stat().st_size // 2])
-    set_num_cores(1)
-    with pytest.raises(MediaError, match="truncated: it ends at"):
+    with pytest.raises(MediaError, match="truncated") as on_all_cores:
         read_pixels(path)
+    set_num_cores(1)
+    with pytest.raises(MediaError) as on_one_core:
+        read_pixels(path)
+    assert str(on_one_core.value) == str(on_all_cores.value)
