@@ -22,6 +22,7 @@ from ...runtimes.base import ModelSpec, Placement, iter_leaves
 from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH, FEW_TOKENS_FRAMES_PER_BATCH
 from ...runtimes.fallbacks import suggest_plain_pytorch
 from ...runtimes.model_runner import ModelRunner
+from ...runtimes.thread_pools import get_thread_pools
 from ...weights import LocalWeights, Weights
 from ...weights.load_warnings import cache_load_warnings
 from ...weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
@@ -40,6 +41,7 @@ DEVICE_CHUNK_SIZE = 16  # frames preprocessed together on a GPU, to amortize ker
 # preprocessed frames are small too, because they stay in GPU memory.
 SMALL_FRAME_PIXELS = 640 * 360
 SMALL_FRAME_CHUNK_SIZE = 64
+ONE_THREAD_CHUNK_SIZE = 16  # of small frames; with one core, smaller chunks only add switches between threads
 # The number of values in a typical preprocessed frame. Larger frames get a smaller default batch size on a GPU.
 USUAL_FRAME_VALUES = 3 * 256 * 256
 # Optical flow on a GPU: a pass launches thousands of kernels, but its memory grows with the square of the frame size.
@@ -172,13 +174,14 @@ class ModelHost:
 
     def choose_chunk_size(self, item: object) -> int:
         """Return how many items to preprocess in one task, if all have the size of `item`."""
-        if self.device_transform is None or not isinstance(item, Frame) or item.size is None:
+        if not isinstance(item, Frame) or item.size is None or not is_small_frame(item):
             return self.chunk_size
+        if self.device_transform is None:
+            return ONE_THREAD_CHUNK_SIZE if get_thread_pools().num_preprocessing_threads == 1 else self.chunk_size
         transform = self.stream.preprocess
         assert isinstance(transform, ImageTransform)
         num_values = transform.crops * 3 * math.prod(transform.crop or transform.size(*item.size))
-        is_small = math.prod(item.size) <= SMALL_FRAME_PIXELS and num_values <= USUAL_FRAME_VALUES
-        return SMALL_FRAME_CHUNK_SIZE if is_small else self.chunk_size
+        return SMALL_FRAME_CHUNK_SIZE if num_values <= USUAL_FRAME_VALUES else self.chunk_size
 
     @property
     def needs_item_size(self) -> bool:
@@ -252,6 +255,10 @@ class ModelHost:
         if verify_weights(weights.path, weights.record) != weights.sha256:
             raise WeightsError(f"{weights.path}: the file changed during the run; rerun the command")
         return model
+
+
+def is_small_frame(item: object) -> bool:
+    return isinstance(item, Frame) and item.size is not None and math.prod(item.size) <= SMALL_FRAME_PIXELS
 
 
 def get_model_host(stream: Stream) -> ModelHost:

@@ -35,7 +35,7 @@ from ..inference.batching import (
     WindowCounter,
     estimate_frame_bytes,
 )
-from ..inference.model_host import ModelHost
+from ..inference.model_host import ModelHost, is_small_frame
 from ..inference.window_planning import ClipPlanner, WindowPlanner
 from ..sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from ..sampling.base import Sampler
@@ -157,8 +157,8 @@ class SegmentProcessor:
         Large frames get smaller chunks, because a whole chunk is decoded before it counts against the memory limit.
         """
         frame_bytes = max(1, estimate_frame_bytes([first]))
-        # Sparsely sampled frames arrive slowly, so preprocess each frame at once.
-        if self._is_sparse:
+        # Sparsely sampled large frames arrive slowly, so preprocess each frame at once.
+        if self._is_sparse and not is_small_frame(first):
             return 1
         preferred = max((host.choose_chunk_size(first) for host in self._first_hosts), default=1)
         max_frames = get_memory_budget().limit // (CHUNKS_PER_MEMORY_LIMIT * frame_bytes)
