@@ -5,8 +5,10 @@ import mmap
 import os
 import re
 import sys
+import threading
 import unicodedata
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Literal
 
 from .messages import AnyHint, Message, Setting, to_message
@@ -25,6 +27,8 @@ MEMORY_MESSAGE = (
     "this process is out of memory: use fewer workers, or raise `ulimit -v`, `ulimit -d` or the job's limit"
 )
 SPARE_BYTES = 256 << 20  # more than a decoder requests at once for an 8K frame
+SPARE_AUDIO_BYTES = 16 << 20
+MAX_DECODER_THREADS = 16
 
 Fault = Literal["", "video", "storage", "model"]
 
@@ -166,19 +170,33 @@ def is_open_files_error(error: BaseException) -> bool:
     return False
 
 
-def raise_if_out_of_resources(location: object, error: BaseException) -> None:
+def raise_if_out_of_resources(location: object, error: BaseException, *, is_audio: bool = False) -> None:
     """Raise ResourceLimitError if a reader's error is the machine's fault. Call this before blaming a file."""
     # Decoders report a failed allocation as invalid data, and an absurd size in a damaged file as ENOMEM. So the error
     # proves nothing about memory. A thread's stack needs memory too.
-    if not _has_spare_memory():
+    if not _has_spare_memory(SPARE_AUDIO_BYTES if is_audio else SPARE_BYTES):
         raise ResourceLimitError(f"{location}: {MEMORY_MESSAGE}") from error
-    if _is_thread_error(error):
+    may_lack_threads = isinstance(error, MemoryError)  # as the AV1 decoder reports it
+    if _is_thread_error(error) or (may_lack_threads and not _has_spare_threads()):
         raise ResourceLimitError(f"{location}: {THREADS_MESSAGE}") from error
 
 
-def _has_spare_memory() -> bool:
+def _has_spare_threads() -> bool:
+    release = threading.Event()
+    with ThreadPoolExecutor(MAX_DECODER_THREADS) as pool:
+        try:
+            for _ in range(MAX_DECODER_THREADS):
+                pool.submit(release.wait)
+        except RuntimeError:
+            return False
+        finally:
+            release.set()
+    return True
+
+
+def _has_spare_memory(size: int = SPARE_BYTES) -> bool:
     try:
-        mmap.mmap(-1, SPARE_BYTES, access=mmap.ACCESS_COPY).close()  # reserves the pages without touching them
+        mmap.mmap(-1, size, access=mmap.ACCESS_COPY).close()  # reserves the pages without touching them
     except OSError as error:
         return error.errno != errno.ENOMEM
     return True

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from support.media.spoken_audio import download_whisper_tiny
 from support.mocks.simulated_cuda import GPU
-from support.mocks.simulated_nvdec import FakeGpuContext, FakeGpuFrame
+from support.mocks.simulated_nvdec import FakeGpuContext, FakeGpuFrame, side_data_of_fake_frames  # noqa: F401
 from support.models.light_video_model import Means
 from support.models.random_checkpoints import SMALL, save_random
 from video_features.cli.main import cli

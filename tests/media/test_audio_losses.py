@@ -126,6 +126,25 @@ def test_an_unfinished_download_that_ends_in_zeros_fails(tmp_path):
         read(path)
 
 
+def test_an_unfinished_ogg_download_is_reported(tmp_path):
+    path = write(tmp_path, "opus")
+    data = path.read_bytes()
+    path.write_bytes(data[: len(data) // 2] + bytes(200_000))
+    assert_warnings(read(path)[1], "cannot be decoded")
+
+
+def test_early_losses_are_compared_with_the_whole_recording(tmp_path):
+    path = write(tmp_path, "m4a")
+    overwrite_packets(path, [*range(10, 37), *range(60, 87)])  # 54 × 1024 samples
+    assert_warnings(read(path)[1], "1.15 s of the audio")
+
+
+def test_a_bad_packet_of_lossless_audio_is_located(tmp_path):
+    path = write_audio(tmp_path / "a.m4a", tones(3, RATE), rate=RATE, codec="alac")
+    overwrite_packets(path, [12])  # of 4096 samples each
+    assert read(path)[1] == ["0.09 s of the audio cannot be decoded, at 1.02 s: replaced with silence"]
+
+
 ALL_RATES = (8000, 11_025, 16_000, 22_050, 32_000, 44_100, 48_000)
 ENCODINGS = [  # (codec, containers, sample rates, the most channels)
     ("libvorbis", "ogg", ALL_RATES, 2),

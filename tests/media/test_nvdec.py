@@ -17,7 +17,7 @@ import torch
 from support.media.encoded_videos import MATRICES, with_matrix, written
 from support.media.packet_loss import lossy
 from support.media.yuv_frames import FULL, assert_equal, read, write
-from support.mocks.simulated_nvdec import GPU, FakeGpuContext
+from support.mocks.simulated_nvdec import GPU, FakeGpuContext, side_data_of_fake_frames  # noqa: F401
 from video_features import Extractor, MediaError, load
 from video_features.cli.demo import packaged_video
 from video_features.media import ReadOptions, iter_samples, open_source

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import av
+import pytest
 
 GPU = 3  # the index of the device that the tests ask for
 
@@ -36,3 +37,11 @@ class FakeGpuContext:
 
     def flush_buffers(self) -> None:
         self._context.flush_buffers()
+
+
+@pytest.fixture(autouse=True)
+def side_data_of_fake_frames(monkeypatch: pytest.MonkeyPatch) -> None:
+    """PyAV's class takes only its own frames, which real GPU frames are."""
+    monkeypatch.setattr(
+        "video_features.media.rendering.frame_converter.SideDataContainer", lambda frame: frame.side_data
+    )

@@ -19,7 +19,15 @@ from ..containers.file_track import MAX_LOST_SECONDS, FileTrack, decode_track
 from ..formats.wav import WavHeader
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, ReadOptions, TrackMetadata
 from ..timeline.timestamps import MIN_AUDIO_GAP_SECONDS, AudioAligner
-from .losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, AudioLosses, is_padded_after, read_between, skip_tags
+from .losses import (
+    MAX_LOSS_SECONDS,
+    MAX_LOST_SHARE,
+    AudioLosses,
+    has_last_ogg_page,
+    is_padded_after,
+    read_between,
+    skip_tags,
+)
 from .sample_buffer import SampleBuffer
 
 if TYPE_CHECKING:
@@ -60,6 +68,9 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
 
     def __init__(self, container: Container, stream: AudioStream, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
+        # Threads report a bad packet late. A FLAC file keeps them, or its truncation would look like a bad packet.
+        if not stream.codec_context.is_open and container.format != "flac":
+            stream.codec_context.thread_count = 1
         self.rate: int = stream.codec_context.sample_rate  # Hz
         self.channels: int = stream.codec_context.channels
         self._custom_layout = container.custom_layouts.get(stream.index)
@@ -206,6 +217,8 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
                 return iter(())
             if data[0] == 0 and self._error is None:
                 self._count_zeroed_frames(data)
+                if not any(data) and self._last_decoded_packet is not None:
+                    self._last_decoded_packet = self._last_packet  # even if it was all encoder padding
         return super().decode(packet)
 
     def close(self) -> None:
@@ -297,7 +310,7 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         self._pending.add_silence(round(seconds * self._pending.rate))
         self._error = self._failed_pts = None
         if self._losses.filled > MAX_LOSS_SECONDS:  # a time range may end before `finish`
-            self._check_lost_share()
+            self._check_lost_share(declared_end=self.end_seconds)
 
     def _measure_loss(self, next_timestamp: Fraction) -> Fraction:
         """Return the seconds between the last decoded frame and the current packet, which has this timestamp."""
@@ -317,9 +330,9 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         frame_bytes = max(1, (len(before) + len(after)) / 2)
         return max(1, round(len(lost) / frame_bytes)) * frame_seconds
 
-    def _check_lost_share(self) -> None:
+    def _check_lost_share(self, declared_end: Fraction | None = None) -> None:
         lost, end = float(self._losses.filled), float(self.decoded_until or 0)
-        if lost and lost > MAX_LOST_SHARE * (end - self.start_seconds):
+        if lost and lost > MAX_LOST_SHARE * (max(end, float(declared_end or 0)) - self.start_seconds):
             raise MediaError(
                 f"{self.container.location}: {lost:.2f} s of the audio up to {end:.2f} s cannot be decoded",
                 hints=["is the file damaged?"],
@@ -338,7 +351,11 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         elif self._has_timestamps:
             return False
         with self.container.open_binary() as file:
+            if file_format == "ogg" and not has_last_ogg_page(file, last.pos):
+                return False
             is_padded = is_padded_after(file, self.first_byte, end_byte)
+        if is_padded and self.stream.codec_context.name.startswith("mp3") and bytes(last).endswith(bytes(8)):
+            self.container.warnings.add("only zeros follow the last audio frame, as in an unfinished download")
         if is_padded and file_format in ("ac3", "eac3"):
             self._warn_skipped(f"from {float(self.decoded_until or 0):.2f} s on")
         return is_padded

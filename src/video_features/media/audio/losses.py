@@ -74,6 +74,12 @@ def read_between(file: IO[bytes], position: int, before: bytes, after: bytes) ->
     return between
 
 
+def has_last_ogg_page(file: IO[bytes], position: int) -> bool:
+    """Return whether a page with the end-of-stream flag follows. An unfinished download has none."""
+    file.seek(position)
+    return re.search(rb"OggS\0[\4-\7]", file.read(BLOCK_BYTES)) is not None
+
+
 def is_padded_after(file: IO[bytes], first_byte: int, end_byte: int) -> bool:
     """Return whether only tags and zeros follow the audio packets that lie between two offsets.
 

@@ -186,7 +186,7 @@ class FileTrack(Generic[S, StreamT_co]):
                     self._check_loss(decoded.pts)
                 yield from self._to_samples(decoded)
         except FFMPEG_ERRORS as error:
-            raise_if_out_of_resources(self.container.location, error)
+            raise_if_out_of_resources(self.container.location, error, is_audio=self.kind == "audio")
             if self.container.is_live:
                 detail = f"it is skipped ({ffmpeg_error_text(error)})"
                 self._report_live_fault(f"a packet of the {self.kind} cannot be decoded", detail)
@@ -369,7 +369,7 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
                     reading.pop(stream).cancel()
             if not reading:
                 return
-    except (av.error.InvalidDataError, av.error.BlockingIOError) as error:  # truncation, or MPEG-TS out of sync
+    except av.error.InvalidDataError as error:  # for example, a truncated file
         read_error = error
     except FFMPEG_ERRORS as error:
         raise decoding_error(container.location, container.latest_seconds(ends), error) from error
