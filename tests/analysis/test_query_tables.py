@@ -49,7 +49,7 @@ def test_spaces_around_cells_are_no_part_of_them(row, tmp_path):
 
 def test_embedded_files_are_left_out(tmp_path):
     file = {"bytes": bytes(1000), "path": "a.mp4"}
-    row = {"query": "a dog", "video": file, "frames": [bytes(1000)], "audio": bytes(1000)}
+    row = {"query": "a dog", "video": file, "frames": [bytes(1000)], "audio": [0.25] * 48_000}
     pq.write_table(pa.Table.from_pylist([row]), tmp_path / "queries.parquet")
     (query,) = read_queries(tmp_path / "queries.parquet")
     assert list(query.columns.values()) == [{"bytes": None, "path": "a.mp4"}, [None], None]

@@ -187,6 +187,16 @@ def test_model_that_needs_the_whole_gpu_gets_one_worker(when, extract, tmp_path)
     assert output.count("continuing with one") == 1
 
 
+@pytest.mark.sweep
+def test_workers_return_after_a_video_that_never_fits(tmp_path):
+    (tmp_path / "mine.py").write_text(LARGE_ACTIVATIONS.replace("5 * 2**30", "2**40 if inputs == 1 else 1"))
+    videos = [write_video(tmp_path / f"{count}.mp4", np.zeros((count, 16, 16, 3), np.uint8)) for count in range(1, 30)]
+    command = ["extract", tmp_path / "mine.py", *videos, "-o", tmp_path / "out", "--devices", "cuda:0,cuda:0"]
+    output, processes = run_python("-m", "video_features", *command, status=1)
+    assert output.count("done: ") == 28 and output.count("continuing with one") == 1
+    assert len(processes) >= 4  # one or two at first, one alone, and two again
+
+
 def test_full_gpu_is_reported_once(extract: Any, resnet: list[Any]) -> None:
     output, _ = extract(*resnet, lengths=[4], mib=16 * 1024, taken_mib=15 * 1024)
     assert output.count("less than 2GB free") == 1 and "--device cpu" in output

@@ -39,7 +39,7 @@ class WorkerAdvice:
         self._is_done = prepared.run.engine != "local" or prepared.run.on_extraction == "print"
 
     def update(self, num_ended: int) -> None:
-        if self._is_done:
+        if self._is_done or self._observer.has_filled_gpu:
             return
         now = _Totals(time.monotonic(), self._observer.seconds.get("network", 0), self._observer.cpu_seconds, num_ended)
         self._first = self._first or now

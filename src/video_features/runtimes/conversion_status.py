@@ -29,7 +29,7 @@ class ConversionEnded:
 
 @dataclass(frozen=True)
 class PassAdvanced:
-    """A forward pass that may outlast the stall limit has finished a step, so it does not hang."""
+    """The model has finished a pass, or a step of a very long pass, so it does not hang."""
 
 
 ConversionEvent = ConversionStarted | ConversionEnded

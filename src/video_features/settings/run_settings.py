@@ -196,6 +196,8 @@ class RunSettings:
     def _check_workers(self) -> None:
         if self.workers is None or self.engine == "ray":
             return
+        if self.workers > 1 and self.on_extraction == "print":
+            raise SettingsError(Message("{workers} would print unlabeled features out of order"), hints=["remove it"])
         if self.workers > MAX_DEVICES:
             raise SettingsError(Message("{workers} must be at most {}, got {}", MAX_DEVICES, self.workers))
         if set(self._list_named_devices()) - set(self.device_names):

@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 from PIL import Image
 
+from ..._utils.log_once import log_once
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import parse_names, type_columns
 from ...inputs.tables.cells import TableRow, has_media_suffix, parse_time_pair, try_parse_time
@@ -35,6 +36,7 @@ INSTANT_SECONDS = 0.001  # the length of a moment that is given as a single time
 # The keys or columns of a file of queries, and the argument of `search` that each stands for.
 FILE_KEYS = {"query": "text", "text": "text", "image": "image", "like": "like", "said": "said"}
 MAX_BINARY_ID_BYTES = 64  # longer binary cells are files, and not UUIDs or hashes
+MAX_COPIED_CHARACTERS = 100_000  # more than an embedding, and less than a second of audio samples
 UNNAMED_COLUMN = re.compile(r"(column \d+)?")  # as `read_text_table` calls it
 
 
@@ -115,7 +117,7 @@ def _read_further_cells(rows: Sequence[TableRow]) -> tuple[list[dict[str, Any]],
     is_untyped = bool(rows[0].separator)  # CSV or .xlsx
     for record in records:
         for name, cell in record.items():
-            record[name] = cell.strip() if is_untyped else json.loads(json.dumps(cell, default=_to_text_unless_binary))
+            record[name] = cell.strip() if is_untyped else _to_plain_value(name, cell)
     spellings = type_columns(records, is_untyped=is_untyped)
     for name in names:
         cells: list[Any] = [record[name] for record in records]
@@ -127,6 +129,14 @@ def _read_further_cells(rows: Sequence[TableRow]) -> tuple[list[dict[str, Any]],
         for record, cell in zip(records, cells, strict=True):
             record[name] = cell
     return records, spellings
+
+
+def _to_plain_value(name: str, cell: object) -> Any:
+    text = json.dumps(cell, default=_to_text_unless_binary)
+    if len(text) > MAX_COPIED_CHARACTERS:
+        log_once(f"the hits leave out the very large cells of the column {name!r}")
+        return None
+    return json.loads(text)
 
 
 def _to_text_unless_binary(value: object) -> str | None:

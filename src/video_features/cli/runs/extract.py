@@ -39,6 +39,7 @@ from ...settings.validation import get_type_hints, list_choices, union_members
 from ...settings.visual_settings import has_small_footprint
 from ...storage.caches.disk_cache import cache_folder
 from ...storage.locks.file_lock import file_lock
+from ...storage.paths.member_paths import is_archive
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
 from ..hidden_aliases import AliasedOption
@@ -403,31 +404,37 @@ def _keep_spelling_of(config_keys: set[str], written_keys: Iterable[str]) -> Ite
 def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
     """Fill all local GPUs with processes, or the first GPU for `--device cuda`, with at most one process per video."""
     run, videos = request.run, request.videos
-    has_exact_devices = run.devices is not None or run.device not in (None, "cuda", "gpu")
-    if run.engine != "local" or has_exact_devices or not run.in_processes:
+    if run.engine != "local" or run.devices is not None or not run.in_processes:
         return run
     if run.on_extraction == "print":  # printed features are unlabeled, and only a single process keeps them in order
         return run
+    # Start no more processes than there are videos, because CPU cores are divided among all processes. The number of
+    # videos is known only if all inputs are files, since a folder may hold many videos.
+    max_processes = run.workers or sys.maxsize
+    if isinstance(videos, tuple) and videos and all(map(_is_one_video, videos)):
+        max_processes = min(max_processes, len(videos))
+    if run.workers is not None:
+        run = dataclasses.replace(run, workers=max_processes)
     are_small = all(map(has_small_footprint, request.features.values()))
+    gpus = []
     if run.device is None:
-        gpus = assign_gpu_processes(are_small=are_small)
-    else:
+        gpus = assign_gpu_processes(are_small=are_small)[:max_processes]
+    elif run.device in ("cuda", "gpu"):
         gpu = choose_device(run.device)
-        gpus = assign_gpu_processes(are_small=are_small, only=gpu)
+        gpus = assign_gpu_processes(are_small=are_small, only=gpu)[:max_processes]
         _report_idle_gpus(gpu)
         if len(gpus) > 1 and run.workers is None and not _try_lock_first_gpu(locks):
             log.info("Using one worker, because another command already fills %s", gpu)
             return run
-    gpus = gpus[: run.workers]
-    # Start no more processes than there are videos, because CPU cores are divided among all processes. The number of
-    # videos is known only if all inputs are files, since a folder may hold many videos.
-    if isinstance(videos, tuple) and videos and all(os.path.isfile(str(path)) for path in videos):  # noqa: PTH113
-        gpus = gpus[: len(videos)]
     if len(gpus) > 1:
         return dataclasses.replace(run, device=None, devices=tuple(gpus))
     if not gpus:
         return run
     return dataclasses.replace(run, device=gpus[0])
+
+
+def _is_one_video(path: object) -> bool:
+    return os.path.isfile(str(path)) and not is_archive(str(path))  # noqa: PTH113
 
 
 def _report_idle_gpus(used: Device) -> None:

@@ -21,6 +21,7 @@ from ...errors import MediaError
 from ...media import Frame
 from ...messages import Hint, Message, either
 from ...runtimes.base import Array, retained_bytes
+from ...runtimes.conversion_status import report_pass_advanced
 from ...runtimes.gpu_allocator import retry_with_spilling
 from ...runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
 from ...runtimes.model_runner import ModelRunner, concatenate_outputs
@@ -343,6 +344,8 @@ class Batcher:
         while self.is_behind():
             with timed("waiting for the model"):
                 wait([self._started[0].results], POLL_SECONDS)
+            if self._started[0].results.done():
+                report_pass_advanced()
             raise_if_stopped()
             on_wait()
 

@@ -22,9 +22,11 @@ class Observer:
     Attributes:
         seconds: The time that all workers together have spent on each activity.
         cpu_seconds: The CPU time that the local workers have spent on videos.
+        has_filled_gpu: Whether workers that share a GPU have run out of memory.
     """
 
     cpu_seconds = 0.0
+    has_filled_gpu = False
 
     def __init__(self) -> None:
         self.seconds: defaultdict[str, float] = defaultdict(float)

@@ -11,7 +11,7 @@ import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from multiprocessing import resource_tracker
 from multiprocessing.connection import wait
@@ -118,6 +118,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
             _WorkerProcess(device, name=f"{number}: {device or 'default'}", site=str(device))
             for number, device in enumerate(devices, 1)
         ]
+        self._displaced: dict[int, list[_WorkerProcess]] = {}  # by the index of the task that needed their memory
         self.keeps_order = len(devices) == 1
 
     def has_room(self) -> bool:
@@ -168,13 +169,31 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         return [other for other in self._processes if other.device == process.device]
 
     def _stop_sharing(self, process: _WorkerProcess) -> None:
-        """Restart a process as the only one on its GPU, with all of the GPU's memory, and requeue the GPU's tasks."""
+        """Restart a process as the only one on its GPU, with all of the GPU's memory, and repeat its oldest task."""
         text = "%s is out of memory with %d workers; continuing with one"
         log.warning(text, process.device or "the GPU", process.num_sharing)
-        for other in self._list_sharing(process):
-            if other is not process:
-                self._retire(other)
+        self._observer.has_filled_gpu = True
+        task = process.tasks.popleft()
+        self._displaced[task.index] = [other for other in self._list_sharing(process) if other is not process]
+        for other in self._displaced[task.index]:
+            self._retire(other)
         self._end_process(process)
+        self._mark_as_retry(task)
+        self._dispatch(process, task)
+
+    def _handle_full_gpu(self, process: _WorkerProcess, message: TaskDone) -> None:
+        """Give a task the whole GPU once. If that does not help, fail it and bring the other workers back."""
+        index = process.tasks[0].index
+        if process.shares_gpu and index not in self._displaced:
+            self._stop_sharing(process)
+            return
+        displaced = self._displaced.get(index, [])
+        self._handle(process, replace(message, lacked_gpu_memory=False))
+        if displaced:
+            if process.is_started:
+                self._end_process(process)  # it restarts with its share of the memory
+            self._processes += displaced
+            displaced.clear()
 
     def _assign(self) -> None:
         for process in self._processes:
@@ -231,7 +250,9 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 self._observer.idle(process.name)
             case ComputeProgress():
                 self._observer.progress(process.name, process.tasks[0], message.seconds, message.length)
-            case TaskDone(lacked_gpu_memory=True) | StartFailed(lacked_gpu_memory=True) if process.shares_gpu:
+            case TaskDone(lacked_gpu_memory=True):
+                self._handle_full_gpu(process, message)
+            case StartFailed(lacked_gpu_memory=True) if process.shares_gpu:
                 self._stop_sharing(process)
             case TaskDone():
                 process.timed_since = process.last_message_at
