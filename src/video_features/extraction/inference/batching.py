@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor, Future, wait
@@ -42,6 +43,7 @@ Forward = Callable[[Sequence[Any], int], tuple[Array, Array | None]]  # see `Mod
 # The peak memory per pixel while a frame is preprocessed: 1.5 to 3 bytes for the decoded frame, 3 for its RGB copy, and
 # up to 12 for floats or 4 for a PIL image.
 BYTES_PER_PIXEL = 16
+SLOW_BATCH_SECONDS = 0.2  # the reader may wait for many such batches in a row, which must not look like a hang
 
 
 class ItemSize(NamedTuple):
@@ -236,12 +238,15 @@ class Batch:
         return [window for window in self.windows if window is not None]
 
     def _run(self) -> None:
+        started_at = time.monotonic()
         try:
             results = self._compute()
             self.windows = [None] * len(results)  # frees the inputs, since a video may wait long for its last batch
             self.results.set_result(results)
         except BaseException as error:  # such as `sys.exit()` in a model: the caller must not wait forever
             self.results.set_exception(error)
+        if time.monotonic() - started_at > SLOW_BATCH_SECONDS:
+            report_pass_advanced()
 
     def _compute(self) -> list[TimedEmbedding | Exception | None]:
         """Compute the windows, grouped by shape, and return each window's embedding or error."""
@@ -344,8 +349,6 @@ class Batcher:
         while self.is_behind():
             with timed("waiting for the model"):
                 wait([self._started[0].results], POLL_SECONDS)
-            if self._started[0].results.done():
-                report_pass_advanced()
             raise_if_stopped()
             on_wait()
 
