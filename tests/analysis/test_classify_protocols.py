@@ -203,6 +203,8 @@ def test_copies_in_different_folds_and_failures_with_a_pattern(installed_familie
     missing = "1 labeled video", "no features for 1 video", "embeddings: 'c'"
     assert_warnings(classify("out", path_pattern="{label}_*").warnings, *missing, "2 videos have an identical file")
     assert_warnings(classify("out", path_pattern="{label}_{take}[ .]*", group="take").warnings, *missing)
+    merged = classify("out", path_pattern="{label}_{take}[ .]*", group="take", folds=4)  # a class has three samples
+    assert_warnings(merged.warnings, *missing, "the 4 groups into")
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,9 @@ def test_no_batch_of_frames_is_larger_than_its_default(
     assert max(model.sizes) == expected
 
 
-@pytest.mark.parametrize(("device", "height", "expected"), [(GPU, 240, 4), (GPU, 1080, 2), (CPU, 240, 1)])
+@pytest.mark.parametrize(
+    ("device", "height", "expected"), [(GPU, 240, 16), (GPU, 480, 4), (GPU, 1080, 2), (CPU, 240, 1)]
+)
 def test_flow_gets_few_pairs(device: Device, height: int, expected: int) -> None:
     stream = make_stream(Recorder(), (1,), window=Window(2, 1), embedding_shape=lambda *size: (2, *size))
     extractor = Extractor(feature="zeros", settings=FrameSettings(runtime="torch"), streams=[stream]).load_on(device)

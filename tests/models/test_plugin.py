@@ -215,7 +215,9 @@ def test_minimum_frame_count_covers_both_streams(tmp_path: Path) -> None:
     assert len(load("motion", stack_size=5).extract(long_enough)) == 1
 
 
-def test_unused_frames_are_not_preprocessed(video: Path) -> None:
+def test_unused_frames_are_not_preprocessed(video: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # An incomplete last window is skipped only if it lies in a chunk of its own.
+    monkeypatch.setattr("video_features.extraction.inference.model_host.ONE_THREAD_CHUNK_SIZE", 4)
     extractor = load("motion", stack_size=1, step_size=5)
     prepared = []
     first, second = extractor.streams

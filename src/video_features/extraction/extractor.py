@@ -492,7 +492,7 @@ class Extractor:
             streams,
             sampler,
             source,
-            Inference(get_model_host, batcher, self.settings.batch_size),
+            Inference(self.vf_get_host, batcher, self.settings.batch_size),
             settings=self.settings,
             name=self.name,
             provenance=self.provenance(),

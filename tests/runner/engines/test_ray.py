@@ -515,7 +515,7 @@ def test_invalid_settings_are_rejected(videos: list[Path], tmp_path: Path, s3: s
     refused: list[tuple[dict[str, Any], str]] = [
         ({"engine": "ray"}, 'engine="ray" needs an output '),
         ({"engine": "ray", "output": out, "devices": "cpu,cpu"}, "devices applies to this machine only"),
-        ({"output": out, "workers": 2, "address": "auto"}, "address and workers can only be given with engine"),
+        ({"output": out, "workers": 2, "address": "auto"}, "address can only be given with engine"),
         ({"engine": "rey"}, "unknown engine 'rey': did you mean ray"),
         ({"engine": "ray", "output": out, "gpus_per_worker": -1}, "gpus_per_worker must be at least 0"),
         (

@@ -347,7 +347,8 @@ def _train(
     else:
         group_folds = assign_folds(list(usable.values()), folds)
         num_folds = len(set(group_folds.values()))
-        if num_folds < len(group_folds) == folds:  # the user probably expects one group per fold
+        expects_one_group_per_fold = group is not None and len(group_folds) == folds
+        if expects_one_group_per_fold and num_folds < folds:
             warnings.append(
                 f"balancing the classes has put the {folds} groups into {num_folds} folds, "
                 "so the accuracy is not that of holding out one group at a time"

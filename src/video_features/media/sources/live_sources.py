@@ -120,11 +120,13 @@ class _LiveContainer(Container):
             return head.read(size)
 
     @contextmanager
-    def probe(self) -> Iterator[InputContainer]:
-        with self.open_binary() as head, Container(head, self.identity).probe() as handle:
+    def probe(self, *, packets_only: bool = False) -> Iterator[InputContainer]:
+        with self.open_binary() as head, Container(head, self.identity).probe(packets_only=packets_only) as handle:
             yield handle
 
-    def reopen(self, hwaccel: Any = None, warnings: SourceWarnings | None = None) -> NoReturn:
+    def reopen(
+        self, hwaccel: Any = None, warnings: SourceWarnings | None = None, *, packets_only: bool = False
+    ) -> NoReturn:
         _refuse_second_pass(self.location)
 
 
