@@ -29,6 +29,13 @@ class _WatchedRunner:
         self._report((self._runner, args))
         return self._runner(*args)
 
+    def select_for(self, item_shape: tuple[int, ...]) -> _WatchedRunner:
+        runner = self._runner.select_for(item_shape)
+        return self if runner is self._runner else _WatchedRunner(runner, self._report)
+
+    def run_or_tile(self, item_shape: tuple[int, ...], *args: Any) -> Any:
+        return self.select_for(item_shape)(*args)
+
     def encode(self, *args: Any) -> Any:
         self._report((self._runner.encode, args))
         return self._runner.encode(*args)

@@ -170,6 +170,12 @@ class Runner:
     def __call__(self, rows: Sequence[Any], size: int | None = None) -> tuple[Any, Any]:
         return self.runtime.forward(rows)
 
+    def select_for(self, item_shape: Any) -> Any:
+        return self
+
+    def run_or_tile(self, item_shape: Any, rows: Sequence[Any], size: int) -> tuple[Any, Any]:
+        return self(rows, size)
+
     def encode(self, items: Sequence[Any], size: int | None = None) -> tuple[list[Any], int]:
         return self.runtime.encode(items)
 

@@ -116,7 +116,7 @@ def _count(host: Any, num_inputs: Counter[str], monkeypatch: pytest.MonkeyPatch)
         def __getattr__(self, name: str) -> Any:
             return getattr(run, name)
 
-        def __call__(self, inputs: Any, size: int | None = None) -> Any:
+        def run_or_tile(self, item_shape: Any, inputs: Any, size: int) -> Any:
             num_inputs[stream.key] += len(inputs)
             return run(inputs, size)
 
