@@ -1,12 +1,13 @@
 """Readers parse each run's list of videos once, and the cache changes no answer."""
 
+import errno
 import shutil
 
 import pytest
 
 from support.media.media_files import gray_frames, write_video
 from support.running import extract_colour
-from video_features import open_index
+from video_features import OutputError, open_index
 from video_features.outputs.run_log import RUNS_FOLDER, RunLog
 from video_features.storage.local_storage import LocalStorage
 
@@ -50,3 +51,18 @@ def test_lost_run_no_longer_hides_earlier_runs(is_removed, out, tmp_path):
     assert list_videos(out) == ["abc", "x"]
     shutil.rmtree(tmp_path / "cache")
     assert list_videos(out) == ["abc", "x"]
+
+
+def test_io_error_does_not_make_a_run_look_unfinished(out, monkeypatch):
+    for path in list((out / RUNS_FOLDER).iterdir()):
+        path.with_suffix(".end").write_text("3")
+    read = LocalStorage.read
+
+    def fail_on_end_files(storage, name, *rest):
+        if name.endswith(".end"):
+            raise OSError(errno.EIO, "Input/output error")
+        return read(storage, name, *rest)
+
+    monkeypatch.setattr(LocalStorage, "read", fail_on_end_files)
+    with pytest.raises(OutputError, match="cannot be read"):
+        list_videos(out)

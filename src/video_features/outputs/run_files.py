@@ -65,14 +65,21 @@ def read_run_files(storage: Storage, stats: Mapping[str, FileStat]) -> list[RunF
     return runs
 
 
-def _read_file(storage: Storage, name: str, stat: FileStat, shared: dict[Any, Any]) -> RunFile | None:
+def read_run_bytes(storage: Storage, name: str) -> bytes | None:
+    """Return a file of a run, or None if it is absent or forbidden. Raises OutputError for other I/O errors."""
     try:
-        text = storage.read(name)
+        return storage.read(name)
     except (FileNotFoundError, PermissionError) as error:  # just removed, or another user's
-        log.debug("Leaving out the run %s: %s", name, error.strerror)
+        log.debug("Leaving out %s: %s", name, error.strerror)
         return None
     except OSError as error:
         raise OutputError(f"{storage.location(name)}: cannot be read ({describe_os_error(error)})") from error
+
+
+def _read_file(storage: Storage, name: str, stat: FileStat, shared: dict[Any, Any]) -> RunFile | None:
+    text = read_run_bytes(storage, name)
+    if text is None:
+        return None
     with log_and_ignore((ValueError, KeyError, TypeError, AttributeError), log, "Leaving out the damaged run %s", name):
         data = json.loads(text)
         started_at = datetime.fromisoformat(data.pop("started_at")) if "started_at" in data else stat.modified

@@ -33,7 +33,7 @@ from .code_versions import CodeVersions
 from .file_names import ExtraFiles
 from .formats import check_format
 from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
-from .run_files import read_run_files
+from .run_files import read_run_bytes, read_run_files
 
 log = logging.getLogger(__name__)
 
@@ -216,9 +216,8 @@ class RunLog:
 
     def _read_streamed_count(self, end_file: str) -> int | None:
         """Return the length of a streamed list. The file is empty until its run has finished."""
-        with log_and_ignore((OSError, ValueError), log, "%s has no number of videos", end_file):
-            return int(self._storage.read(end_file))
-        return None
+        count = read_run_bytes(self._storage, end_file) or b""
+        return int(count) if count.isdigit() else None
 
     def check_can_write(self) -> None:
         """Raise WriteError if the output location is full or no longer writable."""
