@@ -73,6 +73,8 @@ def test_mp3_frames_of_zeros_are_reported(tmp_path):
     path = write(tmp_path, "mp3")
     overwrite_packets(path, range(50, 55), b"\0")  # of 24 ms each; the encoder delay is 23 ms
     assert read(path)[1] == ["0.12 s of the audio cannot be decoded, at 1.18 s: skipped"]
+    overwrite_packets(path, [100])
+    assert_warnings(read(path)[1], "replaced with silence, except for 0.12 s that are skipped")
 
 
 @pytest.mark.parametrize("suffix", ["mp3", "m4a", "aac"])

@@ -49,6 +49,8 @@ class AudioLosses:
         if len(self._starts) > len(places):
             places.append(f"and {pluralize(len(self._starts) - len(places), 'other place')}")
         repair = "replaced with silence" if self.filled else "skipped"
+        if 0 < self.filled < self.total:
+            repair += f", except for {float(self.total - self.filled):.2f} s that are skipped"
         return [f"{float(self.total):.2f} s of the audio cannot be decoded, at {', '.join(places)}: {repair}"]
 
 
