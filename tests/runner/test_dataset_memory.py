@@ -18,7 +18,7 @@ from support.cuda_stub.fork_server import ForkServer
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Video, extract
 from video_features.extraction import ImageTransform, WithHead
-from video_features.extraction.inference.batching import Batcher
+from video_features.extraction.inference.batching import Batcher, PreprocessingChunk
 from video_features.media.timeline.windows import Window
 from video_features.models import registry
 from video_features.models.base import VideoModel
@@ -239,3 +239,9 @@ def test_time_limit_of_the_next_video_starts_after_a_wait(tmp_path, monkeypatch)
     )
     run("frames", "colour", list_clips(tmp_path, 16), "cpu")
     assert worker_loop.ReadWaiting(None) in messages
+
+
+def test_item_without_a_size_fails_instead_of_hanging(monkeypatch):
+    monkeypatch.setattr(PreprocessingChunk, "_preprocess", lambda *_: [object()])
+    with pytest.raises(AttributeError, match="shape"):
+        PreprocessingChunk(None, []).measure_first_item().result(timeout=30)

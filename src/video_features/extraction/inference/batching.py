@@ -71,11 +71,10 @@ class PreprocessingChunk:
         size: Future[ItemSize] = Future()
 
         def measure(preprocessed: Future[Sequence[Any]]) -> None:
-            error = preprocessed.exception()
-            if error is None:
+            try:
                 item = preprocessed.result()[0]
                 size.set_result(ItemSize(tuple(item.shape), item.nbytes))
-            else:
+            except BaseException as error:  # an error in a callback is only logged, so the reader would wait forever
                 size.set_exception(error)
 
         self.preprocessed.add_done_callback(measure)
