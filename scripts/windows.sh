@@ -31,8 +31,13 @@ export WINEPATH="Z:$here/conda;Z:$here/conda/Library/bin"
 export WINEDLLOVERRIDES='ucrtbase,vcruntime140,vcruntime140_1,msvcp140,vcomp140,concrt140=n,b;mscoree,mshtml='
 export KMP_AFFINITY=disabled  # Wine does not report the NUMA layout to Intel's OpenMP
 export HF_HUB_ETAG_TIMEOUT=600  # whatever the host has set must fit Windows' 32 bits of milliseconds
+# Linux puts the heap at a random address. If it covers 0x7ffe0000, which Wine needs, a process fails to start with
+# WinError 1359. The Makefile's huge pages make that far more likely, and a fixed layout rules it out.
+unset GLIBC_TUNABLES
+fixed_layout=(setarch --addr-no-randomize)
+"${fixed_layout[@]}" true 2>/dev/null || fixed_layout=()  # containers may not allow it
 # Python under Wine accepts pipes as standard streams, but no files.
-wine "$here/conda/python.exe" "$@" </dev/null 2>&1 | cat
+"${fixed_layout[@]}" wine "$here/conda/python.exe" "$@" </dev/null 2>&1 | cat
 LAUNCHER
 chmod +x "$folder/python"
 # The first call creates the Wine prefix. That occasionally fails, and leaves a prefix without system libraries.
@@ -40,7 +45,7 @@ if ! "$folder/python" -c '' >/dev/null; then
     rm -rf "$folder/wine"
     "$folder/python" -c ''
 fi
-WINEPREFIX=$folder/wine WINEDEBUG=-all wine winecfg -v win10
+GLIBC_TUNABLES='' WINEPREFIX=$folder/wine WINEDEBUG=-all wine winecfg -v win10
 # The share \\localhost\C$, which Windows has by default.
 mkdir -p "$folder/wine/dosdevices/unc/localhost"
 ln -s ../../../drive_c "$folder/wine/dosdevices/unc/localhost/C\$"
