@@ -89,6 +89,8 @@ def test_status_that_was_pickled_without_the_names_is_printed():
         ("colour --every 0.5s", "colour", "set --every 0.5s"),
         ("colour --per video", "colour", "set --per video"),
         ("colour,channel", "colour,channel --fps 2", "remove --fps"),
+        ("colour --fps 1", "colour --keyframes", "set --fps 1 and remove --keyframes"),
+        ("colour", "colour --keyframes --min-gap-seconds 1", "remove --keyframes and remove --min-gap-seconds"),
         ("colour", "colour --normalize", "remove --normalize"),
         ("mine.py --top null --no-center", "mine.py", "set --no-center and set --top null"),
         ("mine.py", "mine.py --top 3", "remove --top"),
@@ -103,6 +105,21 @@ def test_conflict_first_offers_the_settings_that_resume(first, second, advice):
         verb, option = step.split(" ", 1)
         second = f"{second} {option}" if verb == "set" else re.sub(rf"{option}( \d+)?", "", second)
     assert check_line(f"extract {second} v -o out").count("skipped: ") >= 1
+
+
+@pytest.mark.parametrize("option", ["--dry-run", pytest.param("--isolate", marks=pytest.mark.slow)])
+def test_conflict_names_only_given_options_in_dry_runs_and_workers(option):
+    check_line("extract colour v -o out")
+    text = check_line(f"extract channel,colour v -o out --colour.keyframes {option}", 1)
+    assert "); remove --keyframes to resume, or " in text
+
+
+def test_conflict_does_not_ask_to_remove_a_setting_of_the_recipe():
+    Path("mine.yaml").write_text("feature: colour\nabout: mine\nextraction_fps: 2\n")
+    check_line("extract colour v -o plain")
+    assert "is 2); choose another output folder" in check_line("extract colour v -o plain --recipe mine.yaml", 1)
+    check_line("extract colour v -o out --recipe mine.yaml")
+    assert "); remove --normalize to resume" in check_line("extract colour v -o out --recipe mine.yaml --normalize", 1)
 
 
 def test_conflict_offers_no_value_that_was_saved_as_a_digest():

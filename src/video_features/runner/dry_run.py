@@ -191,7 +191,7 @@ class DryRun:
         if has_several_videos(self._videos):
             match_labels_by_stem(self._extractors)
         self._request = request
-        self._folder = PredictedFolder(self._extractors, self._run, self._features)
+        self._folder = PredictedFolder(self._extractors, self._run, self._features, request.origins)
         self._mixed_settings = MixedSettingsNotice(self._folder.context)
 
     @property

@@ -42,6 +42,19 @@ RATE_SETTINGS = {"extraction_fps", "frame_step"}
 
 
 @dataclass(frozen=True)
+class SettingOrigins:
+    """Where a run's settings come from, so that a hint names only options that the user can remove.
+
+    Attributes:
+        given: The same as `Request.given_settings`.
+        from_recipe: The settings that the recipe has for any feature, without a prefix.
+    """
+
+    given: frozenset[str] = frozenset()
+    from_recipe: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True)
 class Request:
     """Everything that determines a run, parsed and validated.
 
@@ -136,6 +149,11 @@ class Request:
             if isinstance(value, Mapping):
                 names.update(f"{owner}.{name}" for name in value)
         return replace(self, override_layers=(*self.override_layers, frozenset(names)))
+
+    @property
+    def origins(self) -> SettingOrigins:
+        recipe_keys = () if self.recipe is None else self.recipe.settings
+        return SettingOrigins(self.given_settings, frozenset(key.rpartition(".")[2] for key in recipe_keys))
 
     def get_feature(self, name: str) -> str:
         return self.feature_by_name.get(name, name)

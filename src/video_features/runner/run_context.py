@@ -12,6 +12,7 @@ from ..outputs.base import Sink
 from ..outputs.provenance import Provenance
 from ..settings import RunSettings
 from ..storage.atomic_write import remove_stale_temporaries
+from .request import SettingOrigins
 from .resume.known_videos import KnownVideos
 
 
@@ -29,14 +30,20 @@ class RunContext:
     run: RunSettings
     known: KnownVideos | None
     provenance: Mapping[str, Provenance]
+    origins: SettingOrigins
 
     @classmethod
     def from_extractors(
-        cls, extractors: Sequence[Extractor], sink: Sink, run: RunSettings, known: KnownVideos | None = None
+        cls,
+        extractors: Sequence[Extractor],
+        sink: Sink,
+        run: RunSettings,
+        origins: SettingOrigins,
+        known: KnownVideos | None = None,
     ) -> RunContext:
         """Take the provenance from the extractors, which requires their checkpoint files."""
         provenance = {extractor.name: extractor.provenance() for extractor in extractors}
-        return cls(extractors, sink, run, known, provenance)
+        return cls(extractors, sink, run, known, provenance, origins)
 
     def list_sidecar_paths(self, task: Task) -> list[Path]:
         """Return the local files, one per feature, that mark a video's outputs as complete."""

@@ -41,6 +41,7 @@ from ..runtimes.thread_pools import set_num_cores
 from ..runtimes.timing import timed
 from ..settings import FeatureSettings, RunSettings
 from ..weights import LocalWeights
+from .request import SettingOrigins
 from .resume.update_decision import UpdateDecider
 from .run_context import RunContext
 
@@ -65,6 +66,7 @@ class WorkerConfig:
         tracked: The parent process's `Extractor.vf_tracked` for each user-defined model. It tells workers which other
             versions of the model's code count as the same model.
         has_conversion_failed: Whether a conversion to OpenVINO has killed a worker, so that workers must use PyTorch.
+        origins: See `Request.origins`.
     """
 
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
@@ -74,6 +76,7 @@ class WorkerConfig:
     feature_by_name: dict[str, str] = field(default_factory=dict)
     tracked: dict[str, TrackedModel] = field(default_factory=dict)
     has_conversion_failed: bool = False
+    origins: SettingOrigins = field(default_factory=SettingOrigins)
 
     def __getstate__(self) -> dict[str, Any]:
         packed = dict(self.by_feature)
@@ -127,7 +130,7 @@ class WorkerConfig:
         run = self.run
         extractors = self.build(device)
         obtain_weights(extractors, run, self.weights)
-        context = RunContext.from_extractors(extractors, create_sink(run), run)
+        context = RunContext.from_extractors(extractors, create_sink(run), run, self.origins)
         return VideoProcessor(UpdateDecider(context), run)
 
 

@@ -106,7 +106,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
     request, folders = resolve_folders(request.with_segmenting_features())
     run = request.run
     features = list(dict.fromkeys(map(request.get_feature, request.features)))
-    config = WorkerConfig(request.features, run, feature_by_name=request.feature_by_name)
+    config = WorkerConfig(request.features, run, feature_by_name=request.feature_by_name, origins=request.origins)
     log.info("%s", _describe_run(request))
     devices = get_local_devices(run)  # fail early if a device is not available
     check_can_retry(run)
@@ -127,7 +127,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         tracked = {extractor.name: extractor.vf_tracked for extractor in extractors if extractor.vf_tracked is not None}
         config = replace(config, tracked=tracked)
         known_videos = None if sink.root is None else KnownVideos(run, features)
-        context = RunContext.from_extractors(extractors, sink, run, known_videos)
+        context = RunContext.from_extractors(extractors, sink, run, request.origins, known_videos)
         decider = UpdateDecider(context)
         _check_models(run, extractors, devices)
         if sink.root is None:  # nothing is saved

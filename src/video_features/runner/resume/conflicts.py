@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Container
 from dataclasses import fields
 from datetime import datetime, timezone
 from enum import Enum, auto
@@ -37,10 +38,18 @@ RECOMPUTE_HINT = Hint("in any case, recompute once, in another output folder or 
 
 
 class RequestedSettings(NamedTuple):
-    """The settings that the user asked for. `prefix` is "clip." in a run of several features, and otherwise ""."""
+    """The settings that the user asked for.
+
+    Attributes:
+        prefix: "clip." in a run of several features, and otherwise "".
+        given: The names that the user, a config or the recipe has set. Other values may have been filled in.
+        from_recipe: The names that the recipe sets.
+    """
 
     settings: FeatureSettings
     prefix: str
+    given: Container[str]
+    from_recipe: Container[str]
 
 
 class SourceMatch(Enum):
@@ -296,9 +305,11 @@ def _suggest_saved_settings(old: dict[str, Any], new: dict[str, Any], requested:
         field = declared[key]
         if value is None and not field.metadata["is_recorded_by_default"]:
             value = field.default
-        is_given = getattr(requested.settings, key) != field.default  # otherwise another setting may imply it
+        is_given = key in requested.given and getattr(requested.settings, key) != field.default
         if value != field.default:
             to_set.append(Setting(requested.prefix + key, "null" if value is None else value))
+        elif is_given and key in requested.from_recipe:
+            return None  # the user has no option to remove
         elif is_given:
             to_remove.append(Setting(key))
     steps = [Message("set {}", setting) for setting in to_set]

@@ -22,6 +22,7 @@ from ...settings import RunSettings
 from ...settings.parsing import get_model_name
 from ...storage import open_storage
 from ...storage.paths.locations import Location
+from ..request import SettingOrigins
 from ..run_context import RunContext
 from .known_videos import KnownVideos, list_run_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb
@@ -37,7 +38,9 @@ class PredictedFolder:
             weights of the saved outputs.
     """
 
-    def __init__(self, extractors: Sequence[Extractor], run: RunSettings, features: Sequence[str]) -> None:
+    def __init__(
+        self, extractors: Sequence[Extractor], run: RunSettings, features: Sequence[str], origins: SettingOrigins
+    ) -> None:
         """List the saved outputs, and set up the same `UpdateDecider` as a real run would, without writing anything."""
         self._run = run
         # Keyed by (output name, model label).
@@ -55,7 +58,7 @@ class PredictedFolder:
         # Record in each user-defined model which earlier versions of its code count as the same model.
         link_code_versions(extractors, sink, run, self._get_weights, is_dry_run=True)
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
-        self.context = RunContext(extractors, sink, run, known_videos, provenance)
+        self.context = RunContext(extractors, sink, run, known_videos, provenance, origins)
         self.decider = UpdateDecider(self.context)
 
     def _get_weights(self, extractor: Extractor) -> dict[str, WeightsMetadata]:

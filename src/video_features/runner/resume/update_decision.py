@@ -229,7 +229,9 @@ class UpdateDecider:
 
     def _get_requested(self, extractor: Extractor) -> RequestedSettings:
         prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
-        return RequestedSettings(extractor.requested_settings or extractor.settings, prefix)
+        origins = self.context.origins
+        given = {name.removeprefix(f"{extractor.name}.") for name in origins.given}
+        return RequestedSettings(extractor.requested_settings or extractor.settings, prefix, given, origins.from_recipe)
 
     def avoid_taken_name(self, decision: Decision) -> Decision:
         """The second step of `decide`: if the output name belongs to another video, try the task's other names."""
