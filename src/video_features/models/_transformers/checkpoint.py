@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import hashlib
 import importlib.util
+import json
 import logging
 import re
 from abc import abstractmethod
@@ -34,7 +35,7 @@ from ...weights.shards import checkpoint_names
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import ModelFamily
 from . import OWN_MODEL_HINT, EncoderOutput
-from .unused_configs import MODULES_FILE, warn_about_other_configs, warn_about_sentence_modules
+from .unused_configs import MODULES_FILE, flatten_options, warn_about_other_configs, warn_about_sentence_modules
 
 if TYPE_CHECKING:
     from torch import nn
@@ -88,11 +89,18 @@ class TransformersModel(ModelFamily):
         if weights is not None and weights.parent.resolve() not in folders:
             folder = weights.parent.resolve()
             folders.append(folder)
-            with log_and_ignore(OSError, log, "Ignoring the configs in %s", folder):
+            # The files may be any program's, and must not fail the run.
+            with log_and_ignore(Exception, log, "Ignoring the configs in %s", folder):
                 files = _list_configs(folder)
                 saved = replace(checkpoint, name=str(folder), folder=folder, digest=_hash_configs(files))
                 if files and saved.digest != checkpoint.digest:
-                    warn_about_other_configs(checkpoint, saved, predicts=self.predicts)
+                    warn_about_other_configs(
+                        checkpoint.inspect(_read_options),
+                        saved.inspect(_read_options),
+                        model_name=checkpoint.name,
+                        folder=folder,
+                        predicts=self.predicts,
+                    )
         applied = list(self.vf_sentence_modules)
         if self.is_normalized or read_raw(self.settings).normalize:
             applied.append("Normalize")
@@ -253,6 +261,18 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
 
 def _has_only_configs(folder: Path) -> bool:
     return (folder / CONFIG_FILE).is_file() and not _contains_any(folder, checkpoint_names(WEIGHT_FILES))
+
+
+def _read_options(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
+    """Return the options of the config and the processors. Loading fills in the defaults that a file leaves out."""
+    options: dict[str, Any] = {}
+    with log_and_ignore(WeightsError, log, "No config in %s", checkpoint.folder):
+        options.update(flatten_options(json.loads(checkpoint.load_config().to_json_string(use_diff=False))))
+    load_audio_processor = functools.partial(checkpoint.load_processor, "AutoFeatureExtractor")
+    for load_processor in (checkpoint.load_video_processor, load_audio_processor):
+        with log_and_ignore(WeightsError, log, "No such processor in %s", checkpoint.folder):
+            options.update(flatten_options(json.loads(load_processor().to_json_string()), "the processor's "))
+    return options
 
 
 def _list_configs(folder: Path) -> list[Path]:

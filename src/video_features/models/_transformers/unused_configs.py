@@ -6,18 +6,13 @@ import json
 import logging
 import re
 from collections.abc import Collection, Iterator, Mapping
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
-from ...errors import WeightsError
 from ...messages import Hint, Message
 from . import OWN_MODEL_HINT
-
-if TYPE_CHECKING:
-    from .checkpoint import TransformersCheckpoint
 
 log = logging.getLogger(__name__)
 
@@ -30,20 +25,17 @@ INERT_OPTIONS = re.compile(
 CLASS_OPTIONS = ("id2label", "label2id", "problem_type")
 
 
-def warn_about_other_configs(used: TransformersCheckpoint, saved: TransformersCheckpoint, *, predicts: bool) -> None:
-    """Warn if the configs beside the user's weights (`saved`) have other options than the model's configs."""
-    # The files may be any program's, and must not fail the run.
-    with log_and_ignore(Exception, log, "Ignoring the configs in %s", saved.folder):
-        used_options, saved_options = used.inspect(_read_options), saved.inspect(_read_options)
-        names = [name for name, value in saved_options.items() if used_options.get(name, value) != value]
-        if not predicts:
-            names = [name for name in names if name not in CLASS_OPTIONS]
-        if names:
-            cause = f"the configs in {saved.folder} are not used, and differ from those of {used.name} in "
-            hint = Hint(
-                "to use them, give {model_name}, and copy there any config that it lacks", model_name=saved.name
-            )
-            log_once(Message("{}{}", cause, ", ".join(names[:MAX_LISTED_OPTIONS]), hints=[hint]))
+def warn_about_other_configs(
+    used: Mapping[str, Any], saved: Mapping[str, Any], *, model_name: str, folder: Path, predicts: bool
+) -> None:
+    """Warn if the options that are `saved` in the folder of the user's weights differ from the model's options."""
+    names = [name for name, value in saved.items() if used.get(name, value) != value]
+    if not predicts:
+        names = [name for name in names if name not in CLASS_OPTIONS]
+    if names:
+        cause = f"the configs in {folder} are not used, and differ from those of {model_name} in "
+        hint = Hint("to use them, give {model_name}, and copy there any config that it lacks", model_name=str(folder))
+        log_once(Message("{}{}", cause, ", ".join(names[:MAX_LISTED_OPTIONS]), hints=[hint]))
 
 
 def warn_about_sentence_modules(folder: Path, applied: Collection[str]) -> None:
@@ -59,20 +51,10 @@ def warn_about_sentence_modules(folder: Path, applied: Collection[str]) -> None:
                 log_once(Message("{}: {}", cause, ", ".join(skipped), hints=[hint]))
 
 
-def _read_options(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
-    """Return the options of the config and the processors. Loading fills in the defaults that a file leaves out."""
-    options: dict[str, Any] = {}
-    with log_and_ignore(WeightsError, log, "No config in %s", checkpoint.folder):
-        options.update(_flatten(json.loads(checkpoint.load_config().to_json_string(use_diff=False))))
-    for load_processor in (checkpoint.load_video_processor, partial(checkpoint.load_processor, "AutoFeatureExtractor")):
-        with log_and_ignore(WeightsError, log, "No such processor in %s", checkpoint.folder):
-            options.update(_flatten(json.loads(load_processor().to_json_string()), "the processor's "))
-    return options
-
-
-def _flatten(options: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+def flatten_options(options: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the options of a config and of its nested configs, except those that cannot affect the outputs."""
     for name, value in options.items():
         if name.endswith("_config") and isinstance(value, Mapping):
-            yield from _flatten(value, f"{prefix}{name}.")
+            yield from flatten_options(value, f"{prefix}{name}.")
         elif not INERT_OPTIONS.search(name):
             yield prefix + name, value
