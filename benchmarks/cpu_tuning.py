@@ -17,8 +17,8 @@ import harness
 import numpy as np
 import torch
 
+from video_features.model_info.model_catalog import list_cpu_tuned_features
 from video_features.models import registry
-from video_features.models.base import CPU_TUNED_FAMILIES
 from video_features.runtimes.cpu_tuning import CpuTunedModel
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
@@ -48,7 +48,7 @@ def measure(feature: str, folder: Path) -> list[str]:
 
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
-        rows = [measure(feature, Path(folder)) for feature in CPU_TUNED_FAMILIES]
+        rows = [measure(feature, Path(folder)) for feature in sorted(list_cpu_tuned_features())]
     harness.print_table([torch.backends.cpu.get_cpu_capability(), "plain", "tuned", "speedup"], rows)
 
 

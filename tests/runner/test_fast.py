@@ -15,7 +15,7 @@ from support.mocks.simulated_precision import simulated_bf16_cpu
 from support.models.random_checkpoints import save_random
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
-from video_features.extraction.inference.fast_mode import FP16_MODELS
+from video_features.model_info import model_catalog
 from video_features.models.loading import add_segmenting_features
 from video_features.runner import progress
 from video_features.runtimes import devices, model_runner
@@ -103,7 +103,8 @@ def use_gpu(monkeypatch):
 
 @pytest.fixture
 def measured_vit(vit, monkeypatch):
-    monkeypatch.setitem(FP16_MODELS, "hf_image", ("vit",))
+    entry = model_catalog.WELL_KNOWN["dinov2"]._replace(fp16_models=("vit",))
+    monkeypatch.setattr(model_catalog, "ENTRIES", [*model_catalog.ENTRIES, entry])
     return vit
 
 

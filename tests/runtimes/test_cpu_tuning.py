@@ -9,7 +9,7 @@ from torch.profiler import ProfilerActivity, profile
 from support.models.family_cases import FAMILIES
 from video_features import load
 from video_features._utils.process import get_architecture
-from video_features.models.base import CPU_TUNED_FAMILIES
+from video_features.model_info.model_catalog import list_cpu_tuned_features
 from video_features.models.resnet import ResNet
 from video_features.runtimes.cpu_tuning import CpuTunedModel
 from video_features.runtimes.devices import CPU
@@ -35,7 +35,7 @@ def test_pooling_equals_that_of_pytorch(window, ceil_mode):
 
 @pytest.mark.skipif(get_architecture() != "x86_64", reason="other CPUs are not tuned")
 @pytest.mark.sample(quick=1, ci=1)
-@pytest.mark.parametrize("feature", sorted(CPU_TUNED_FAMILIES, key=lambda name: name != "resnet"))
+@pytest.mark.parametrize("feature", list_cpu_tuned_features())
 def test_tuned_model_matches_the_plain_one(feature, synthetic_checkpoint):
     settings, checkpoints = FAMILIES[feature].variants[0]
     weights = synthetic_checkpoint(*checkpoints[""])

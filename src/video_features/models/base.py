@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
-from ..extraction.inference.fast_mode import FP16_MODELS, FastChoices, select_formats, select_replaceable
+from ..extraction.inference.fast_mode import FastChoices, select_formats, select_replaceable
 from ..extraction.layers.selection import ModelStructure, OutputSelection
 from ..extraction.own_text_encoder import OwnTextLoader, find_embed_texts
 from ..extraction.preprocessing.image_transform import with_sizes
@@ -35,6 +35,7 @@ from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
 from ..media.video_reader import VideoReader
 from ..messages import Message, Setting
+from ..model_info.model_catalog import list_cpu_tuned_features, tolerates_fp16
 from ..runtimes.base import Array
 from ..settings import (
     AudioSettings,
@@ -55,9 +56,6 @@ from ._legacy_plugins import add_predict_keyword
 
 if TYPE_CHECKING:
     from torch import nn
-
-# Families with fixed architectures that `CpuTunedModel` suits, and makes faster.
-CPU_TUNED_FAMILIES = ("i3d", "i3d_resnet50", "r21d", "resnet", "s3d", "slowfast")
 
 
 class _Required:
@@ -218,7 +216,7 @@ class ModelFamily(ABC):
         faster = select_replaceable(settings, cls.fast_settings)
         model = _create_model(cls, replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
         extractor = model.create_extractor()
-        if _is_built_in(model) and model.name in CPU_TUNED_FAMILIES:
+        if _is_built_in(model) and model.name in list_cpu_tuned_features():
             for stream in extractor.streams:
                 stream.vf_model_slot.tunable_builder = stream.build_model
         # The number format depends on the device, so it is applied later, when the model is loaded.
@@ -437,7 +435,7 @@ def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> li
     if not _is_built_in(model) or not streams:
         return formats
     formats.append("tf32")  # has the range of fp32, so it suits any checkpoint
-    is_measured = all(stream.model in FP16_MODELS.get(model.name, ()) for stream in streams)
+    is_measured = all(tolerates_fp16(model.name, stream.model) for stream in streams)
     settings: FeatureSettings = model.settings
     selection = OutputSelection.from_settings(settings, redeclared=streams[0].vf_structure.redeclared)
     is_published = not settings.weights and not read_shared(settings).model_kwargs

@@ -1,8 +1,8 @@
 """What the setting `fast` chooses for a model on a device, and how that is reported and recorded.
 
 A model family declares the speed-ups that barely change its results in `fast_settings` and `tolerates_bf16`. For
-examples, see `models/shots` and `models/hf_image.py`. Built-in models may also use TF32, and those in `FP16_MODELS` may
-use fp16. `ModelFamily.build` applies `fast_settings`, and `Extractor.placement` applies the number format.
+examples, see `models/shots` and `models/hf_image.py`. Built-in models may also use TF32, and the model catalog says
+which may use fp16. `ModelFamily.build` applies `fast_settings`, and `Extractor.placement` applies the number format.
 """
 
 from __future__ import annotations
@@ -22,26 +22,6 @@ FORMAT_SETTINGS: dict[str, dict[str, Any]] = {
     "fp16": {"precision": "fp16"},
     "bf16": {"precision": "bf16"},
     "tf32": {"tf32": True},
-}
-WHISPER_MODELS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
-# {feature: models whose published weights stay accurate in fp16, and far from overflowing}. benchmarks/fast.py measures
-# both. The result does not carry over to other weights of the same architecture.
-FP16_MODELS = {
-    "clip": ("ViT-B/32",),
-    "hf_audio": (*WHISPER_MODELS, "facebook/w2v-bert-2.0", "facebook/wav2vec2-base-960h"),
-    "hf_image": (
-        "facebook/dinov2-small",
-        "google/siglip-base-patch16-224",
-        "google/siglip2-base-patch16-224",
-        "google/vit-base-patch16-224",
-        "microsoft/resnet-50",
-    ),
-    "hf_video": ("facebook/vjepa2-vitl-fpc64-256", "microsoft/xclip-base-patch32"),
-    "i3d": ("i3d_tfhub",),
-    "resnet": ("resnet50",),
-    "shots": ("transnetv2",),
-    "speech": WHISPER_MODELS,
-    "timm": ("resnet18.a1_in1k", "resnet50.a1_in1k", "resnet50.tv_in1k", "tf_efficientnet_lite0"),
 }
 
 
