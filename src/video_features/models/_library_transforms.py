@@ -14,6 +14,7 @@ import numpy.typing as npt
 
 from ..errors import SettingsError, one_line_message
 from ..extraction import RGB, ImageTransform, from_pil
+from ..extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ..messages import Message, Setting
 from ..runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
 from ..settings import ResizeSettings
@@ -81,7 +82,7 @@ def describe_transform(transform: Any) -> dict[str, Any]:
         raise ConversionError(f"the model's image transform is not supported ({one_line_message(error)})") from error
     converted = ImageTransform(**fields)
     # torchvision's video transforms take whole clips, so they cannot be verified on single test images.
-    is_video_preset = fields.get("interpolation") == ""
+    is_video_preset = fields.get("interpolation") == BILINEAR_WITHOUT_ANTIALIASING
     if not is_video_preset and not _outputs_match(converted, transform):
         raise ConversionError("the model's image transform could not be reproduced on test images")
     return asdict(converted)
@@ -101,7 +102,7 @@ def _parse_transform(transform: Any) -> dict[str, Any]:
         raise ValueError(interpolation)
     return {
         "resize": tuple(transform.resize_size),
-        "interpolation": "" if is_video else interpolation,  # "" is bilinear without antialiasing
+        "interpolation": BILINEAR_WITHOUT_ANTIALIASING if is_video else interpolation,
         "rounds_levels": is_video,
         "crop": crop if is_video else (*crop, *crop),
         **_parse_normalization(transform),

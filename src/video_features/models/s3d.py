@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from ..errors import SettingsError
 from ..extraction import ImageTransform, ModelCard, Paper
 from ..extraction.layers.selection import ModelStructure
+from ..extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ..messages import Message
 from ..settings import ClipSettings, ResizeSettings, setting
 from ..weights import REFERENCE_WEIGHTS_URL, Weights
@@ -72,7 +73,7 @@ class S3D(ClipModel):
     name = "s3d"
     structure = ModelStructure(published_name=to_kylemin_module)
     dimension = 1024
-    transform = S3DTransform(resize=(224,), interpolation="", crop=(224, 224))
+    transform = S3DTransform(resize=(224,), interpolation=BILINEAR_WITHOUT_ANTIALIASING, crop=(224, 224))
     weights = Weights(
         url=f"{REFERENCE_WEIGHTS_URL}s3d/checkpoint/S3D_kinetics400_torchified.pt",
         git_blob="65b27cbb412937b3dd705f4216cb822d679535df",

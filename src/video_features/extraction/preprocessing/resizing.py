@@ -34,6 +34,9 @@ if TYPE_CHECKING:
 ResizeBackend = Literal["pil", "pytorch", "pytorch-float", "opencv"]
 Floats = npt.NDArray[np.float64]
 
+# The `interpolation` of PyTorch's `interpolate` and of torchvision's video transforms. Saved digests include the value.
+BILINEAR_WITHOUT_ANTIALIASING = ""
+
 WEIGHT_BITS = 22  # fractional bits of PIL's fixed-point weights, and the upper limit for PyTorch's weights
 INT16_LIMIT = 2**15  # PyTorch chooses its fractional bits so that its largest weight stays below this limit
 LANCZOS_RADIUS = 3  # the widest filter's radius in source pixels; downscaling multiplies the radius
@@ -60,14 +63,14 @@ def resize_region(
     start: Size,
     region: Size,
     *,
-    interpolation: str = "",
+    interpolation: str = BILINEAR_WITHOUT_ANTIALIASING,
     backend: ResizeBackend = "pil",
     scale: float | None = None,
 ) -> Any:
     """Resize images (…, H, W) to `size`, but compute only the `region` whose top left corner is `start`.
 
     Args:
-        interpolation: A filter of `backend`, or "" for PyTorch's bilinear without antialiasing (→ float32).
+        interpolation: A filter of `backend`, or `BILINEAR_WITHOUT_ANTIALIASING` (→ float32).
         backend: The library whose filter to reproduce: uint8 → uint8, or float32 for "pytorch-float".
         scale: The factor from which PyTorch computes sample positions. By default, the ratio of the sizes.
     """
@@ -76,7 +79,7 @@ def resize_region(
     is_array = isinstance(images, np.ndarray)
     source = images.shape[-2:]
     is_height_first = False
-    if interpolation and backend == "pil":
+    if interpolation != BILINEAR_WITHOUT_ANTIALIASING and backend == "pil":
         is_height_first = _pil_resizes_height_first(source, size)
         if is_array and (is_height_first or not _is_region_faster(source, size, region)):
             return crop_region(_resize_with_pil(images, size, interpolation), start, region)
@@ -87,7 +90,7 @@ def resize_region(
     )
     images = images[..., vertical.needed, horizontal.needed]
     # Floats are interpolated directly. Fixed-point filters use matrix products for arrays, and sums for tensors.
-    is_float = not interpolation or backend == "pytorch-float"
+    is_float = interpolation == BILINEAR_WITHOUT_ANTIALIASING or backend == "pytorch-float"
     if is_float:
         images = vertical.interpolate(images, axis=-2)
         return horizontal.interpolate(images, axis=-1)
@@ -335,9 +338,9 @@ def _get_axis_filter(
     """Return the filter that resizes one axis from `source` to `size` pixels.
 
     The filter computes only `count` output pixels, from `start` on. Its taps are the source pixels and weights of each
-    output pixel. An empty `interpolation` means PyTorch's bilinear filter without antialiasing.
+    output pixel.
     """
-    if not interpolation:
+    if interpolation == BILINEAR_WITHOUT_ANTIALIASING:
         taps = _compute_pytorch_bilinear_taps(source, size, scale)
     elif backend == "pytorch-float":
         taps = _compute_pytorch_float_taps(source, size, interpolation)

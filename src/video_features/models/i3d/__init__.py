@@ -30,6 +30,7 @@ from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Stream, Window, as_clip, identity, take_crops
 from ...extraction.layers.selection import ModelStructure, OutputSelection
 from ...extraction.preprocessing.image_transform import normalize_pixels
+from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...extraction.stream import flatten_streams
 from ...messages import Hint, Message, Setting, join_messages
 from ...runtimes.thread_pools import single_threaded_opencv
@@ -229,8 +230,9 @@ class I3D(ClipModel):
         self.model_name = CHECKPOINTS[settings.checkpoint]
         self.files = settings.weights or {}
         self.dimension = 400 if settings.logits else 1024
-        interpolation = "" if settings.preprocessing == "torch" else preprocess_rgb.interpolation
-        self.transform = replace(preprocess_rgb, interpolation=interpolation)
+        self.transform = preprocess_rgb
+        if settings.preprocessing == "torch":
+            self.transform = replace(preprocess_rgb, interpolation=BILINEAR_WITHOUT_ANTIALIASING)
 
     def select_checkpoint(self) -> Weights:
         return select_weights(self.files.get("rgb") or self.files.get(""), self.weights[self.model_name])

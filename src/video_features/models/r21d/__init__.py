@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from ...extraction import ImageTransform, ModelCard, Paper
 from ...extraction.layers.selection import ModelStructure
+from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...settings import ClipSettings, ResizeSettings, setting
 from ...weights import Weights, sha256_prefix_from_url
 from .._kinetics import get_kinetics_400_labels
@@ -53,7 +54,7 @@ class R2Plus1D(ClipModel):
     dimension = 512
     transform = ImageTransform(
         resize=(128, 171),
-        interpolation="",
+        interpolation=BILINEAR_WITHOUT_ANTIALIASING,
         crop=(112, 112),
         mean=(0.43216, 0.394666, 0.37645),
         std=(0.22803, 0.22145, 0.216989),

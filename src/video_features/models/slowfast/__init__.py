@@ -25,6 +25,7 @@ from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Stream, StreamFields, as_clip
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import repeat_last
+from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
 from ...settings import ClipSettings, CropSettings, setting
 from ...settings.views import read_shared
@@ -82,7 +83,11 @@ HERO_FPS, HERO_SIDE = 30, 224
 MIN_CROP = 193  # the last feature map then has the 7 × 7 positions of the final pooling window
 # uint8 (H, W, 3) → float32 (3, 256, 256)
 preprocess = ImageTransform(
-    resize=(256,), interpolation="", crop=(256, 256), mean=(0.45, 0.45, 0.45), std=(0.225, 0.225, 0.225)
+    resize=(256,),
+    interpolation=BILINEAR_WITHOUT_ANTIALIASING,
+    crop=(256, 256),
+    mean=(0.45, 0.45, 0.45),
+    std=(0.225, 0.225, 0.225),
 )
 preprocess_hero = replace(
     preprocess, resize=(HERO_SIDE,), interpolation="bicubic", crop=(HERO_SIDE, HERO_SIDE), rounds_centre_down=True

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper
 from ...extraction.preprocessing.image_transform import with_sizes
+from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
 from ...settings import CropSettings, setting
 from ...settings.views import read_shared
@@ -99,7 +100,8 @@ class Settings(AddedSizes, FirstClipSettings):
 class VideoMaeV2(ClipModel):
     name = "videomae_v2"
     card = CARD
-    transform = ImageTransform(resize=(SIDE, SIDE), interpolation="")  # to [0, 1], ignoring the aspect ratio
+    # Scales to [0, 1], and ignores the aspect ratio.
+    transform = ImageTransform(resize=(SIDE, SIDE), interpolation=BILINEAR_WITHOUT_ANTIALIASING)
     weights: ClassVar = {
         name: Weights(
             repository="OpenGVLab/VideoMAE2",
