@@ -68,7 +68,7 @@ def _add_fallbacks(cls: Any, methods: Mapping[str, Callable[..., Any]]) -> None:
 
 def _add_prefixes(instance: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
     """Rename keywords such as `parts` to `vf_parts`, unless the instance has its own attribute of that name."""
-    own_names = {*dir(instance), *instance.__dataclass_fields__}
+    own_names = {*object.__dir__(instance), *instance.__dataclass_fields__}
     return rename_keywords(fields, {name: f"vf_{name}" for name in PREFIXED_FIELDS if name not in own_names})
 
 

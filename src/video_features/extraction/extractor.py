@@ -74,6 +74,7 @@ log = logging.getLogger(__name__)
 # The frame rate of a generated test input, if the settings give no rate.
 USUAL_FPS = 25
 MAX_SETTINGS_CHARACTERS = 100  # in `repr`
+DOCUMENTED_NAMES = {"extract", "feature", "iter_extract", "name", "settings"}
 
 
 class SegmentProvider(Protocol):
@@ -193,6 +194,13 @@ class Extractor:
         if self.vf_device is not None:
             items.append(f"device={str(self.vf_device)!r}")
         return f"Extractor({', '.join(items)})"
+
+    def __dir__(self) -> list[str]:
+        """Hide internals from completion. They remain accessible, and the names that a plug-in adds are listed."""
+        our_class: Any = next(cls for cls in type(self).__mro__ if cls.__module__.startswith("video_features."))
+        our_names = {*dir(our_class), *our_class.__dataclass_fields__}
+        hidden = {name for name in our_names - DOCUMENTED_NAMES if not name.startswith("_")}
+        return [name for name in super().__dir__() if name not in hidden]
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
         loader = self._models.loader
