@@ -56,12 +56,13 @@ export PATH := $(PATH):$(CURDIR)/$(BIN)
 demo: $(DEMO)
 	$(BIN)/video-features demo
 
+# One folder or file: make test TESTS=tests/media
 test: $(READY)
-	$(PYTEST) $(QUICK)
+	$(PYTEST) $(QUICK) $(TESTS)
 
 # A fixed sample of the tests that `make test` leaves out.
 test-slow: $(READY)
-	$(PYTEST) -m "(slow or downloads) and not sweep"
+	$(PYTEST) -m "(slow or downloads) and not sweep" $(TESTS)
 
 # With real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
 test-all: lint

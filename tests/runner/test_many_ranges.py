@@ -145,6 +145,7 @@ def test_each_range_gets_its_own_audio(tmp_path: Path) -> None:
     assert [outcome.features.embeddings.item() * 32 for outcome in outcomes] == [6, 4, 7, 5]
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.parametrize(
     ("seed", "feature", "names", "settings"),
     [
