@@ -23,7 +23,7 @@ def load_lengths(path: Path) -> Callable[[Sequence[str]], npt.NDArray[np.float32
 
 
 def test_one_embedding_is_saved_per_text(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    colour.change_stream(monkeypatch, load_text_encoder=load_lengths)
+    colour.change_stream(monkeypatch, load_text_encoder=load_lengths, embedding_shape=(2,))
     file = tmp_path / "texts.npy"
     done = CliRunner().invoke(cli, ["embed-text", "colour", "rain", "a dog", "--output", str(file)])
     assert done.exit_code == 0 and done.output == f"{file}: 2 × 2, float32\n"
@@ -51,7 +51,7 @@ class LengthEncoder:
 @pytest.fixture
 def embed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> Callable[[str], str]:
     """Run the command in an empty folder, and return its output and warnings."""
-    colour.change_stream(monkeypatch, load_text_encoder=lambda path: LengthEncoder())
+    colour.change_stream(monkeypatch, load_text_encoder=lambda path: LengthEncoder(), embedding_shape=(2,))
     monkeypatch.chdir(tmp_path)
     return lambda arguments: CliRunner().invoke(cli, f"embed-text colour {arguments}").output + caplog.text
 

@@ -88,7 +88,7 @@ def test_clips_have_exactly_the_frames_of_their_range(seed: int, tmp_path: Path)
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("fps", [1, 16, 29.97, 50])
 def test_fps_selects_the_frames_of_extract(fps: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    colour.change_stream(monkeypatch, preprocess=read_index, row_shape=(1,))
+    colour.change_stream(monkeypatch, preprocess=read_index, embedding_shape=(1,))
     source = write_numbered(tmp_path / "a.mp4", 250, "30000/1001")
     rows = [SegmentRow(str(source), *times) for times in [(7.007, None), (0.334, 1.168), (0.5, 0.6)]]
     outcomes = extract([row.to_video() for row in rows], "colour", fps=fps)

@@ -24,7 +24,7 @@ from support.outputs.viewer_run import fetch, serving
 from video_features.cli import reference
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
-from video_features.extraction import Extractor, Stream
+from video_features.extraction import Stream
 from video_features.extraction.inference.model_host import ModelHost
 from video_features.extraction.time_steps import TimedEmbedding
 from video_features.models import registry
@@ -198,10 +198,14 @@ class FakeWords(dictation.WordJoiner):
         yield TimedEmbedding(replace(window.span, text=next(self._words)), np.ones(1, np.float32))
 
 
-def build_fake_speech(settings: Any, *, predict: bool) -> Extractor:
-    """Take the real settings of `speech`, but need no files from the Hub."""
-    extractor = dictation.build(settings, predict=predict)
-    return replace(extractor, streams=[extractor.streams[0].changed(join=FakeWords)])
+class FakeSpeech(dictation.Dictation):
+    """Takes the real settings of `speech`, but needs no files from the Hub."""
+
+    weights = Weights(path=Path(__file__))
+    accepts_unlisted_models = True
+
+    def get_stream_fields(self) -> Any:
+        return {**super().get_stream_fields(), "join": FakeWords}
 
 
 @pytest.fixture
@@ -213,7 +217,7 @@ def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
     monkeypatch.setattr(ModelHost, "load", load)
-    monkeypatch.setattr("video_features.models.speech.Speech.build", build_fake_speech)
+    monkeypatch.setattr("video_features.models.speech.Speech.build", FakeSpeech.build)
     monkeypatch.setattr("video_features.models.clip.Clip.load_text_encoder", lambda *_: FakeTextEncoder())
     monkeypatch.setattr(ModelHost, "local_weights", LocalWeights(Path("fake.pth"), "0" * 64, Weights()))
 

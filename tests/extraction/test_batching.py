@@ -56,7 +56,7 @@ class Recorder(nn.Module):
 def recorder(monkeypatch: pytest.MonkeyPatch) -> Recorder:
     """The model of the family `colour`. An embedding identifies the frame and the size of the video."""
     model = Recorder()
-    colour.change_stream(monkeypatch, build_network=lambda path: WithHead(model, head=None))
+    colour.change_stream(monkeypatch, build_model=lambda path: WithHead(model, head=None))
     return model
 
 
@@ -92,7 +92,7 @@ def test_the_next_clip_is_read_while_the_flow_of_a_clip_is_computed(recorder: Re
         return np.full(5, rgb.max(), np.float32)
 
     recorder.before = lambda batch: waits or waits.append(is_read.wait(TIMEOUT_SECONDS))
-    extractor = colour.build(colour.Settings(), predict=False)
+    extractor = colour.Colour.build(colour.Colour.Settings(), predict=False)
     flow = extractor.streams[0].changed(preprocess=preprocess)
     extractor.streams = [flow.changed(over=flow, window=Window(300, 300), preprocess=np.asarray, collate=sum)]
     frames = np.zeros((600, 8, 8, 3), np.uint8)
@@ -113,7 +113,7 @@ def test_only_one_pass_of_crops_is_in_memory_at_a_time(tmp_path: Path, monkeypat
 
     colour.change_stream(
         monkeypatch,
-        build_network=lambda path: WithHead(nn.ReLU(), head=None),
+        build_model=lambda path: WithHead(nn.ReLU(), head=None),
         preprocess=lambda rgb: np.stack([colour.mean_and_size(rgb)] * 3),
         crops=3,
         collate=collate,
@@ -135,7 +135,7 @@ def test_truncated_video_does_not_affect_the_next_one(
 
     model = Encodes(nn.Identity(), head=None)
     pairs = {"window": Window(2, 1), "collate": lambda window: window[0]}
-    colour.change_stream(monkeypatch, encodes=True, build_network=lambda path: model, **pairs)
+    colour.change_stream(monkeypatch, encodes=True, build_model=lambda path: model, **pairs)
     size = {"codec": "rawvideo", "pix_fmt": "bgr24"}
     whole = write_video(tmp_path / "whole.avi", gray_frames(40), **size)
     broken = tmp_path / "broken.avi"
@@ -218,7 +218,7 @@ def test_decoding_runs_ahead_of_the_model_by_a_bounded_amount(
         may_continue.set()
 
     recorder.before = lambda batch: may_continue.wait(2 * TIMEOUT_SECONDS)
-    extractor = colour.build(colour.Settings(batch_size=1), predict=False).load_on(Device("cpu"))
+    extractor = colour.Colour.build(colour.Colour.Settings(batch_size=1), predict=False).load_on(Device("cpu"))
     with open_source(path) as source:
         monkeypatch.setattr(type(source), "samples", counted(type(source).samples))
         threading.Thread(target=watch).start()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from pathlib import Path
 
 import pytest
@@ -18,10 +19,10 @@ def test_key_covers_the_package_and_the_family_source(installed_families: None) 
     files = code_files(registry.family("raft").__module__)
     assert set(files) == set(PACKAGE.rglob("*.py")) and len(files) > 90
     family = registry.family("colour")
-    others = code_files(family.__name__)  # type: ignore[attr-defined]
-    own = Path(str(family.__file__)).parent  # type: ignore[attr-defined]
+    others = code_files(family.__module__)
+    own = Path(inspect.getfile(family)).parent
     assert set(own.glob("*.py")) == set(others), "also the modules beside it, which it may import"
-    assert code_digest("video_features") in code_digest(family.__name__)
+    assert code_digest("video_features") in code_digest(family.__module__)
 
 
 @pytest.mark.parametrize(

@@ -148,8 +148,8 @@ def test_a_batch_that_does_not_fit_runs_before_it_is_full(
         preprocess=channels_first,  # 0.36 MB an item
         window=window,
         collate=lambda items: items[0],
-        build_network=lambda path: WithHead(Means(), head=None),
-        row_shape=(3,),
+        build_model=lambda path: WithHead(Means(), head=None),
+        embedding_shape=(3,),
     )
     results, count = [], window.rows(COUNT)
     for limit in (None, "12MB"):
@@ -171,7 +171,8 @@ def test_a_window_that_does_not_fit_fails_at_the_first_frame(
         preprocess=channels_first,
         window=Window(size, size, tail),
         collate=lambda window: as_clip(window).mean((1, 2, 3), dtype=np.float32),
-        build_network=lambda path: model,
+        build_model=lambda path: model,
+        embedding_shape=(3,),
     )
     # A window of 8 counts for 8 · 0.36 MB · 8 = 23 MB, and one of 30 for 86 MB.
     (outcome,) = extract(frames, "colour", source_fps=25, device="cpu", memory_limit="50MB")

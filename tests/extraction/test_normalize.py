@@ -57,15 +57,13 @@ def test_mean_of_a_video_is_the_normalized_mean_of_unit_vectors(installed_famili
 
 def test_each_stream_is_normalized(monkeypatch):
     colour.change_stream(monkeypatch)
-    build_one = colour.build
+    get_one = colour.Colour.get_streams
 
-    def build_two(settings, *, predict):
-        extractor = build_one(settings, predict=predict)
-        (first,) = extractor.streams
-        second = first.changed(key="shifted", postprocess=lambda features, shape: features - 100)
-        return extractor.changed(streams=[first, second])
+    def get_two(self):
+        (first,) = get_one(self)
+        return [first, first.changed(key="shifted", postprocess=lambda features, shape: features - 100)]
 
-    monkeypatch.setattr(colour, "build", build_two)
+    monkeypatch.setattr(colour.Colour, "get_streams", get_two)
     values = load("colour", normalize=True, **CPU).extract(FRAMES, source_fps=4).values
     assert_close(values["colour"], unit(COLORS_AND_SIZES))
     assert_close(values["shifted"], unit(COLORS_AND_SIZES - 100))

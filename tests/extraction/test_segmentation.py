@@ -88,7 +88,7 @@ def test_plugin_keeps_its_own_setting_named_segments(monkeypatch: pytest.MonkeyP
         segments: int = setting(3, "Segments of a temporal segment network.")
 
     colour.change_stream(monkeypatch)
-    monkeypatch.setattr(colour, "Settings", Settings)
+    monkeypatch.setattr(colour.Colour, "Settings", Settings)
     features = load("colour", segments=8).extract(FRAMES, source_fps=10)
     assert len(features) == 40 and features.record["settings"]["segments"] == 8
 

@@ -8,8 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from plugins import dictation as dictation_model
-from plugins.dictation import SILENCE, dictate
+from plugins.dictation import SILENCE, Dictation, dictate
 from support.media.media_files import write_audio, write_video
 from support.media.transcripts import dictation
 from video_features import Outcome, SettingsError, Video, extract, load, load_features, plan
@@ -31,8 +30,8 @@ def talk(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def transcribed(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     """One item for each window that the speech model has seen."""
-    windows, measure = [], dictation_model.measure_level
-    monkeypatch.setattr(dictation_model, "measure_level", lambda samples: windows.append(1) or measure(samples))
+    windows, measure = [], Dictation.transform
+    monkeypatch.setattr(Dictation, "transform", lambda self, samples: windows.append(1) or measure(self, samples))
     return windows
 
 

@@ -134,7 +134,7 @@ def test_plugin_keeps_its_own_setting_of_this_name(annotated: None, monkeypatch:
     class Settings(FrameSettings):
         column_map: str = setting("wide", "The plug-in's own.")
 
-    monkeypatch.setattr(colour, "Settings", Settings)
+    monkeypatch.setattr(colour.Colour, "Settings", Settings)
     run("extract colour a.mp4 --column-map narrow -o out")
     assert load_features("out").record["settings"]["column_map"] == "narrow"
 

@@ -177,7 +177,7 @@ def test_other_tools_read_parquet(tmp_path: Path) -> None:
 def test_other_tools_read_multidimensional_embeddings_with_their_shape(
     dtype: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    colour.change_stream(monkeypatch, row_shape=(2, 3), preprocess=corner)
+    colour.change_stream(monkeypatch, embedding_shape=(2, 3), preprocess=corner)
     given = videos(4)
     extracted(given, tmp_path, "parquet", dtype=dtype)
     files = str(tmp_path / "colour" / "*.parquet")

@@ -82,7 +82,7 @@ def npz_format(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def with_classes(monkeypatch: pytest.MonkeyPatch) -> None:
     colour.change_stream(
-        monkeypatch, labels=list("abcde"), build_network=lambda path: WithHead(torch.nn.Identity(), torch.nn.Identity())
+        monkeypatch, labels=list("abcde"), build_model=lambda path: WithHead(torch.nn.Identity(), torch.nn.Identity())
     )
 
 
@@ -172,7 +172,7 @@ def test_shard_that_does_not_open_is_reported_and_recomputed(format: str, damage
 
 
 def test_rerun_checks_a_large_pickle_without_loading_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    colour.change_stream(monkeypatch, row_shape=(500_000,), preprocess=lambda rgb: np.ones(500_000, np.float32))
+    colour.change_stream(monkeypatch, embedding_shape=(500_000,), preprocess=lambda rgb: np.ones(500_000, np.float32))
     extracted(given := videos(1, start=2), tmp_path, "pickle")
     tracemalloc.start()
     try:

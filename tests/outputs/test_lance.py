@@ -92,7 +92,7 @@ def test_embeddings_of_another_shape_are_refused_before_extraction(
 ) -> None:
     extracted(videos(2), tmp_path, "lance")
     with monkeypatch.context() as patch:
-        colour.change_stream(patch, row_shape=(6,))
+        colour.change_stream(patch, embedding_shape=(6,))
         with pytest.raises(SettingsError, match=r"\[\(6,\)\].*colour\.lance has \[\(5,\)\].*another output folder"):
             extracted(videos(1, start=5), tmp_path, "lance")
 
@@ -101,7 +101,7 @@ def test_embeddings_of_another_shape_are_refused_before_extraction(
 def test_multidimensional_embedding_is_searched_as_one_vector(
     dtype: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    colour.change_stream(monkeypatch, row_shape=(2, 3), preprocess=corner)
+    colour.change_stream(monkeypatch, embedding_shape=(2, 3), preprocess=corner)
     given = videos(4)
     extracted(dict(list(given.items())[:2]), tmp_path, "lance", dtype=dtype)
     extracted(given, tmp_path, "lance", dtype=dtype)

@@ -33,7 +33,7 @@ def test_legacy_webdataset_keys_are_read() -> None:
 @pytest.mark.usefixtures("installed_families")
 def test_legacy_tensor_columns_are_read_and_rewritten(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     weights = Weights(path=GOLDEN.parent / "colour_weights.txt")  # the family's own file at that time
-    colour.change_stream(monkeypatch, row_shape=(2, 3), preprocess=corner, weights=weights)
+    colour.change_stream(monkeypatch, embedding_shape=(2, 3), preprocess=corner, weights=weights)
     shutil.copytree(GOLDEN, tmp_path / "old", ignore=shutil.ignore_patterns("*.tar"))
     assert set(extracted(videos(2), tmp_path / "old", "parquet").values()) == {"already extracted"}
     assert len(list((tmp_path / "old").rglob("*.parquet"))) == 1

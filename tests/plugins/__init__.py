@@ -1,4 +1,4 @@
-"""Families of features without a network, for tests of everything except networks."""
+"""Model families without learned weights, written as docs/plugins.md describes, for tests of everything else."""
 
 from __future__ import annotations
 

@@ -2,36 +2,30 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import numpy as np
+import numpy.typing as npt
 
-from plugins import colour
-from video_features.extraction import Extractor, Stream
-from video_features.settings import FrameSettings, setting
+from plugins.colour import build_identity
+from video_features.media import RGB
+from video_features.models.base import FrameModel
 from video_features.weights import Weights
+
+if TYPE_CHECKING:
+    from torch import nn
 
 CHANNELS = {"red_1": 0, "red_1.as-green": 1, "Org/blue-1.5": 2}
 
 
-@dataclass(frozen=True, kw_only=True)
-class Settings(FrameSettings):
-    model_name: str = setting("red_1", help="The channel.")
+class Channel(FrameModel):
+    name = "channel"
+    dimension = 1
+    weights = dict.fromkeys(CHANNELS, Weights(path=Path(__file__)))
 
+    def transform(self, rgb: RGB) -> npt.NDArray[np.float32]:
+        return np.array([rgb[..., CHANNELS[self.model_name]].mean()], np.float32)
 
-def list_models() -> list[str]:
-    return list(CHANNELS)
-
-
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    index = CHANNELS[settings.model_name]
-    stream = Stream(
-        key="channel",
-        model=settings.model_name,
-        weights=Weights(path=Path(__file__)),
-        build_network=colour.network,
-        row_shape=(1,),
-        preprocess=lambda rgb: np.array([rgb[..., index].mean()], np.float32),
-    )
-    return Extractor(feature="channel", settings=settings, streams=[stream])
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        return build_identity(checkpoint)

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from fractions import Fraction
 from pathlib import Path
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 import numpy as np
 import numpy.typing as npt
 
-from plugins.colour import network
-from video_features.extraction import Extractor, Stream
+from plugins.colour import build_identity
+from video_features.extraction import StreamFields
 from video_features.extraction.time_steps import EmbeddingSpan, TimedEmbedding
-from video_features.media.timeline.windows import AudioWindow, Window
+from video_features.models.base import AudioModel
 from video_features.settings import AudioSettings
 from video_features.weights import Weights
+
+if TYPE_CHECKING:
+    from torch import nn
 
 RATE, WORD_SAMPLES = 16_000, 8_000
 LEVEL_PER_WORD = 1000  # of 16-bit samples
@@ -25,19 +26,10 @@ MARKUP = ('"quoted"', "<b>bold</b>", "<img src=x onerror=alert(1)>", "a&amp;b", 
 VOCABULARY = (SILENCE, "Hello,", "world.", "Good", "bye!", "Déjà", "vu?", "你好", "世界。", " Python", "🙂", *MARKUP)
 
 
-@dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings):
-    per: ClassVar[None] = None
-
-
 def dictate(words: Sequence[str]) -> npt.NDArray[np.int16]:
     """Return audio, int16 (n, 1), in which word k lasts from k / 2 to (k + 1) / 2 seconds."""
     levels = np.array([LEVEL_PER_WORD * VOCABULARY.index(word) for word in words], np.int16)
     return np.repeat(levels, WORD_SAMPLES)[:, None]
-
-
-def measure_level(samples: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
-    return np.array([np.median(samples)], np.float32)
 
 
 class WordJoiner:
@@ -50,16 +42,22 @@ class WordJoiner:
         return iter(())
 
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    stream = Stream(
-        key="speech",
-        model="dictation",
-        weights=Weights(path=Path(__file__)),
-        build_model=network,
-        embedding_shape=(1,),
-        preprocess=measure_level,
-        join=WordJoiner,
-        has_texts=True,
-    )
-    window = AudioWindow(RATE, Window(1, 1), WORD_SAMPLES, Fraction(WORD_SAMPLES, RATE))
-    return Extractor(feature="speech", settings=settings, streams=[stream], audio=window)
+class Dictation(AudioModel):
+    name = "speech"
+    dimension = 1
+    sample_rate = RATE
+    window_seconds = WORD_SAMPLES / RATE
+    weights: ClassVar = {"dictation": Weights(path=Path(__file__))}
+    selects_model = False
+
+    class Settings(AudioSettings):
+        per: ClassVar[None] = None
+
+    def transform(self, samples: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
+        return np.array([np.median(samples)], np.float32)
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        return build_identity(checkpoint)
+
+    def get_stream_fields(self) -> StreamFields:
+        return {**super().get_stream_fields(), "join": WordJoiner, "has_texts": True}

@@ -2,38 +2,29 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from fractions import Fraction
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import numpy as np
 import numpy.typing as npt
 
-from plugins.colour import network
-from video_features.extraction import Extractor, Stream
-from video_features.media.timeline.windows import AudioWindow, Window
-from video_features.settings import AudioSettings
+from plugins.colour import build_identity
+from video_features.models.base import AudioModel
 from video_features.weights import Weights
 
-TENTH = AudioWindow(16_000, Window(160, 160), frames=10, step_seconds=Fraction(1, 10))
+if TYPE_CHECKING:
+    from torch import nn
 
 
-@dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings):
-    pass
+class Loudness(AudioModel):
+    name = "loudness"
+    dimension = 1
+    sample_rate = 16_000
+    window_seconds = 0.1
+    weights = Weights(path=Path(__file__))
 
+    def transform(self, samples: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
+        return np.array([np.sqrt(np.mean(samples**2))])
 
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    stream = Stream(
-        key="loudness",
-        model="loudness",
-        weights=Weights(path=Path(__file__)),
-        build_network=network,
-        row_shape=(1,),
-        preprocess=loudness,
-    )
-    return Extractor(feature="loudness", settings=settings, streams=[stream], sound=TENTH)
-
-
-def loudness(samples: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
-    return np.array([np.sqrt(np.mean(samples**2))])
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        return build_identity(checkpoint)

@@ -19,7 +19,6 @@ import os
 import sys
 import time
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,10 +26,9 @@ import numpy as np
 import numpy.typing as npt
 
 from plugins import colour
-from video_features.extraction import Extractor, Stream
 from video_features.media import RGB
-from video_features.settings import FrameSettings
-from video_features.weights import Weights, select_weights
+from video_features.models.base import FrameModel
+from video_features.weights import Weights
 
 if TYPE_CHECKING:
     from torch import nn
@@ -39,28 +37,7 @@ log = logging.getLogger(__name__)
 is_sick = False
 
 
-@dataclass(frozen=True, kw_only=True)
-class Settings(FrameSettings):
-    pass
-
-
-def list_models() -> list[str]:
-    return []
-
-
-def build(settings: Settings, *, predict: bool) -> Extractor:
-    stream = Stream(
-        key="trouble",
-        model="trouble",
-        weights=select_weights(settings.weights, Weights(path=Path(__file__))),
-        build_network=network,
-        row_shape=(3,),
-        preprocess=mean,
-    )
-    return Extractor(feature="trouble", settings=settings, streams=[stream])
-
-
-def network(path: Path) -> nn.Module:
+def load_troubled_model(path: Path) -> nn.Module:
     global is_sick
     if path.suffix != ".py":
         if path.read_text().startswith("sick"):
@@ -76,7 +53,7 @@ def network(path: Path) -> nn.Module:
             if len(list(path.parent.glob("loaded_*"))) > 1:
                 break
             time.sleep(0.05)
-    return colour.network(path)
+    return colour.build_identity(path)
 
 
 def crash() -> None:
@@ -97,3 +74,13 @@ def mean(rgb: RGB) -> npt.NDArray[np.float32]:
             file.write(f"{os.getpid()} {rgb[0, 0, 0]} {rgb[0, 0, 1]}\n")
     time.sleep(float(os.environ.get("TROUBLE_SECONDS", "0")))
     return rgb.mean(axis=(0, 1)).astype(np.float32)
+
+
+class Trouble(FrameModel):
+    name = "trouble"
+    dimension = 3
+    transform = mean
+    weights = Weights(path=Path(__file__))
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        return load_troubled_model(checkpoint)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import random
-from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
@@ -72,23 +71,20 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 
 def register(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Make `colour` take single frames, pairs as optical flow does, clips, or clips with their audio."""
-    colour.change_stream(monkeypatch, preprocess=read_index, row_shape=(1,))
-    build = colour.build
+    colour.change_stream(monkeypatch, preprocess=read_index, embedding_shape=(1,))
+    if kind == "audiovisual":
+        colour.change_stream(monkeypatch, preprocess=lambda item: read_index(item[0]))
+        monkeypatch.setattr(colour.Colour, "get_audio_rate", lambda self: 8000)
+    get_fields = colour.Colour.get_stream_fields
 
-    def with_windows(settings: Any, *, predict: bool) -> Any:
-        extractor = build(settings, predict=predict)
-        window = Window(2, 1) if kind == "pairs" else Window(4, 3, settings.tail)
-        stream = extractor.streams[0].changed(window=window, collate=lambda items: items[-1])
-        if kind != "audiovisual":
-            return replace(extractor, streams=[stream])
-        return replace(
-            extractor, streams=[stream.changed(preprocess=lambda item: read_index(item[0]))], sound_rate=8000
-        )
+    def with_windows(self: colour.Colour) -> Any:
+        window = Window(2, 1) if kind == "pairs" else Window(4, 3, self.settings.tail)
+        return {**get_fields(self), "window": window, "collate": lambda items: items[-1]}
 
     if kind in ("pairs", "clips", "audiovisual"):
         classes = {"pairs": FrameSettings, "clips": FirstClipSettings, "audiovisual": ClipSettings}
-        monkeypatch.setattr(colour, "Settings", classes[kind])
-        monkeypatch.setattr(colour, "build", with_windows)
+        monkeypatch.setattr(colour.Colour, "Settings", classes[kind])
+        monkeypatch.setattr(colour.Colour, "get_stream_fields", with_windows)
 
 
 def random_settings(rng: random.Random, kind: str, table: Path) -> dict[str, Any]:

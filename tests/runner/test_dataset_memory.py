@@ -17,7 +17,7 @@ from support import cuda_stub
 from support.cuda_stub.fork_server import ForkServer
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Video, extract
-from video_features.extraction import ImageTransform, WithHead
+from video_features.extraction import ImageTransform, Stream, WithHead
 from video_features.extraction.inference.batching import Batcher, PreprocessingChunk
 from video_features.media.timeline.windows import Window
 from video_features.models import registry
@@ -68,11 +68,10 @@ def stack(items):
 def register(kind, monkeypatch, *, of_frame, of_audio, before=lambda batch: None):
     """Give the families `colour` and `loudness` the streams of a kind of model, and return the features to run."""
     model = {"build_model": lambda path: WithHead(FirstValue(before), head=None), "embedding_shape": (1,)}
-    build_visual, build_audio = colour.build, loudness.build
 
     def create(**changes):
-        stream = build_visual(colour.Settings(), predict=False).streams[0]
-        return stream.changed(**{"preprocess": of_frame, **model, **changes})
+        fields = {"key": "colour", "model": "colour", "weights": colour.Colour.weights, "preprocess": of_frame}
+        return Stream(**{**fields, **model, **changes})
 
     def list_streams():
         flow = create(key="flow", window=Window(2, 1), collate=stack, embedding_shape=lambda height, width: (1,))
@@ -80,14 +79,8 @@ def register(kind, monkeypatch, *, of_frame, of_audio, before=lambda batch: None
         motion = create(key="motion", over=flow, preprocess=np.asarray, window=Window(4, 4), collate=stack)
         return {"clips": [clips], "flow": [flow], "two streams": [clips, motion]}.get(kind, [create()])
 
-    def build_colour(settings, *, predict):
-        return build_visual(settings, predict=predict).changed(streams=list_streams())
-
-    def build_loudness(settings, *, predict):
-        return build_audio(settings, predict=predict).changed(streams=[create(key="loudness", preprocess=of_audio)])
-
-    monkeypatch.setattr(colour, "build", build_colour)
-    monkeypatch.setattr(loudness, "build", build_loudness)
+    monkeypatch.setattr(colour.Colour, "get_streams", lambda self: list_streams())
+    monkeypatch.setattr(loudness.Loudness, "get_streams", lambda self: [create(key="loudness", preprocess=of_audio)])
     modules = {**registry._modules(), "colour": colour.__name__, "loudness": loudness.__name__}
     monkeypatch.setattr(registry, "_modules", lambda: modules)
     return {"audio": "loudness", "two features": "colour,loudness"}.get(kind, "colour")

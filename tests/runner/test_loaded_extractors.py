@@ -15,7 +15,7 @@ from torch import nn
 
 from plugins import colour
 from support.media.media_files import gray_frames, write_video
-from video_features import SettingsError, embed_text, extract, load, load_features, plan
+from video_features import Extractor, SettingsError, embed_text, extract, load, load_features, plan
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
 from video_features.models.base import FrameModel, VideoModel
@@ -74,7 +74,7 @@ def test_the_model_is_not_loaded_again(video: Path, monkeypatch: pytest.MonkeyPa
 
     def build(path: Path) -> nn.Module:
         paths.append(path)
-        return colour.network(path)
+        return colour.build_identity(path)
 
     colour.change_stream(monkeypatch, build_model=build)
     extractor = load("colour")
@@ -202,7 +202,7 @@ def test_texts_are_embedded_by_one_text_encoder(monkeypatch: pytest.MonkeyPatch)
         loads.append(path)
         return lambda texts: np.array([[len(text), 0] for text in texts], np.float32)
 
-    colour.change_stream(monkeypatch, load_text_encoder=load_lengths)
+    colour.change_stream(monkeypatch, load_text_encoder=load_lengths, embedding_shape=(2,))
     extractor = load("colour")
     assert embed_text(extractor, ["rain", "a dog"]).tolist() == [[4, 0], [5, 0]]
     assert embed_text(extractor, "clip").tolist() == [[4, 0]]
@@ -223,3 +223,17 @@ def test_misplaced_extractors_are_explained(video: Path) -> None:
 def test_an_extractor_prints_as_one_short_line() -> None:
     assert repr(load("colour", fps=1, device="cpu")) == "Extractor('colour', fps=1, device='cpu')"
     assert repr(load(Counter, runtime="auto", device="cpu")) == "Extractor('counter', device='cpu')"
+
+
+def test_completion_offers_the_documented_names_and_those_of_a_plugin() -> None:
+    class Own(Extractor):
+        def summarize(self): ...
+
+    def list_public(extractor):
+        return [name for name in dir(extractor) if not name.startswith("_")]
+
+    documented = ["extract", "feature", "iter_extract", "name", "settings"]
+    extractor = load("colour", device="cpu")
+    assert list_public(extractor) == list_public(load(Counter, device="cpu")) == documented
+    own = Own(feature="own", settings=extractor.settings, streams=extractor.streams)
+    assert list_public(own) == [*documented, "summarize"]

@@ -64,10 +64,10 @@ def test_preprocessing_is_retried_after_a_pass_frees_memory(step: str, monkeypat
         monkeypatch,
         preprocess=ImageTransform(keeps_levels=True),
         collate=needing_memory("collating", lambda window: window[0][:, 0, 0]),
-        build_network=lambda path: WithHead(nn.Identity(), head=None),
-        row_shape=(3,),
+        build_model=lambda path: WithHead(nn.Identity(), head=None),
+        embedding_shape=(3,),
     )
-    extractor = colour.build(colour.Settings(), predict=False).load_on(CPU)
+    extractor = colour.Colour.build(colour.Colour.Settings(), predict=False).load_on(CPU)
     frames = np.arange(9, dtype=np.uint8).reshape(3, 1, 1, 3)
     with ThreadPoolExecutor(1) as thread:
         other = thread.submit(make_runtime(greedy).forward, ROWS)

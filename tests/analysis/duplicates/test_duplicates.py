@@ -121,7 +121,7 @@ def extract_statuses(videos: Any) -> list[str]:
 @pytest.fixture
 def films(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two films that are black but for their last frames, and one that is all black. The embedding is a pixel row."""
-    change_stream(monkeypatch, row_shape=(64,), preprocess=lambda rgb: rgb[0, :64, 1].astype(np.float32) - 100)
+    change_stream(monkeypatch, embedding_shape=(64,), preprocess=lambda rgb: rgb[0, :64, 1].astype(np.float32) - 100)
     Path("films").mkdir()
     for name, white in {"a": slice(32), "b": slice(32, 64), "black": slice(0)}.items():
         frames = np.zeros((25, 48, 64, 3), np.uint8)
@@ -141,7 +141,9 @@ def test_black_frames_are_ignored_without_the_video_files(films: None) -> None:
 
 def test_silence_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("video_features.models.registry._modules", lambda: {"loudness": "plugins.loudness"})
-    monkeypatch.setattr("plugins.loudness.loudness", lambda samples: np.float32([np.abs(samples).max() - 0.01]))
+    monkeypatch.setattr(
+        "plugins.loudness.Loudness.transform", lambda self, samples: np.float32([np.abs(samples).max() - 0.01])
+    )
     write_audio(Path("a.wav"), 0 * tones(1))
     write_audio(Path("b.wav"), tones(2))
     list(extract(["a.wav", "b.wav"], "loudness", output="out", format="save_numpy"))

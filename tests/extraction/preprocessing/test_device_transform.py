@@ -136,8 +136,8 @@ def test_fallback_to_the_cpu_is_logged_with_its_reason(
         key="mean",
         model="mean",
         weights=weights,
-        build_network=lambda path: WithHead(torch.nn.Identity(), head=None),
-        row_shape=(3,),
+        build_model=lambda path: WithHead(torch.nn.Identity(), head=None),
+        embedding_shape=(3,),
         preprocess=preprocess,
         window=Window(4),
         collate=collate,
@@ -202,10 +202,10 @@ def test_small_frames_are_preprocessed_in_larger_chunks(
     colour.change_stream(
         monkeypatch,
         preprocess=ImageTransform(crop=(1, 1), keeps_levels=True),
-        build_network=lambda path: WithHead(torch.nn.Flatten(), head=None),
-        row_shape=(3,),
+        build_model=lambda path: WithHead(torch.nn.Flatten(), head=None),
+        embedding_shape=(3,),
     )
-    extractor = colour.build(colour.Settings(), predict=False).load_on(Device("cpu"))
+    extractor = colour.Colour.build(colour.Colour.Settings(), predict=False).load_on(Device("cpu"))
     colors = np.arange(70 * 3, dtype=np.uint8).reshape(70, 3)
     with mock.patch.object(device_transform, "stack_on_device", wraps=pytorch.stack_on_device) as upload:
         features = extractor.extract(np.broadcast_to(colors[:, None, None], (70, *size, 3)), source_fps=1)

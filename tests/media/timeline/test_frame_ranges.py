@@ -35,7 +35,7 @@ KINDS = ["mp4", "mkv", "ts", "avi", "images", "variable.mp4", "variable.mkv"]
 @pytest.fixture(autouse=True)
 def index_family(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the embedding of `colour` the index of its frame."""
-    colour.change_stream(monkeypatch, preprocess=read_index, row_shape=(1,))
+    colour.change_stream(monkeypatch, preprocess=read_index, embedding_shape=(1,))
 
 
 def indices(features: Features | None) -> list[int]:

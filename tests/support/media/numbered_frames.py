@@ -34,7 +34,9 @@ def cut_before(monkeypatch: pytest.MonkeyPatch, cuts: Sequence[int]) -> None:
     def without_model(settings: shots.Settings, *, predict: bool) -> Any:
         extractor = build(settings, predict=predict)
         stream = extractor.streams[0]
-        extractor.streams = [stream.changed(build_network=colour.network, preprocess=lambda rgb: np.zeros(3, "f4"))]
+        extractor.streams = [
+            stream.changed(build_model=colour.build_identity, preprocess=lambda rgb: np.zeros(3, "f4"))
+        ]
         return extractor
 
     def transitions(frames: Sequence[Any], threshold: float) -> list[Transition]:
