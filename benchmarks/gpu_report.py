@@ -124,7 +124,7 @@ def render_section(results: dict[str, Any]) -> str:
     notes = [f"{part} {line.get('mode', '')}".strip() + f": {line['error']}" for part, line in lines if "error" in line]
     notes += [f"{part}: not measured" for part in names if part not in parts]
     note_list = "".join(f"- {note}\n" for note in notes)
-    return f"""## GPUs
+    return f"""### GPUs
 
 `python benchmarks/gpu.py`: {machine["device"]}; {machine["machine"]}; {", ".join(results["days"])}.
 
