@@ -66,13 +66,13 @@ def classify() -> None:
         rows += [f"{name}.mp4,{2 * index},{2 * index + 2},{label}" for index, label in enumerate(labels)]
     Path("labels.csv").write_text("\n".join(rows[: -len(FILTERS)]), encoding="utf-8")
     run("head -5 labels.csv")
-    run("video-features extract resnet18.a1_in1k *.mp4 --fps 4 -o features --quiet")
-    run("video-features classify features --labels labels.csv -o predicted.csv --figure confusion.png")
-    run("video-features classify features --labels labels.csv --predict evaluated -o evaluated.csv")
-    with serving(Path("features"), segments=["evaluated.csv"]) as address:
+    run("video-features extract resnet18.a1_in1k *.mp4 --fps 4 -o probe --quiet")
+    run("video-features classify probe --labels labels.csv -o predicted.csv --figure confusion.png")
+    run("video-features classify probe --labels labels.csv --predict evaluated -o evaluated.csv")
+    with serving(Path("probe"), segments=["evaluated.csv"]) as address:
         save_screenshot("mistakes.png", address, height=720)
-    run("video-features extract clip *.mp4 --fps 4 -o features --quiet")
-    run("video-features classify features --labels labels.csv")
+    run("video-features extract clip *.mp4 --fps 4 -o probe --quiet")
+    run("video-features classify probe --labels labels.csv")
     shutil.copy("confusion.png", IMAGES)
 
 

@@ -1,7 +1,12 @@
-"""Extracts a page's commands and Python examples, and runs them offline with small videos and fake models."""
+"""Runs a page's commands and Python examples as printed, in order, after the README's first command.
+
+tests/README.md lists what is substituted. If an example fails, fix the page.
+"""
 
 from __future__ import annotations
 
+import hashlib
+import multiprocessing
 import re
 import shlex
 import shutil
@@ -21,16 +26,17 @@ import pytest
 from plugins import dictation
 from support.media.media_files import gray_frames, tones, write_audio
 from support.outputs.viewer_run import fetch, serving
+from video_features import Outcome
 from video_features.cli import reference
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
 from video_features.extraction import Extractor, Stream
 from video_features.extraction.inference.model_host import ModelHost
 from video_features.extraction.time_steps import TimedEmbedding
-from video_features.models import registry
 from video_features.runtimes.base import Placement
 from video_features.weights import LocalWeights, Weights
 
+ROOT = Path(__file__).parents[2]
 SKETCH = re.compile(r"# Sketch: \S")  # the first line of a block that no test runs
 # These lines install the package or start the tests, so the Makefile's targets cover them instead of a test.
 SETUP_LINES = (
@@ -46,19 +52,15 @@ CODE_LANGUAGES = ("python", "sh", "console")
 DATA_LANGUAGES = ("text", "csv", "yaml", "toml")
 FRAMES = 100
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", flags=re.DOTALL | re.MULTILINE)
-# Placeholders in the docs, and the values to test them with.
-PLACEHOLDERS = {
-    "FEATURE": "resnet",
-    "extract tiny.py": "extract resnet",  # test_plugin_examples.py runs the file
-    # test_ray.py runs the first of these files, and test_reproduce.py the others.
-    **{f"extract {name}.py": "extract resnet" for name in ("motion", "stride", "latents", "relevance", "people")},
-    "extract examples/": f"extract {shlex.quote(str(Path(__file__).parents[2]))}/examples/",
-    "/shared/": "shared/",
-    "extract …": "extract resnet a.mp4",
-    "extract siglip videos/": "extract clip videos/",  # offline; test_search_real_siglip.py has the real model
-    # These two need their configuration from the Hub.
-    "siglip,dinov2 *.mp4 --siglip.fps 1 --dinov2.fps 2": "clip,resnet *.mp4 --clip.fps 1 --resnet.fps 2",
-    "main.py …": "main.py feature_type=resnet video_paths=a.mp4",
+INLINE_COMMAND = re.compile(r"`((?:video-features|python main\.py) [^`]+)`")
+# In a sentence, other commands are only mentioned. They would download weights, or clear the tests' cache.
+INLINE_EXAMPLE = re.compile(r"video-features (?:(?:extract|search|view) (?!FEATURE)|config=)")
+# Only for parsing, which would read a configuration from the Hub, or import a model file. Runs use the printed names.
+PARSED_AS = {
+    r"\bFEATURE\b": "resnet",
+    r"extract \w+\.py": "extract resnet",
+    r"(?<=[ ,-])siglip(?=[ ,.])": "clip",
+    r"(?<=[ ,-])dinov2(?=[ ,.])": "resnet",
 }
 ENTRY_POINTS = (["video-features"], ["python", "main.py"])
 
@@ -116,14 +118,11 @@ def commands(block: str) -> list[list[str]]:
 def inline_commands(page: str) -> list[list[str]]:
     """Return the commands in the text of a page, such as `video-features status FOLDER`."""
     text = BLOCK.sub("", page)
-    return [
-        words for code in re.findall(r"`((?:video-features|python main\.py) [^`]+)`", text) if (words := _words(code))
-    ]
+    return [_words(line) for line in INLINE_COMMAND.findall(text)]
 
 
 def _words(line: str) -> list[str]:
-    for placeholder, example in PLACEHOLDERS.items():
-        line = line.replace(placeholder, example)
+    line = line.replace(" /shared/", " shared/")  # a test writes only into its own folder
     words = shlex.split(line, comments=True)
     if words[:1] == ["video-features"] and reference.is_reference_syntax(words[1:]):
         return ["main.py", *words[1:]]
@@ -206,16 +205,25 @@ def build_fake_speech(settings: Any, *, predict: bool) -> Extractor:
 
 @pytest.fixture
 def fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
+    install_fake_models(monkeypatch)
+
+
+def install_fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let every stream run without weights."""
 
     def load(host: ModelHost, placement: Placement, cache_key: str) -> None:
         host.runner = Runner(host.stream, placement)  # type: ignore[assignment]
 
+    def resolve_weights(weights: Weights, **options: Any) -> LocalWeights:
+        """Give each checkpoint its own digest, so that examples with different weights conflict."""
+        source = f"{weights.path} {weights.url} {weights.repository}"
+        return LocalWeights(weights.path or Path("fake.pth"), hashlib.sha256(source.encode()).hexdigest(), weights)
+
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
     monkeypatch.setattr(ModelHost, "load", load)
     monkeypatch.setattr("video_features.models.speech.Speech.build", build_fake_speech)
     monkeypatch.setattr("video_features.models.clip.Clip.load_text_encoder", lambda *_: FakeTextEncoder())
-    monkeypatch.setattr(ModelHost, "local_weights", LocalWeights(Path("fake.pth"), "0" * 64, Weights()))
+    monkeypatch.setattr("video_features.extraction.inference.model_host.resolve_weights", resolve_weights)
 
 
 @pytest.fixture(scope="module")
@@ -230,6 +238,7 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
         "b.mkv",
         "bikes.mp4",
         "videos/a.mp4",
+        "videos/video.mp4",
         "real/a.mp4",
         "real/b.mp4",
         "generated/a.mp4",
@@ -238,15 +247,15 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(folder / "video.mp4", folder / name)
+    shutil.copytree(ROOT / "examples", folder / "examples")
     (folder / "footage").mkdir()
     shutil.copy(packaged_video("carphone_pristine"), folder / "footage")  # `quality` needs real motion
     PIL.Image.new("RGB", (160, 128)).save(folder / "photo.jpg")
-    (folder / "videos.txt").write_text("a.mp4\nb.mp4\n")
+    (folder / "videos.txt").write_text("a.mp4\nvideo.mp4\n")
     (folder / "prompts.csv").write_text("video,text\na,a dog\nb,a cat\n")
     (folder / "parts.csv").write_text("path,start_seconds,end_seconds\na.mp4,1,3\n")
     ranges = "a.mp4,0,2,groom", "a.mp4,2,4,eat", "b.mp4,0,1,eat", "b.mp4,2,4,groom"
     (folder / "labels.csv").write_text("\n".join(["path,start_seconds,end_seconds,label", *ranges]))
-    shutil.copy(folder / "labels.csv", folder / "predicted.csv")
     (folder / "captions.csv").write_text("query,file\na dog,a.mp4\n")
     (folder / "highlight_val_release.jsonl").write_text('{"qid": 1, "query": "a dog"}\n')
     for name in ("last.ckpt", "checkpoint.pth", "i3d_rgb.pt", "i3d_flow.pt", "raft-sintel.pth"):
@@ -298,11 +307,11 @@ def _save_yaml_files(page: str, folder: Path) -> None:
 def parse_all(page: str) -> None:
     """Parse all commands of a page. In the text, a command may lack its arguments: the text then only names it."""
     _save_yaml_files(page, Path.cwd())
+    for printed, parsed in PARSED_AS.items():
+        page = re.sub(printed, parsed, page)
     for words in (words for _, block in blocks(page, "sh") for words in commands(block)):
         parse(words)
     for words in inline_commands(page):
-        if words[1:3] == ["extract", "--config"]:  # the features are in the file, which the page only names
-            continue
         with suppress(click.MissingParameter, click.exceptions.NoArgsIsHelpError):
             parse(words)
 
@@ -314,9 +323,7 @@ def run_example_command(words: list[str], folder: Path) -> int | str | None:
         found = sorted(path.relative_to(folder) for path in folder.glob(word)) if "*" in word else []
         expanded += map(str, found or [word])
     if words[0] == "main.py":
-        return reference.main([*expanded[1:], "isolate=false"])  # another process would load the real model
-    if words[1] == "extract":  # examples of a page that share a folder may have different settings
-        expanded.append("--overwrite")
+        return reference.main(expanded[1:])
     try:
         with mock.patch("video_features.viewer.serve.serve", _serve_once):
             cli.main(expanded[1:], prog_name="video-features", standalone_mode=False)
@@ -331,26 +338,66 @@ def _serve_once(folder: str, *, port: int | None, announce: Any, **options: Any)
         assert fetch(address, "")[0] == 200
 
 
-def run_examples(name: str, page: str, folder: Path, session: dict[str, Any] | None = None) -> int:
-    """Run the examples of a page in its order, in one folder and one Python session. Returns how many there were."""
-    code = "".join(text for _, text in blocks(page, "python"))
-    for root in ("output", "features"):  # outputs that the page reads, perhaps without a command for them
-        if read := [feature for feature in registry.names() if re.search(rf"{root}/{feature}\b", code)]:
-            words = ["video-features", "extract", ",".join(read), "a.mp4", "video.mp4", "-o", root]
-            assert run_example_command(words, folder) == 0
-    _save_yaml_files(page, folder)
-    session = {} if session is None else session
-    session |= {"__name__": "example", "__file__": name, "frames": np.zeros((50, 64, 64, 3), np.uint8)}
-    count = 0
-    for language, text in runnable_blocks(page):
-        if language == "python":
-            exec(compile(text, f"{name}: {text[:60]!r}", "exec", dont_inherit=True), session)
-            count += 1
-            continue
-        for line in shell_lines(text):
-            if _prints_file(line):
-                assert (folder / line.split()[-1]).read_bytes(), f"{name}: {line}"
-            else:
-                assert run_example_command(_words(line), folder) in (0, None), f"{name}: {line}"
-            count += 1
-    return count
+def read_first_command() -> list[str]:
+    """Return the README's first command, which most readers have run before they open another page."""
+    _, block = blocks((ROOT / "README.md").read_text(encoding="utf-8"), "sh")[0]
+    (words,) = commands(block)
+    assert words[1] == "extract"
+    return words
+
+
+def run_first_command(folder: Path) -> None:
+    """Run the README's first command with a fake CLIP, also before a page whose models are real."""
+    with pytest.MonkeyPatch.context() as patch:
+        install_fake_models(patch)
+        assert run_example_command(read_first_command(), folder) in (0, None)
+
+
+def run_page(page: str, folder: Path) -> dict[str, Any]:
+    """Run the README's first command and then a whole page. Returns the variables of its Python examples."""
+    run_first_command(folder)
+    session: dict[str, Any] = {}
+    run_examples(page, folder, session)
+    return session
+
+
+def iter_examples(page: str) -> Iterator[tuple[str, str]]:
+    """Yield the language and the code of each runnable block, and of each command in a sentence, in order."""
+    for match in re.finditer(f"{BLOCK.pattern}|{INLINE_COMMAND.pattern}", page, flags=BLOCK.flags):
+        _, _, inline = match.groups()
+        if inline is None:
+            yield from runnable_blocks(match[0])
+        elif INLINE_EXAMPLE.match(inline):
+            yield "sh", inline
+
+
+def run_examples(text: str, folder: Path, session: dict[str, Any]) -> None:
+    """Run the examples of a page, or of its next section. A model file that a command names is saved instead."""
+    _save_yaml_files(text, folder)
+    for language, code in iter_examples(text):
+        model = re.search(r'^    name = "(\w+)"', code, flags=re.MULTILINE)
+        if language == "sh":
+            _run_shell(code, folder)
+        elif model and f"extract {model[1]}.py" in text:
+            _write(folder / f"{model[1]}.py", code)
+        else:
+            _run_python(code, session)
+
+
+def _run_shell(code: str, folder: Path) -> None:
+    for line in shell_lines(code):
+        if _prints_file(line):
+            assert (folder / line.split()[-1]).read_bytes(), line
+        else:
+            assert run_example_command(_words(line), folder) in (0, None), line
+
+
+def _run_python(code: str, session: dict[str, Any]) -> None:
+    # The code under `if __name__ == "__main__"` starts workers. Only forked ones have its classes and the fake models.
+    session["__name__"] = "__main__" if multiprocessing.get_all_start_methods()[0] == "fork" else "example"
+    # `extract` returns its failures instead of raising them.
+    with mock.patch.object(Outcome, "__post_init__", autospec=True, side_effect=Outcome.__post_init__) as created:
+        exec(compile(code, repr(code[:60]), "exec", dont_inherit=True), session)
+    outcomes = [call.args[0] for call in created.call_args_list]
+    failures = [outcome.reason for outcome in outcomes if outcome.status == "failed"]
+    assert not failures, f"{code}{failures}"

@@ -6,20 +6,19 @@ import re
 import shutil
 import sys
 from pathlib import Path
-from typing import Any
 
 import click
 import pytest
 from doc_examples import (
-    blocks,
+    BLOCK,
+    FakeTextEncoder,
     commands,
     fake_models,
     find_untested,
     inline_commands,
     parse,
     parse_all,
-    run_example_command,
-    run_examples,
+    run_page,
     runnable_blocks,
     videos,
     workdir,
@@ -40,9 +39,13 @@ README = ROOT / "README.md"
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 WITH_EXAMPLES = [page for page in PAGES if runnable_blocks(page.read_text(encoding="utf-8"))]
 WITH_EXAMPLES.remove(ROOT / "docs" / "examples.md")  # test_example_models.py runs them with real models
+WITH_EXAMPLES.remove(ROOT / "docs" / "plugins.md")  # test_plugin_examples.py runs them with real models
+WITH_EXAMPLES.remove(ROOT / "docs" / "results.md")  # a test below also checks a result
 WITH_EXAMPLES.remove(ROOT / "docs" / "reproduce.md")  # test_reproduce.py runs them with real models
 WITH_EXAMPLES.remove(ROOT / "docs" / "streaming.md")  # test_streaming.py runs them with a file as the camera
 WITH_EXAMPLES.remove(ROOT / "docs" / "training.md")  # test_training.py runs them on labeled videos
+# What the examples import from `pip install ".[demo,transformers]"`.
+STANDARD_PACKAGES = {"PIL", "cv2", "numpy", "starlette", "torch", "torchvision", "transformers", "video_features"}
 
 
 def get_page_id(page: Path) -> str:
@@ -75,10 +78,21 @@ def test_untested_blocks_are_detected(page: str, expected: list[str]) -> None:
     assert find_untested(page) == expected
 
 
-@pytest.mark.parametrize(("name", "num_tested"), [("streaming.md", 3), ("reproduce.md", 24)])
-def test_pages_that_are_tested_by_heading_have_no_further_blocks(name: str, num_tested: int) -> None:
-    page = (ROOT / "docs" / name).read_text(encoding="utf-8")
-    assert len(runnable_blocks(page)) == num_tested, "test the new block, and then update this number"
+def test_streaming_page_has_no_further_blocks() -> None:
+    page = (ROOT / "docs" / "streaming.md").read_text(encoding="utf-8")
+    assert len(runnable_blocks(page)) == 3, "run the new block in test_streaming.py, and then update this number"
+
+
+def test_pages_name_the_packages_that_the_standard_installation_lacks() -> None:
+    unnamed = []
+    for page in PAGES:
+        text = page.read_text(encoding="utf-8")
+        code = "".join(code for _, code in runnable_blocks(text))
+        imported = set(re.findall(r"^ *(?:from|import) (\w+)", code, flags=re.MULTILINE))
+        named = " ".join(re.findall(r"(?:`pip install |extra `)([^`]+)`", BLOCK.sub("", text))).split()
+        for package in imported.difference(sys.stdlib_module_names, STANDARD_PACKAGES, named):
+            unnamed.append(f"{get_page_id(page)}: {package}")
+    assert not unnamed, unnamed
 
 
 def test_invalid_commands_are_detected(capsys: pytest.CaptureFixture[str]) -> None:
@@ -91,20 +105,54 @@ def test_invalid_commands_are_detected(capsys: pytest.CaptureFixture[str]) -> No
     assert "unknown command or feature 'statistics'" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(
+    "example",
+    [
+        "```sh\nvideo-features extract clip a.mp4 --fps 2 -o index\n```",
+        "Then run `video-features extract clip a.mp4 --fps 2 -o index`.",
+        '```python\nfrom video_features import extract\nextract("a.mp4", "clip", fps=2, output="index").run()\n```',
+        "```sh\nvideo-features extract clip video.mp4 --fps 2 -o features\n```",
+    ],
+    ids=["block", "sentence", "python", "with the README"],
+)
+def test_planted_conflict_fails(
+    example: str, workdir: Path, fake_models: None, caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]
+) -> None:
+    page = f"```sh\nvideo-features extract clip a.mp4 --fps 1 -o index\n```\n\n{example}\n"
+    with pytest.raises(AssertionError, match=r"fps[ =]2") as failure:
+        run_page(page, workdir)
+    assert "other settings" in str(failure.value) + caplog.text + capsys.readouterr().err
+
+
+def save_hub_models(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Save a small SigLIP and DINOv2 for their configurations. A folder hides the Hub repository of the same name."""
+    import transformers
+
+    sizes = {"hidden_size": 512, "num_hidden_layers": 1, "num_attention_heads": 2, "intermediate_size": 8}
+    config = transformers.SiglipConfig(text_config={**sizes, "vocab_size": 8}, vision_config=sizes)
+    for part in (transformers.SiglipModel(config), transformers.SiglipImageProcessor()):
+        part.save_pretrained("google/siglip-base-patch16-224")
+    for part in (transformers.Dinov2Model(transformers.Dinov2Config(**sizes)), transformers.BitImageProcessor()):
+        part.save_pretrained("facebook/dinov2-base")
+    monkeypatch.setattr(
+        "video_features.models._transformers.checkpoint.TransformersModel.load_text_encoder",
+        lambda *_: FakeTextEncoder(),
+    )
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("page", WITH_EXAMPLES, ids=get_page_id)
-def test_examples_run(page: Path, workdir: Path, fake_models: None) -> None:
+def test_examples_run(page: Path, workdir: Path, fake_models: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    text = page.read_text(encoding="utf-8")
+    if "extract siglip" in text:
+        save_hub_models(monkeypatch)
     if page.name == "troubleshooting.md":  # starts after a video has failed, and has been copied again
         Path("d.mp4").write_text("damaged")
         check_line("extract clip a.mp4 d.mp4 --fps 1 -o shared/features", exit_code=1)
         shutil.copy("a.mp4", "d.mp4")
-    text = page.read_text(encoding="utf-8")
-    run_examples(page.name, text, workdir)
-    if page.parent.name == "docs":  # a guide, whose sentences may continue its examples
-        for words in inline_commands(text):
-            _, command, *arguments = words
-            if command in ("extract", "search", "view") and arguments:
-                assert run_example_command(words, workdir) in (0, None), words
+    if page.name == "view.md":  # compares two of the reader's tables
+        shutil.copy("labels.csv", "predicted.csv")
+    run_page(text, workdir)
 
 
 @pytest.mark.parametrize(
@@ -122,12 +170,8 @@ def test_repository_links_resolve(name: str) -> None:
 
 
 @pytest.mark.slow
-def test_as_of_join_pairs_each_frame_with_the_latest_audio(workdir: Path, fake_models: None) -> None:
-    page = (ROOT / "docs" / "results.md").read_text(encoding="utf-8")
-    (command,) = re.findall(r"^video-features extract .* parquet$", page, flags=re.MULTILINE)
-    (query,) = (code for _, code in blocks(page, "python") if "duckdb" in code)
-    session: dict[str, Any] = {}
-    run_examples("duckdb", f"```sh\n{command}\n```\n```python\n{query}```\n", workdir, session)
+def test_results_page_runs_and_joins_each_frame_with_audio(workdir: Path, fake_models: None) -> None:
+    session = run_page((ROOT / "docs" / "results.md").read_text(encoding="utf-8"), workdir)
     assert sorted(row[1] for row in session["both"].fetchall() if row[0] == "a") == [0, 1, 2, 3]
 
 

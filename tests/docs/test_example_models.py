@@ -8,7 +8,7 @@ import av
 import numpy as np
 import pytest
 import torch
-from doc_examples import run_examples, runnable_blocks
+from doc_examples import run_examples, run_page
 from PIL import Image, ImageDraw, ImageFont
 
 import video_features as vf
@@ -21,7 +21,6 @@ transformers = pytest.importorskip("transformers")
 pytestmark = pytest.mark.slow
 EXAMPLES = Path(__file__).parents[2] / "examples"
 GUIDE = (EXAMPLES.parent / "docs" / "examples.md").read_text(encoding="utf-8")
-SECTIONS = {section.partition("\n")[0]: section for section in GUIDE.split("\n## ")}
 DETR = "facebook/detr-resnet-50"
 SLIDES = ["Gradient descent\nChoose a learning rate", "Convolutional layers\nShare their weights"]
 
@@ -216,24 +215,20 @@ def test_any_encoder(tiny_qwen, bikes, caplog):
     assert [record.message for record in caplog.records if record.name.startswith("video_features")] == []
 
 
-def test_other_sections_of_the_guide_are_sketches():
-    assert [title for title, section in SECTIONS.items() if runnable_blocks(section)] == ["Objects", "On-screen text"]
-
-
 @pytest.mark.downloads
 @pytest.mark.sweep
-def test_guide_to_objects(bikes, detr, tmp_path):
+def test_guide(bikes, detr, tmp_path, capsys):
     shutil.copytree(EXAMPLES, "examples")
     shutil.copy(bikes, "bikes.mp4")
-    session = {}
-    run_examples("examples.md", SECTIONS["Objects"], tmp_path, session)
+    Path("videos").mkdir()
+    write_video(tmp_path / "video.mp4", [render_slide(SLIDES[0])], fps=Fraction(1))
+    shutil.copy("video.mp4", "videos")
+    before_ocr, from_ocr = GUIDE.split("\n## On-screen text\n")
+
+    session = run_page(before_ocr, tmp_path)
     assert session["hit"].text == "bicycle" and session["box"].shape == (4,)
 
-
-@pytest.mark.sweep
-def test_guide_to_on_screen_text(tmp_path, capsys):
     pytest.importorskip("rapidocr")
-    Path("videos").mkdir()
-    write_video(tmp_path / "videos" / "lecture.mp4", [render_slide(SLIDES[0])], fps=Fraction(1))
-    run_examples("examples.md", SECTIONS["On-screen text"], tmp_path)
-    assert "lecture.mp4" in capsys.readouterr().out
+    capsys.readouterr()
+    run_examples(from_ocr, tmp_path, session)
+    assert "video.mp4" in capsys.readouterr().out

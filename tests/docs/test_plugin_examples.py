@@ -6,31 +6,40 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from doc_examples import run_page, videos, workdir
 
 from support.media.media_files import gray_frames, write_audio, write_video
 from support.page_examples import import_example, read_example
-from support.running import check_line
 from video_features import extract, load
 from video_features.models import registry
 from video_features.outputs.formats import _base as formats
 
+__all__ = ["videos", "workdir"]
+
 ROOT = Path(__file__).parents[2]
+GUIDE = ROOT / "docs" / "plugins.md"
 CONTRIBUTING = ROOT / "CONTRIBUTING.md"
 
 
-def test_model_file(tmp_path, monkeypatch):
-    (tmp_path / "tiny.py").write_text(read_example(ROOT / "docs" / "plugins.md", "A file"))
-    torch.save({"0.weight": torch.ones(8, 3, 7, 7), "0.bias": torch.arange(8.0)}, tmp_path / "tiny.pth")
+def save_tiny_checkpoint(folder):
+    torch.save({"0.weight": torch.ones(8, 3, 7, 7), "0.bias": torch.arange(8.0)}, folder / "tiny.pth")
+
+
+def test_model_file(tmp_path):
+    (tmp_path / "tiny.py").write_text(read_example(GUIDE, "A file"))
+    save_tiny_checkpoint(tmp_path)
     extractor = load(tmp_path / "tiny.py", device="cpu")
     features = extractor.extract(np.full((2, 32, 48, 3), 51, np.uint8), source_fps=25)
     np.testing.assert_allclose(features.values["tiny"], [0.2 * 3 * 7 * 7 + np.arange(8)] * 2, rtol=1e-4)
 
-    monkeypatch.chdir(tmp_path)
-    Path("videos").mkdir()
-    write_video(tmp_path / "videos" / "a.mp4", gray_frames(25))
-    (line,) = re.findall(r"extract tiny\.py .*", (ROOT / "docs" / "plugins.md").read_text(encoding="utf-8"))
-    check_line(line)
-    assert np.load("output/tiny/a_tiny.npy").shape == (1, 8)
+
+@pytest.mark.slow
+def test_guide(workdir):
+    save_tiny_checkpoint(workdir)
+    session = run_page(GUIDE.read_text(encoding="utf-8"), workdir)
+    assert session["embeddings"].shape == (4, 16)  # the videos last 4 s
+    assert np.load("output/tiny/a_tiny.npy").shape == (4, 8)
+    assert np.load("output/motion/a_change.npy").shape == (1, 3)
 
 
 @pytest.mark.parametrize(("reduction", "expected"), [("mean", 0.125), ("max", 0.25)])

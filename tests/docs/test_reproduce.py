@@ -1,13 +1,12 @@
 """Each script fragment of the guide "Reproduce a paper's features" gives the same array as the command after it."""
 
-import shlex
 import sys
 import wave
-from functools import partial
 from itertools import islice
 from pathlib import Path
 from string import ascii_lowercase
 from types import SimpleNamespace
+from unittest import mock
 
 import av
 import numpy as np
@@ -15,18 +14,17 @@ import pytest
 import torch
 import torchvision
 import transformers
-from doc_examples import blocks, commands, run_example_command
+from doc_examples import blocks, commands, run_examples, run_first_command
 from PIL import Image
 
-import video_features
-from video_features import load_features
+from video_features import iter_features, load
 from video_features.cli.demo import packaged_video
+from video_features.weights import Weights
 
 pytestmark = pytest.mark.slow
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reproduce.md").read_text(encoding="utf-8")
-SECTIONS = {section.partition("\n")[0]: section for section in PAGE.split("\n### ")[1:]}
-FRAGMENTS = [title for title, section in SECTIONS.items() if "(VideoModel)" not in section]
+CLIP = "openai/clip-vit-base-patch32"
 FPS = 10
 SMALL = {"hidden_size": 16, "num_attention_heads": 2}
 
@@ -66,18 +64,14 @@ def save_backbone(model, path):
     return model.eval()
 
 
-@pytest.fixture(scope="module")
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("reproduce")
-
-
-@pytest.fixture(scope="module")
-def script_globals(folder):
-    """The names that the fragments use, with synthetic weights."""
-    torch.manual_seed(0)
-    save_hub_models(folder)
-    resnet = save_backbone(torchvision.models.resnet18(), folder / "resnet.pth")
-    r21d = save_backbone(torchvision.models.video.r2plus1d_18(), folder / "r21d.pth")
+@pytest.fixture
+def script_globals(tmp_path, monkeypatch):
+    """The names that the page's text defines for the fragments. The default checkpoints get synthetic weights."""
+    resnet = save_backbone(torchvision.models.resnet18(), tmp_path / "resnet.pth")
+    r21d = save_backbone(torchvision.models.video.r2plus1d_18(), tmp_path / "r21d.pth")
+    for family, file in {"resnet.ResNet": "resnet.pth", "r21d.R2Plus1D": "r21d.pth"}.items():
+        published_weights = mock.Mock(return_value=Weights(path=tmp_path / file))
+        monkeypatch.setattr(f"video_features.models.{family}.published_weights", published_weights)
 
     def embed_frames(frames):
         transform = torchvision.models.ResNet18_Weights.DEFAULT.transforms()
@@ -91,49 +85,13 @@ def script_globals(folder):
         "np": np,
         "torch": torch,
         **{name: getattr(transformers, name) for name in ("AutoModel", "AutoImageProcessor", "AutoFeatureExtractor")},
-        "frames": write_video(folder / "video.mp4"),
+        "frames": write_video(tmp_path / "video.mp4"),
         "fps": FPS,
-        "samples": write_audio(folder / "audio.wav"),
+        "samples": write_audio(tmp_path / "audio.wav"),
         "resnet": resnet,
         "embed_frames": embed_frames,
         "embed_clip": embed_clip,
     }
-
-
-@pytest.mark.sweep
-@pytest.mark.parametrize("title", FRAGMENTS)
-def test_command_replaces_fragment(title, script_globals, folder, tmp_path, monkeypatch):
-    monkeypatch.chdir(folder)
-    (_, fragment), (_, shell) = blocks(SECTIONS[title], "python", "sh")
-    script = dict(script_globals)
-    with torch.no_grad():
-        exec(fragment, script)
-    expected = torch.stack(list(script["features"])).numpy()
-
-    (words,) = commands(shell)
-    feature, source = words[2:4]
-    if Path(f"{feature}.pth").exists():
-        words += ["--weights", f"{feature}.pth"]
-    assert run_example_command([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
-    actual = load_features(tmp_path, video=source).embeddings
-    np.testing.assert_allclose(actual, expected, atol=1e-4 * abs(expected).max(), strict=True)
-
-
-@pytest.fixture
-def run_file(script_globals, folder, tmp_path, monkeypatch):
-    """Save a section's file, run its command, and return the features by name."""
-    monkeypatch.chdir(folder)
-    monkeypatch.setattr(video_features, "load", partial(video_features.load, weights="resnet.pth"))
-
-    def run_section(title):
-        (_, code), (_, shell) = blocks(SECTIONS[title], "python", "sh")
-        assert len(code.splitlines()) <= 25
-        words = shlex.split(shell, comments=True)  # `commands` would replace the file
-        Path(words[2]).write_text(code)
-        assert run_example_command([*words, "--device", "cpu", "-o", str(tmp_path)], folder) in (0, None)
-        return {features.name: features for features in video_features.iter_features(tmp_path)}
-
-    return run_section
 
 
 def assert_close(actual, expected):
@@ -141,12 +99,16 @@ def assert_close(actual, expected):
     np.testing.assert_allclose(actual, expected, atol=1e-4 * abs(expected).max(), strict=True)
 
 
-@pytest.mark.sweep
-def test_stride(run_file, script_globals):
+def check_fragment(saved, script_globals):
+    (features,) = saved.values()
+    assert_close(features.embeddings, torch.stack(list(script_globals.pop("features"))))
+
+
+def check_stride(saved, script_globals):
     embeddings = script_globals["embed_frames"](script_globals["frames"][:16])
-    assert_close(run_file("A stride of T // 16")["video"].embeddings, embeddings[None])
+    assert_close(saved["video"].embeddings, embeddings[None])
     doubled = script_globals["frames"].repeat(2, axis=0)  # 42 frames, so the stride is 2
-    assert_close(video_features.api.load("stride.py").extract(doubled, source_fps=FPS).embeddings, embeddings[None])
+    assert_close(load("stride.py").extract(doubled, source_fps=FPS).embeddings, embeddings[None])
 
 
 class Autoencoder(torch.nn.Module):
@@ -163,34 +125,33 @@ class Autoencoder(torch.nn.Module):
         return SimpleNamespace(latent_dist=SimpleNamespace(mean=latents, std=latents.exp()))
 
 
-def test_autoencoder(run_file, script_globals, monkeypatch):
-    monkeypatch.setitem(sys.modules, "diffusers", SimpleNamespace(AutoencoderKLCogVideoX=Autoencoder))
-    features = run_file("A whole clip through an autoencoder")["video"]
+def check_autoencoder(saved, script_globals):
+    features = saved["video"]
     pixels = torch.from_numpy(script_globals["frames"][[0, 4, 8, 12, 16], ::8, ::8]).movedim(3, 0)[None] / 255
     assert_close(features["mean"], 2 * pixels - 1)
     assert_close(features["std"], (2 * pixels - 1).exp())
 
 
-def test_questions(run_file, script_globals):
+def save_clip():
     tokens = [*ascii_lowercase, *(f"{letter}</w>" for letter in ascii_lowercase), "<|startoftext|>", "<|endoftext|>"]
     tokenizer = transformers.CLIPTokenizer(vocab={token: index for index, token in enumerate(tokens)}, merges=[])
     processor = transformers.CLIPProcessor(transformers.CLIPImageProcessor(), tokenizer)
     text_config = {**SMALL, "eos_token_id": tokenizer.eos_token_id}
     model = transformers.CLIPModel(transformers.CLIPConfig(text_config=text_config, vision_config=SMALL))
     for part in (processor, model):
-        part.save_pretrained("openai/clip-vit-base-patch32")
-    Path("questions.csv").write_text("path,id,question\nvideo.mp4,who,who rides\nvideo.mp4,where,where is it\n")
-    saved = run_file("A score for each row's question")
+        part.save_pretrained(CLIP)
+
+
+def check_questions(saved, script_globals):
+    processor, model = transformers.CLIPProcessor.from_pretrained(CLIP), transformers.CLIPModel.from_pretrained(CLIP)
     for name, question in {"who": "who rides", "where": "where is it"}.items():
         batch = processor(images=list(script_globals["frames"][::FPS]), text=question, return_tensors="pt")
         assert_close(saved[name].embeddings, model(**batch).logits_per_image)
         assert saved[name].start_seconds.tolist() == [0, 1, 2]
 
 
-def test_tracked_people(run_file, script_globals):
-    Path("gt.txt").write_text("1,7,11,21,30,60,1,1,1\n3,7,-4,1,30,60,1,1,1\n3,9,201,41,40,80,1,1,0.5\n")
-    Path("videos.csv").write_text("path,tracks\nvideo.mp4,gt.txt\n")
-    features = run_file("An embedding per tracked person")["video"]
+def check_tracked_people(saved, script_globals):
+    features = saved["video"]
     frames = script_globals["frames"]
     transform = torchvision.models.ResNet18_Weights.DEFAULT.transforms()
     transform.resize_size = [224, 224]
@@ -198,3 +159,38 @@ def test_tracked_people(run_file, script_globals):
     rows = script_globals["resnet"](torch.stack([transform(Image.fromarray(crop).resize((64, 128))) for crop in crops]))
     assert features["person"].tolist() == [[7, 9]]
     assert_close(features["embedding"][0], torch.stack([rows[:2].mean(0), rows[2]]))
+
+
+FILE_CHECKS = {
+    "stride.py": check_stride,
+    "latents.py": check_autoencoder,
+    "relevance.py": check_questions,
+    "people.py": check_tracked_people,
+}
+
+
+def test_commands_replace_the_scripts(script_globals, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setitem(sys.modules, "diffusers", SimpleNamespace(AutoencoderKLCogVideoX=Autoencoder))
+    save_hub_models(tmp_path)
+    save_clip()
+    Path("questions.csv").write_text("path,id,question\nvideo.mp4,who,who rides\nvideo.mp4,where,where is it\n")
+    Path("gt.txt").write_text("1,7,11,21,30,60,1,1,1\n3,7,-4,1,30,60,1,1,1\n3,9,201,41,40,80,1,1,0.5\n")
+    Path("videos.csv").write_text("path,tracks\nvideo.mp4,gt.txt\n")
+
+    run_first_command(tmp_path)
+    introduction, *sections = PAGE.split("\n### ")
+    assert sections
+    run_examples(introduction, tmp_path, script_globals)
+    for section in sections:
+        print(section.splitlines()[0])  # shows which section has failed
+        with torch.no_grad():
+            run_examples(section, tmp_path, script_globals)
+        (_, code), (_, shell) = blocks(section, "python", "sh")
+        assert len(code.splitlines()) <= 25
+        (words,) = commands(shell)
+        feature = words[2]
+        output = words[words.index("-o") + 1] if "-o" in words else "output"
+        saved = {features.name: features for features in iter_features(output, feature.removesuffix(".py"))}
+        check = FILE_CHECKS.get(feature, check_fragment)
+        check(saved, script_globals)

@@ -10,7 +10,7 @@ from dataclasses import fields
 from pathlib import Path
 
 import pytest
-from doc_examples import fake_models, parse_all, run_examples, videos, workdir
+from doc_examples import fake_models, parse_all, run_page, videos, workdir
 
 import video_features
 from support.models import family_cases
@@ -125,7 +125,7 @@ def test_features_with_checkpoint_dependent_shapes_have_pages(name: str) -> None
 def test_the_examples_of_a_page_run(name: str, workdir: Path, fake_models: None) -> None:
     text = get_page(name)
     parse_all(text)
-    assert run_examples(name, text, workdir) == 2
+    assert run_page(text, workdir)["outcome"].status == "done"
 
 
 def test_a_family_without_a_card_has_a_page(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
-from doc_examples import FakeRuntime, fake_models, run_examples
+from doc_examples import FakeRuntime, fake_models, run_page
 
 from support.media.media_files import write_video
 
@@ -40,13 +40,13 @@ def test_head_learns_and_ignores_padding(tmp_path: Path, monkeypatch: pytest.Mon
         for length, split in SPLIT_BY_LENGTH.items():
             write_color_video(f"{color}_{length}.mp4", color, length)
             lines.append(f"{color}_{length}.mp4,{color},{split}")
+    lines.append("video.mp4,green,unused")  # the README's video is extracted again, but not trained on
     Path("labels.csv").write_text("\n".join(lines))
     write_color_video("video.mp4", "green", 4)
 
-    session: dict[str, Any] = {}
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
-        run_examples(GUIDE.name, GUIDE.read_text(encoding="utf-8"), tmp_path, session)
+        session = run_page(GUIDE.read_text(encoding="utf-8"), tmp_path)
 
     assert session["loss"] < 0.1  # guessing among three classes gives ln 3 = 1.1
     assert session["accuracy"] == 1

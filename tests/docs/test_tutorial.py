@@ -31,8 +31,6 @@ def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             raise
         pytest.skip(str(error))
     monkeypatch.chdir(tmp_path)
-    # Converting the model would only cost time, in a process that outlives the test.
-    options = {"extract": ["--runtime", "torch"]}
 
     session: dict[str, Any] = {}
     for language, text in BLOCK.findall(TUTORIAL.read_text(encoding="utf-8")):
@@ -46,7 +44,7 @@ def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
                 found = fetch_when_indexed(address, "api/features/0/search?text=a+cartoon+rabbit")
             assert found["spans"][0]["name"] == "bigbuckbunny.mp4"
             continue
-        screen = run_in_terminal(name, *arguments, *options.get(name, []))
+        screen = run_in_terminal(name, *arguments)
         output = "\n".join(screen.lines).replace("\\", "/")
         assert screen.exit_code == 0, output
         expected = STABLE_LINE.findall(shown)
