@@ -1,4 +1,4 @@
-# `make docs` builds the site into site/. docs/generator/ adds the model pages, and the pages outside docs/.
+# `make docs` builds the site into site/. docs/generator/ adds the model pages that are not committed, and the pages outside docs/.
 site_name: video_features
 site_description: Extract timestamped embeddings from video and audio with pretrained models
 docs_dir: docs

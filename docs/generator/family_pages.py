@@ -19,12 +19,14 @@ from family_info import (
     read_feature_rows,
 )
 from figures import draw_windows
-from site_links import read_page
+from site_links import read_for_folder
 
 from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.extraction import Extractor
 from video_features.weights import Weights
 
+# The features of v-iashin/video_features. tables.py updates their pages; the other pages exist only on the site.
+COMMITTED_FAMILIES = ("clip", "i3d", "pwc", "r21d", "raft", "resnet", "s3d", "timm", "vggish")
 Cells = tuple[tuple[str, str], ...]  # (column, text)
 MATCHING_COLORS = {"bt601": "The default BT.601 conversion", "tagged": "`--colors tagged`"}
 
@@ -44,7 +46,7 @@ def render_page(info: FamilyInfo) -> str:
         *_render_parity(info.name),
         *_render_papers(info),
     ]
-    return "\n\n".join(parts) + "\n"
+    return "\n\n".join(parts)
 
 
 def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
@@ -79,13 +81,13 @@ def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
         ),
     )
     if extractor.audio is not None:
-        yield f"![Input spectrograms]({info.name}_input.png)"
+        yield f"![Input spectrograms](../images/{info.name}_input.png)"
         yield (
             "The first input windows of `bigbuckbunny.mp4`, separated by white lines. Time runs to the right, and "
             "mel bands upward."
         )
     if first.is_frame_sized:
-        yield "![Optical flow color wheel](flow.png){ width=180 }"
+        yield "![Optical flow color wheel](../images/flow.png)"
         yield (
             "In `--preview`, hue is the direction of motion and saturation is its magnitude, relative to the frame's "
             "maximum. White means no motion."
@@ -182,10 +184,9 @@ def _render_models(info: FamilyInfo) -> Iterator[str]:
 
 
 def _render_model_shapes(info: FamilyInfo) -> Iterator[str]:
-    hidden = len(info.all_models) - len(info.models)
-    if hidden > 0:
+    if len(info.all_models) > len(info.models):  # the number itself changes with the library's version
         yield (
-            f"A selection of {len(info.all_models):,} models: `video-features models {info.name}` lists all, and "
+            f"These models are a selection: `video-features models {info.name}` lists all, and "
             f"`video-features weights list {info.name}` their weights."
         )
     size = "" if info.extractor().audio else ", for 272×640 frames"
@@ -226,10 +227,10 @@ def _describe_weights(weights: Weights) -> list[str]:
 
 
 def _render_parity(name: str) -> Iterator[str]:
-    page = f"features/{name}.md"
-    compared = read_feature_rows(name, read_page("tests/PARITY.md", page), "Numerical comparisons")
-    differences = read_feature_rows(name, read_page("docs/parity.md", page), "Intended differences")
-    differences += read_feature_rows(name, read_page("docs/migration.md", page), "What changes in your arrays")
+    folder = "docs/features"
+    compared = read_feature_rows(name, read_for_folder("tests/PARITY.md", folder), "Numerical comparisons")
+    differences = read_feature_rows(name, read_for_folder("docs/parity.md", folder), "Intended differences")
+    differences += read_feature_rows(name, read_for_folder("docs/migration.md", folder), "What changes in your arrays")
     if not compared and not differences:
         return
     yield "## Comparison with the original code"

@@ -1,13 +1,19 @@
-"""Draws the figures of the model pages, using the package's own preprocessing and rendering."""
+"""Draws the figures of the model pages, using the package's own preprocessing and rendering.
+
+    python docs/generator/figures.py
+
+The command saves the images in docs/images/.
+"""
 
 from __future__ import annotations
 
-import io
+from pathlib import Path
 
 import numpy as np
 import numpy.typing as npt
 import PIL.Image
 import PIL.ImageOps
+from family_info import FamilyInfo
 
 from video_features.cli.demo import packaged_video
 from video_features.extraction import Extractor
@@ -15,22 +21,23 @@ from video_features.extraction.sampling.base import AudioExcerpt
 from video_features.media import iter_samples, open_source
 from video_features.results.flow_image import flow_to_image
 
-RADIUS = 120
+IMAGES = Path(__file__).parents[1] / "images"
+RADIUS = 90
 SPECTROGRAM_COUNT = 5
 
 
-def draw_flow_wheel() -> bytes:
-    """Return the optical flow color wheel as a PNG."""
+def draw_flow_wheel() -> PIL.Image.Image:
+    """Return the optical flow color wheel."""
     steps = (np.arange(2 * RADIUS, dtype=np.float32) - RADIUS + 0.5) / RADIUS
     flow = np.stack(np.meshgrid(steps, steps))  # x, y
     outside = np.hypot(*flow) > 1
     flow[:, outside] = 0
     alpha = np.where(outside, 0, 255).astype(np.uint8)
-    return _to_png(PIL.Image.fromarray(np.dstack([flow_to_image(flow), alpha])))
+    return PIL.Image.fromarray(np.dstack([flow_to_image(flow), alpha]))
 
 
-def draw_spectrograms(extractor: Extractor) -> bytes:
-    """Return the model's first input windows of bigbuckbunny.mp4 as a PNG."""
+def draw_spectrograms(extractor: Extractor) -> PIL.Image.Image:
+    """Return the model's first input windows of bigbuckbunny.mp4."""
     with open_source(packaged_video("bigbuckbunny")) as source:
         sampler = extractor.sampler(source)
         excerpts = [e for sample in iter_samples(source, sampler.track) for e in sampler.push(sample)]
@@ -41,26 +48,15 @@ def draw_spectrograms(extractor: Extractor) -> bytes:
     image = _to_uint8(np.concatenate(windows).T[::-1])  # low bands at the bottom
     image[:, len(windows[0]) :: len(windows[0])] = 255
     gray = PIL.Image.fromarray(image).resize((2 * image.shape[1], 2 * image.shape[0]), PIL.Image.Resampling.NEAREST)
-    return _to_png(PIL.ImageOps.colorize(gray, "#1b1340", "#fff3c4", mid="#c2185b"))
+    return PIL.ImageOps.colorize(gray, "#1b1340", "#fff3c4", mid="#c2185b")
 
 
 def draw_windows(size: int, step: int, clips: int = 4) -> str:
-    """Return an SVG of the frames that the first clips cover, in the surrounding text color."""
-    frames, cell, height = size + (clips - 1) * step, 12, 16
-    width = frames * cell + 70
-    parts = [
-        f'<svg class="windows" viewBox="0 0 {width} {(clips + 2) * height}" role="img" fill="currentColor" '
-        f'font-size="11"><title>Frames of the first {clips} clips</title>'
-    ]
-    parts += [
-        f'<rect x="{k * cell}" y="4" width="{cell - 2}" height="{height - 6}" opacity="0.35"/>' for k in range(frames)
-    ]
-    parts.append(f'<text x="{frames * cell + 6}" y="14">frames</text>')
+    """Return a text diagram of the frames that the first clips cover, with one character per frame."""
+    lines = ["frames  " + "." * (size + (clips - 1) * step)]
     for clip in range(clips):
-        y = (clip + 1) * height + 6
-        parts.append(f'<rect x="{clip * step * cell}" y="{y}" width="{size * cell - 2}" height="{height - 6}" rx="3"/>')
-        parts.append(f'<text x="{frames * cell + 6}" y="{y + 9}">clip {clip}</text>')
-    return "".join([*parts, "</svg>"])
+        lines.append(f"clip {clip}  " + " " * (clip * step) + "#" * size)
+    return "\n".join(["```text", *lines, "```"])
 
 
 def _to_uint8(values: npt.NDArray[np.float32]) -> npt.NDArray[np.uint8]:
@@ -69,6 +65,6 @@ def _to_uint8(values: npt.NDArray[np.float32]) -> npt.NDArray[np.uint8]:
     return levels
 
 
-def _to_png(image: PIL.Image.Image) -> bytes:
-    image.save(file := io.BytesIO(), "PNG", optimize=True)
-    return file.getvalue()
+if __name__ == "__main__":
+    draw_flow_wheel().save(IMAGES / "flow.png", optimize=True)
+    draw_spectrograms(FamilyInfo("vggish").extractor()).save(IMAGES / "vggish_input.png", optimize=True)

@@ -25,7 +25,7 @@ def on_config(config: MkDocsConfig) -> MkDocsConfig:
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Add the generated pages and figures."""
+    """Add the generated pages."""
     for path, content in generate_files().items():
         files.append(File.generated(config, path, content=content))
     return files

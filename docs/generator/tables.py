@@ -1,4 +1,4 @@
-"""Regenerates the manual's tables of models, commands and API names from the code.
+"""Regenerates the manual's model pages, and its tables of models, commands and API names, from the code.
 
     python docs/generator/tables.py
 
@@ -18,6 +18,7 @@ from pathlib import Path
 from api_reference import render_api
 from command_reference import render_command, render_commands
 from family_info import FamilyInfo, format_table
+from family_pages import COMMITTED_FAMILIES, render_page
 
 from video_features.cli.main import cli
 from video_features.model_info.model_catalog import ENTRIES
@@ -82,8 +83,13 @@ def render_features() -> str:
     rows = []
     for info in map(FamilyInfo, registry.installed()):
         row = info.card.embedding if info.card else info.summary
-        rows.append([f"`{info.name}`", info.title.partition(", one ")[0], row, info.symbolic_shape])
+        name = f"[`{info.name}`](../features/{info.name}.md)" if info.name in COMMITTED_FAMILIES else f"`{info.name}`"
+        rows.append([name, info.title.partition(", one ")[0], row, info.symbolic_shape])
     return format_table(["feature", "models", "output per window", "default shape"], rows)
+
+
+def render_feature(name: str) -> str:
+    return render_page(FamilyInfo(name))
 
 
 TABLES: dict[str, Callable[[], str]] = {
@@ -93,6 +99,7 @@ TABLES: dict[str, Callable[[], str]] = {
     "commands": render_commands,
     "api": render_api,
     **{f"command {name}": partial(render_command, name) for name in cli.commands},
+    **{f"feature {name}": partial(render_feature, name) for name in COMMITTED_FAMILIES},
 }
 
 

@@ -32,12 +32,15 @@ __all__ = ["fake_models", "videos", "workdir"]
 ROOT = Path(__file__).parents[2]
 sys.path += [str(ROOT), str(ROOT / "docs" / "generator")]
 
+from family_pages import COMMITTED_FAMILIES  # noqa: E402
 from hatch_build import with_addresses  # noqa: E402
 from tables import TABLE, refresh_tables  # noqa: E402
 
 README = ROOT / "README.md"
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-WITH_EXAMPLES = [page for page in PAGES if runnable_blocks(page.read_text(encoding="utf-8"))]
+MODEL_PAGES = [f"docs/features/{name}.md" for name in COMMITTED_FAMILIES]  # test_site.py runs their examples
+WRITTEN_PAGES = [page for page in PAGES if page.relative_to(ROOT).as_posix() not in MODEL_PAGES]
+WITH_EXAMPLES = [page for page in WRITTEN_PAGES if runnable_blocks(page.read_text(encoding="utf-8"))]
 WITH_EXAMPLES.remove(ROOT / "docs" / "examples.md")  # test_example_models.py runs them with real models
 WITH_EXAMPLES.remove(ROOT / "docs" / "plugins.md")  # test_plugin_examples.py runs them with real models
 WITH_EXAMPLES.remove(ROOT / "docs" / "results.md")  # a test below also checks a result
@@ -52,7 +55,7 @@ def get_page_id(page: Path) -> str:
     return page.relative_to(ROOT).as_posix()
 
 
-@pytest.mark.parametrize("page", PAGES, ids=get_page_id)
+@pytest.mark.parametrize("page", WRITTEN_PAGES, ids=get_page_id)
 def test_every_command_parses(page: Path, workdir: Path) -> None:
     parse_all(page.read_text(encoding="utf-8"))
 
@@ -156,7 +159,7 @@ def test_examples_run(page: Path, workdir: Path, fake_models: None, monkeypatch:
 
 
 @pytest.mark.parametrize(
-    "name", ["README.md", "CONTRIBUTING.md", "benchmarks/README.md", "tests/PARITY.md", "tests/README.md"]
+    "name", ["README.md", "CONTRIBUTING.md", "benchmarks/README.md", "tests/PARITY.md", "tests/README.md", *MODEL_PAGES]
 )
 def test_repository_links_resolve(name: str) -> None:
     """The build of the site checks the links within docs/."""

@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[2]
 sys.path.append(str(ROOT / "docs" / "generator"))
 
 from family_info import FamilyInfo  # noqa: E402
-from family_pages import render_page  # noqa: E402
+from family_pages import COMMITTED_FAMILIES, render_page  # noqa: E402
 from site_pages import generate_files  # noqa: E402
 from site_redirects import REDIRECTS  # noqa: E402
 
@@ -35,9 +35,10 @@ EXPECTED = {name: family.shapes for name, family in family_cases.FAMILIES.items(
 
 
 def get_page(name: str) -> str:
-    content = generate_files()[f"features/{name}.md"]
-    assert isinstance(content, str)
-    return content
+    path = f"features/{name}.md"
+    if name in COMMITTED_FAMILIES:
+        return (ROOT / "docs" / path).read_text(encoding="utf-8")
+    return generate_files()[path]
 
 
 @pytest.mark.slow
