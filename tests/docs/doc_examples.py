@@ -216,8 +216,8 @@ def install_fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def resolve_weights(weights: Weights, **options: Any) -> LocalWeights:
         """Give each checkpoint its own digest, so that examples with different weights conflict."""
-        source = f"{weights.path} {weights.url} {weights.repository}"
-        return LocalWeights(weights.path or Path("fake.pth"), hashlib.sha256(source.encode()).hexdigest(), weights)
+        content = weights.path.read_bytes() if weights.path else f"{weights.url} {weights.repository}".encode()
+        return LocalWeights(weights.path or Path("fake.pth"), hashlib.sha256(content).hexdigest(), weights)
 
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
     monkeypatch.setattr(ModelHost, "load", load)
@@ -259,7 +259,7 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "captions.csv").write_text("query,file\na dog,a.mp4\n")
     (folder / "highlight_val_release.jsonl").write_text('{"qid": 1, "query": "a dog"}\n')
     for name in ("last.ckpt", "checkpoint.pth", "i3d_rgb.pt", "i3d_flow.pt", "raft-sintel.pth"):
-        (folder / name).touch()  # fake models read no weights
+        (folder / name).write_text(name)  # fake models only hash their weights
     splits = {"train": "a.mp4,eat,train,1\nb.mp4,groom,train,1\n", "test": "bikes.mp4,eat,test,2\n"}
     for name, rows in {**splits, "all": "".join(splits.values())}.items():
         (folder / f"{name}.csv").write_text(f"path,label,subset,fold\n{rows}")
