@@ -14,7 +14,7 @@ import pytest
 import torch
 import torchvision
 import transformers
-from doc_examples import blocks, commands, run_examples, run_first_command
+from doc_examples import BLOCK, blocks, commands, install_fake_models, run_examples, run_first_command
 from PIL import Image
 
 from video_features import iter_features, load
@@ -169,7 +169,15 @@ FILE_CHECKS = {
 }
 
 
-def test_commands_replace_the_scripts(script_globals, tmp_path, monkeypatch):
+def run_commands_with_fake_models(section, folder):
+    without_python = BLOCK.sub(lambda block: "" if block[1] == "python" else block[0], section)
+    with pytest.MonkeyPatch.context() as patch:
+        install_fake_models(patch)
+        run_examples(without_python, folder, {})
+
+
+@pytest.mark.parametrize("compares_fragments", [False, pytest.param(True, marks=pytest.mark.sweep)])
+def test_commands_replace_the_scripts(compares_fragments, script_globals, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setitem(sys.modules, "diffusers", SimpleNamespace(AutoencoderKLCogVideoX=Autoencoder))
     save_hub_models(tmp_path)
@@ -184,6 +192,9 @@ def test_commands_replace_the_scripts(script_globals, tmp_path, monkeypatch):
     run_examples(introduction, tmp_path, script_globals)
     for section in sections:
         print(section.splitlines()[0])  # shows which section has failed
+        if "(VideoModel)" not in section and not compares_fragments:
+            run_commands_with_fake_models(section, tmp_path)
+            continue
         with torch.no_grad():
             run_examples(section, tmp_path, script_globals)
         (_, code), (_, shell) = blocks(section, "python", "sh")
