@@ -10,7 +10,7 @@ from dataclasses import fields
 from pathlib import Path
 
 import pytest
-from doc_examples import fake_models, parse_all, run_examples, videos, workdir
+from doc_examples import fake_models, parse_all, run_page, videos, workdir
 
 import video_features
 from support.models import family_cases
@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[2]
 sys.path.append(str(ROOT / "docs" / "generator"))
 
 from family_info import FamilyInfo  # noqa: E402
-from family_pages import render_page  # noqa: E402
+from family_pages import COMMITTED_FAMILIES, render_page  # noqa: E402
 from site_pages import generate_files  # noqa: E402
 from site_redirects import REDIRECTS  # noqa: E402
 
@@ -35,9 +35,10 @@ EXPECTED = {name: family.shapes for name, family in family_cases.FAMILIES.items(
 
 
 def get_page(name: str) -> str:
-    content = generate_files()[f"features/{name}.md"]
-    assert isinstance(content, str)
-    return content
+    path = f"features/{name}.md"
+    if name in COMMITTED_FAMILIES:
+        return (ROOT / "docs" / path).read_text(encoding="utf-8")
+    return generate_files()[path]
 
 
 @pytest.mark.slow
@@ -125,7 +126,7 @@ def test_features_with_checkpoint_dependent_shapes_have_pages(name: str) -> None
 def test_the_examples_of_a_page_run(name: str, workdir: Path, fake_models: None) -> None:
     text = get_page(name)
     parse_all(text)
-    assert run_examples(name, text, workdir) == 2
+    assert run_page(text, workdir)["outcome"].status == "done"
 
 
 def test_a_family_without_a_card_has_a_page(monkeypatch: pytest.MonkeyPatch) -> None:
