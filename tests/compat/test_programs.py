@@ -1,4 +1,4 @@
-"""Programs and commands of an earlier documentation still run, and print the same."""
+"""Programs and commands of an earlier documentation still run, and print the same results."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from support.media.media_files import gray_frames, write_video
 from support.platforms import portable
 from video_features.cli import reference
 from video_features.cli.main import cli
+from video_features.cli.runs.config import CLI_DEFAULTS
 
 PROGRAMS = Path(__file__).with_name("programs.txt")
 
@@ -33,10 +34,14 @@ def print_command_output(line: str) -> None:
         print(f"exit status {status}")
 
 
+@pytest.mark.parametrize("has_workers", [False, pytest.param(True, marks=[pytest.mark.slow, pytest.mark.sweep])])
 @pytest.mark.usefixtures("installed_families")
 def test_released_programs_print_the_same(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture
+    has_workers: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture
 ) -> None:
+    for defaults in (CLI_DEFAULTS, reference.REFERENCE_DEFAULTS):
+        monkeypatch.setitem(defaults, "isolate", has_workers)
+    monkeypatch.setattr("video_features.runner.progress.LINE_DELAY_SECONDS", 3600)  # progress lines depend on the load
     monkeypatch.chdir(tmp_path)
     write_video(tmp_path / "a.mp4", gray_frames(10))
     write_video(tmp_path / "b.mp4", gray_frames(6))

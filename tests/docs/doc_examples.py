@@ -151,7 +151,7 @@ class FakeRuntime:
         shape: Any = self._stream.embedding_shape
         if callable(shape):  # flow, as large as the frame (…, H, W) and its padding to multiples of 8
             shape = 2, *(-(-side // 8) * 8 for side in rows[0][0].shape[-2:])
-        if self._stream.join:  # shots
+        if self._stream.join and not self._stream.has_texts:  # shots
             shape = self._stream.window.size, 3
         labels = self._stream.labels
         logits = None if labels is None else np.zeros((len(rows), len(labels)), np.float32)

@@ -378,6 +378,8 @@ def test_status_of_remote_frames() -> None:
 def test_suggested_pattern_reads_the_frames_beside_a_demo(caplog: pytest.LogCaptureFixture) -> None:
     extract_colour(write_archive("s.zip", {"demo.avi": video(1), "walk/1.png": image(2), "walk/2.png": image(2)}))
     assert '1 image folder (walk); pattern="**/"' in caplog.text
+    (outcome,) = extract_colour("s.zip", pattern="**/")
+    assert outcome.status == "failed" and "source_fps" in outcome.reason  # frames have no rate of their own
     extract_colour("s.zip", pattern="**/", source_fps=1)
     assert levels() == {"demo": 1, "walk": 2}
 

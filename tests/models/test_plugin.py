@@ -215,13 +215,12 @@ def test_minimum_frame_count_covers_both_streams(tmp_path: Path) -> None:
     assert len(load("motion", stack_size=5).extract(long_enough)) == 1
 
 
-def test_unused_frames_are_not_preprocessed(video: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # An incomplete last window is skipped only if it lies in a chunk of its own.
-    monkeypatch.setattr("video_features.extraction.inference.model_host.ONE_THREAD_CHUNK_SIZE", 4)
+def test_frames_between_windows_are_not_preprocessed(video: Path) -> None:
     extractor = load("motion", stack_size=1, step_size=5)
     prepared = []
     first, second = extractor.streams
     noted = first.changed(preprocess=lambda rgb: prepared.append(rgb[0, 0, 0]) or first.preprocess(rgb))
     extractor.streams = [noted, second]
     extractor.extract(video)
-    assert sorted(prepared) == [16 + 6 * k for k in (0, 1, 5, 6)]
+    # Frame 10 starts a window that stays incomplete. It is preprocessed if it shares a chunk with earlier frames.
+    assert sorted((level - 16) / 6 for level in prepared) in ([0, 1, 5, 6], [0, 1, 5, 6, 10])

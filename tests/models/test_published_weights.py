@@ -19,8 +19,8 @@ from PIL import Image
 
 from support.media.media_files import tones, write_audio
 from support.mocks.simulated_precision import simulated_bf16_cpu
+from support.models.hub_models import download_or_skip
 from video_features import Video, embed_text, extract, load
-from video_features.weights.connectivity import check_reachable
 
 transformers = pytest.importorskip("transformers")
 
@@ -31,18 +31,10 @@ CLIP, X_CLIP = "timm/vit_base_patch32_clip_224.openai", "microsoft/xclip-base-pa
 TEXTS = ["a rabbit in a meadow", "people riding bicycles"]
 
 
-def download_or_skip(*repositories: str) -> None:
-    try:
-        check_reachable("https://huggingface.co", with_socks=True)
-        for repository in repositories:
-            huggingface_hub.snapshot_download(repository, allow_patterns=["*.json", "*.txt", "*model.safetensors"])
-    except Exception as error:  # the library raises errors of many types
-        pytest.skip(f"needs the Hugging Face Hub ({error})")
-
-
 @pytest.fixture(scope="module", autouse=True)
 def hub() -> None:
-    download_or_skip(DINO, WHISPER)
+    download_or_skip(DINO)
+    download_or_skip(WHISPER)
 
 
 @pytest.fixture(scope="module")

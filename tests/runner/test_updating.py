@@ -7,11 +7,11 @@ import gc
 import hashlib
 import json
 import os
+import re
 import shutil
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -465,10 +465,14 @@ def test_unreadable_outputs_are_not_replaced(file: str, number: int, embedded: l
     format = "parquet" if file == ".parquet" else "numpy"
     extract_colour(format=format)
     embedded.clear()
-    with pytest.MonkeyPatch.context() as patch, suppress(OutputError):
+    with pytest.MonkeyPatch.context() as patch:
         fail_to_read(patch, file, number)
-        (outcome,) = extract_colour(format=format, overwrite=True)
-        assert (outcome.status, outcome.fault) == ("failed", "storage") and os.strerror(number) in outcome.reason
+        if format == "parquet":  # a shard may hold any video, so the whole run stops
+            with pytest.raises(OutputError, match=re.escape(os.strerror(number))):
+                extract_colour(format=format, overwrite=True)
+        else:
+            (outcome,) = extract_colour(format=format, overwrite=True)
+            assert (outcome.status, outcome.fault) == ("failed", "storage") and os.strerror(number) in outcome.reason
     assert not embedded and listed() == {"v/a.avi": 1}
 
 

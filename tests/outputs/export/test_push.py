@@ -317,7 +317,9 @@ def test_card_edit_during_the_upload_is_kept(outputs: Path, hub: Hub, monkeypatc
     assert card.startswith("---\nlicense: mit\ntags:\n") and "---\nMine.\n" in card
 
 
-def test_legacy_parquet_that_datasets_cannot_load_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_legacy_parquet_that_datasets_cannot_load_warns(
+    tmp_path: Path, hub: Hub, caplog: pytest.LogCaptureFixture
+) -> None:
     folder = tmp_path / "my out"
     npy = write_model_outputs(tmp_path / "npy", "x", (2, 3))
     assert {outcome.status for outcome in convert(npy, "parquet", folder)} == {"done"}
@@ -332,8 +334,8 @@ def test_legacy_parquet_that_datasets_cannot_load_warns(tmp_path: Path, caplog: 
     to_convert, to_push = re.findall("`video-features (.*?)`", caplog.text)
     assert CliRunner().invoke(cli, shlex.split(to_convert)).exit_code == 0
     caplog.clear()
-    result = CliRunner().invoke(cli, [*shlex.split(to_push), "--dry-run"])
-    assert 'load_dataset("me/my-videos", "colour x")' in result.stdout and get_warnings(caplog) == []
+    assert CliRunner().invoke(cli, shlex.split(to_push)).exit_code == 0
+    assert b'load_dataset("me/my-videos", "colour x")' in hub.files["README.md"] and get_warnings(caplog) == []
 
 
 def test_uploaded_lance_dataset_is_complete(tmp_path: Path) -> None:

@@ -11,12 +11,11 @@ from functools import cache
 from pathlib import Path
 
 import av
-import huggingface_hub
 import numpy as np
 import numpy.typing as npt
 import pytest
 
-from video_features.weights.connectivity import check_reachable
+from support.models.hub_models import download_or_skip
 
 from .media_files import write_audio
 
@@ -48,11 +47,7 @@ TEXTS = {
 
 def download_whisper_tiny() -> Path:
     """Return the folder of the published checkpoint, or skip the test."""
-    try:
-        check_reachable("https://huggingface.co", with_socks=True)
-        return Path(huggingface_hub.snapshot_download(TINY, allow_patterns=["*.json", "*.txt", "model.safetensors"]))
-    except Exception as error:  # the library raises errors of many types
-        pytest.skip(f"needs the Hugging Face Hub ({error})")
+    return download_or_skip(TINY)
 
 
 def _decode(path: Path) -> Samples:
