@@ -79,7 +79,7 @@ def resize_region(
     is_array = isinstance(images, np.ndarray)
     source = images.shape[-2:]
     is_height_first = False
-    if interpolation != BILINEAR_WITHOUT_ANTIALIASING and backend == "pil":
+    if interpolation and backend == "pil":
         is_height_first = _pil_resizes_height_first(source, size)
         if is_array and (is_height_first or not _is_region_faster(source, size, region)):
             return crop_region(_resize_with_pil(images, size, interpolation), start, region)
@@ -90,7 +90,7 @@ def resize_region(
     )
     images = images[..., vertical.needed, horizontal.needed]
     # Floats are interpolated directly. Fixed-point filters use matrix products for arrays, and sums for tensors.
-    is_float = interpolation == BILINEAR_WITHOUT_ANTIALIASING or backend == "pytorch-float"
+    is_float = not interpolation or backend == "pytorch-float"
     if is_float:
         images = vertical.interpolate(images, axis=-2)
         return horizontal.interpolate(images, axis=-1)
@@ -338,9 +338,9 @@ def _get_axis_filter(
     """Return the filter that resizes one axis from `source` to `size` pixels.
 
     The filter computes only `count` output pixels, from `start` on. Its taps are the source pixels and weights of each
-    output pixel.
+    output pixel. An empty `interpolation` is `BILINEAR_WITHOUT_ANTIALIASING`.
     """
-    if interpolation == BILINEAR_WITHOUT_ANTIALIASING:
+    if not interpolation:
         taps = _compute_pytorch_bilinear_taps(source, size, scale)
     elif backend == "pytorch-float":
         taps = _compute_pytorch_float_taps(source, size, interpolation)
