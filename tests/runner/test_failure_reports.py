@@ -91,6 +91,7 @@ def test_status_that_was_pickled_without_the_names_is_printed():
         ("colour,channel", "colour,channel --fps 2", "remove --fps"),
         ("colour --fps 1", "colour --keyframes", "set --fps 1 and remove --keyframes"),
         ("colour", "colour --keyframes --min-gap-seconds 1", "remove --keyframes and remove --min-gap-seconds"),
+        ("colour,channel --colour.fps 2", "colour,channel --colour.fps 2 --channel.fps 1", "remove --channel.fps"),
         ("colour", "colour --normalize", "remove --normalize"),
         ("mine.py --top null --no-center", "mine.py", "set --no-center and set --top null"),
         ("mine.py", "mine.py --top 3", "remove --top"),
@@ -111,15 +112,17 @@ def test_conflict_first_offers_the_settings_that_resume(first, second, advice):
 def test_conflict_names_only_given_options_in_dry_runs_and_workers(option):
     check_line("extract colour v -o out")
     text = check_line(f"extract channel,colour v -o out --colour.keyframes {option}", 1)
-    assert "); remove --keyframes to resume, or " in text
+    assert "); remove --colour.keyframes to resume, or " in text
 
 
 def test_conflict_does_not_ask_to_remove_a_setting_of_the_recipe():
-    Path("mine.yaml").write_text("feature: colour\nabout: mine\nextraction_fps: 2\n")
+    Path("mine.yaml").write_text("feature: [colour, channel]\nabout: mine\ncolour.extraction_fps: 2\n")
+    command = "extract colour,channel v --recipe mine.yaml"
     check_line("extract colour v -o plain")
-    assert "is 2); choose another output folder" in check_line("extract colour v -o plain --recipe mine.yaml", 1)
-    check_line("extract colour v -o out --recipe mine.yaml")
-    assert "); remove --normalize to resume" in check_line("extract colour v -o out --recipe mine.yaml --normalize", 1)
+    assert "is 2); choose another output folder" in check_line(f"{command} -o plain", 1)
+    check_line(f"{command} -o out")
+    assert "); remove --normalize to resume" in check_line(f"{command} -o out --normalize", 1)
+    assert "); remove --channel.fps to resume" in check_line(f"{command} -o out --channel.fps 1", 1)
 
 
 def test_conflict_offers_no_value_that_was_saved_as_a_digest():

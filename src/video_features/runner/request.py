@@ -47,7 +47,7 @@ class SettingOrigins:
 
     Attributes:
         given: The same as `Request.given_settings`.
-        from_recipe: The settings that the recipe has for any feature, without a prefix.
+        from_recipe: The keys of `Recipe.settings`.
     """
 
     given: frozenset[str] = frozenset()
@@ -153,7 +153,7 @@ class Request:
     @property
     def origins(self) -> SettingOrigins:
         recipe_keys = () if self.recipe is None else self.recipe.settings
-        return SettingOrigins(self.given_settings, frozenset(key.rpartition(".")[2] for key in recipe_keys))
+        return SettingOrigins(self.given_settings, frozenset(recipe_keys))
 
     def get_feature(self, name: str) -> str:
         return self.feature_by_name.get(name, name)

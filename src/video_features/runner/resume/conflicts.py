@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from dataclasses import fields
 from datetime import datetime, timezone
 from enum import Enum, auto
@@ -42,13 +42,14 @@ class RequestedSettings(NamedTuple):
 
     Attributes:
         prefix: "clip." in a run of several features, and otherwise "".
-        given: The names that the user, a config or the recipe has set. Other values may have been filled in.
-        from_recipe: The names that the recipe sets.
+        given: Maps each setting that the user, a config or the recipe has set to its key, such as `clip.batch_size`.
+            The values of other settings may have been filled in.
+        from_recipe: The settings that the recipe has for this feature.
     """
 
     settings: FeatureSettings
     prefix: str
-    given: Container[str]
+    given: Mapping[str, str]
     from_recipe: Container[str]
 
 
@@ -309,9 +310,9 @@ def _suggest_saved_settings(old: dict[str, Any], new: dict[str, Any], requested:
         if value != field.default:
             to_set.append(Setting(requested.prefix + key, "null" if value is None else value))
         elif is_given and key in requested.from_recipe:
-            return None  # the user has no option to remove
+            return None  # removing an option would leave the recipe's value
         elif is_given:
-            to_remove.append(Setting(key))
+            to_remove.append(Setting(requested.given[key]))
     steps = [Message("set {}", setting) for setting in to_set]
     steps += [Message("remove {}", setting) for setting in to_remove]
     return Hint("{} to resume", join_messages(" and ", steps)) if steps else None

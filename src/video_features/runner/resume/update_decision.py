@@ -230,8 +230,17 @@ class UpdateDecider:
     def _get_requested(self, extractor: Extractor) -> RequestedSettings:
         prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
         origins = self.context.origins
-        given = {name.removeprefix(f"{extractor.name}.") for name in origins.given}
-        return RequestedSettings(extractor.requested_settings or extractor.settings, prefix, given, origins.from_recipe)
+        given = {name: name for name in origins.given}
+        for key in origins.given:
+            owner, _, name = key.rpartition(".")
+            if owner == extractor.name:
+                given[name] = prefix + name
+        from_recipe = set()
+        for key in origins.from_recipe:
+            owner, _, name = key.rpartition(".")
+            if owner in ("", extractor.name, extractor.feature):
+                from_recipe.add(name)
+        return RequestedSettings(extractor.requested_settings or extractor.settings, prefix, given, from_recipe)
 
     def avoid_taken_name(self, decision: Decision) -> Decision:
         """The second step of `decide`: if the output name belongs to another video, try the task's other names."""
