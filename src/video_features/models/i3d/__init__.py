@@ -363,13 +363,13 @@ def preprocess_pair(pair: npt.NDArray[Any], crops: int = 1, size: Sequence[int] 
 
 
 def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128, size: Sequence[int] = CROP_SIZE) -> Any:
-    """Crop the flow, clip it to ±20 pixels and quantize it to 8 bits, with `zero` as the value of no motion.
+    """Crop the flow, clip it to ±20 pixels and quantize it to 8 bits.
 
-    float32 (2, H, W) in pixels, an array or a tensor → float32 (2, *size), or (crops, 2, *size), in [-1, 1]
+    float32 (2, H, W) in pixels, an array or a tensor → float32 (2, h, w), or (crops, 2, h, w), in [-1, 1]
     """
     height, width = size
     clipped = take_crops(flow, (height, width), crops, preprocess_rgb.centre).clip(-MAX_FLOW_PIXELS, MAX_FLOW_PIXELS)
     if crops % 2 == 0:  # the second half of the crops are mirrored
         clipped[crops // 2 :, 0] *= -1  # a horizontal flip reverses horizontal motion
-    levels = (zero + 255 / (2 * MAX_FLOW_PIXELS) * clipped).round()
+    levels = (zero + 255 / (2 * MAX_FLOW_PIXELS) * clipped).round()  # `zero` is the level of no motion
     return normalize_pixels(levels, preprocess_rgb.mean, preprocess_rgb.std)
