@@ -91,7 +91,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     colour.change_stream(
         monkeypatch,
         weights=colour.Weights(path=tmp_path / "model.pth"),
-        load_text_encoder=lambda path: lambda texts: np.ones((len(texts), 2), np.float32),
+        load_text_encoder=lambda path: lambda texts: np.ones((len(texts), 5), np.float32),
     )
 
 
