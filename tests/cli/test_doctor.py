@@ -168,6 +168,7 @@ def load_with_nan(path):
     return lambda texts: np.full((len(texts), 512), np.nan)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(("load", "message"), [(load_without_tokenizer, "no tokenizer"), (load_with_nan, "NaN")])
 def test_a_text_encoder_that_does_not_work_is_a_failure(small_r21d, monkeypatch, load, message):
     add_text_encoder(monkeypatch, load)
@@ -330,6 +331,7 @@ class Pair(VideoModel):
 """
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("device", ["cpu", "mps"])
 def test_a_video_model_runs_without_a_comparison(gpu, tmp_path, device):
     file = tmp_path / "pair.py"

@@ -34,6 +34,7 @@ class Mine(FrameModel):
 """
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.usefixtures("installed_families")
 @pytest.mark.parametrize("features", ["colour,mine.py", "mine.py,colour"])
 @pytest.mark.parametrize(

@@ -68,6 +68,7 @@ def test_b_frames_are_not_copied_into_avi_which_would_delay_them(tmp_path: Path)
     assert read_times(cut_one(source, tmp_path / "clips", copy=True)) == pytest.approx(np.arange(20) / 10)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("codec", ["pcm_u8", "pcm_s16le", "pcm_s24le"])
 def test_long_pcm_packets_are_trimmed_to_the_range(codec: str, tmp_path: Path) -> None:
     """Cameras store a second of audio in each packet."""
@@ -103,6 +104,7 @@ def test_a_copy_hides_the_trimmed_frames_that_it_needs(suffix: str, frames: int,
     assert float(probe(clip)["format"]["duration"]) == pytest.approx(frames / 10)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("copy", [False, True])
 @pytest.mark.parametrize("codec", ["mjpeg", "huffyuv"])
 def test_frames_at_4000_fps_keep_their_times(codec: str, copy: bool, tmp_path: Path) -> None:
@@ -140,6 +142,7 @@ def test_a_wrong_copy_is_not_published(fault: str, tmp_path: Path, monkeypatch: 
     assert not [path for path in (tmp_path / "clips").rglob("*") if path.suffix == ".mkv"]
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("first", "second", "size", "white"),
     [

@@ -58,6 +58,7 @@ def test_a_heic_photo_is_skipped_like_any_photo(tmp_path, caplog):
     assert_warnings(get_warnings(caplog))
 
 
+@pytest.mark.sample(quick=4)
 @pytest.mark.parametrize("scan", ["flat", "recursive", "zip", "gztar"])
 @pytest.mark.parametrize("name", ["b.au", "b.caf", "B.W64"])
 def test_rare_audio_is_selected_alone_and_named_beside_other_inputs(tmp_path, caplog, name, scan):

@@ -49,6 +49,7 @@ def test_a_bad_packet_becomes_silence(tmp_path):
     assert warnings == ["0.02 s of the audio cannot be decoded, at 1.60 s: replaced with silence"]
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("suffix", ["mp3", "m4a", "aac", "ac3", "mp2"])
 def test_samples_after_three_losses_keep_their_times(tmp_path, suffix):
     path = write(tmp_path, suffix)
@@ -77,6 +78,7 @@ def test_mp3_frames_of_zeros_are_reported(tmp_path):
     assert_warnings(read(path)[1], "replaced with silence, except for 0.12 s that are skipped")
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.parametrize("suffix", ["mp3", "m4a", "aac"])
 @pytest.mark.parametrize(
     "indices", [range(150, 205), range(10, 240, 3), [index for index in range(240) if index % 30 > 12]]

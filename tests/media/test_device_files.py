@@ -25,6 +25,7 @@ def write_screen_recording(path: Path, options: str) -> Path:
     return write_numbered(path, 20, 10, f"-vf setpts=PTS+gte(N\\,10)*19/TB -vsync passthrough {options}")
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("options", [f"{H264} -bf 0", f"{H264} -bf 2 -force_key_frames 20", "-c:v mjpeg"])
 def test_the_last_frame_ends_with_the_edit_list(options: str, tmp_path: Path) -> None:
     video = trim_with_edit_list(write_screen_recording(tmp_path / "a.mov", options), 3)

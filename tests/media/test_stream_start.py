@@ -130,6 +130,7 @@ def describe_ours(frame: Any) -> tuple[bytes, int, int]:
     return describe(frame.decoded().pixels)
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.parametrize("name", FILES)
 def test_seeking_gives_the_frames_of_a_plain_loop(tmp_path: Path, name: str) -> None:
     path = FILES[name](tmp_path / name)
@@ -169,6 +170,7 @@ def read_frame(path: Path, seconds: Fraction, *, is_seeking: bool) -> tuple[byte
         return describe_ours(frames[seconds])
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(
     ("suffix", "is_seeking"),
     [

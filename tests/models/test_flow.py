@@ -244,6 +244,7 @@ def test_flow_is_computed_once_for_overlapping_i3d_clips(synthetic_checkpoint: C
     assert np.abs(features.values["flow"][2] - last[0]).max() <= 1e-4 * np.abs(last).max()
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.usefixtures("light_i3d", "light_pwc")
 @pytest.mark.parametrize(("frames", "step", "tail", "flows"), [(24, 5, "drop", 20), (14, 10, "pad", 13)])
 def test_flow_outside_any_clip_is_not_computed(

@@ -46,6 +46,7 @@ def test_tiles_read_the_window_around_the_target() -> None:
     assert windows[0, :, 1, 3].tolist() == pytest.approx([2, 6, 10, 3, 7, 11, 0, 0, 0], abs=1e-5)  # column by column
 
 
+@pytest.mark.sample(quick=8)
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("motion", ["whole pixels", "smooth", "outside", "scattered", "not finite"])
 def test_tiles_agree_with_all_pairs(monkeypatch: pytest.MonkeyPatch, motion: str, seed: int) -> None:
@@ -179,6 +180,7 @@ def test_killed_flow_worker_names_side_size(pwc: Any, tmp_path: Path, monkeypatc
     assert "SIGKILL" in outcome.reason and "side_size" in outcome.reason
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("run", [extract, plan])
 def test_large_flow_is_announced_once(pwc: Any, tmp_path: Path, caplog: pytest.LogCaptureFixture, run: Any) -> None:
     videos = write_videos(tmp_path, 1000, 1250)
@@ -213,6 +215,7 @@ def test_workers_report_repeated_frames_once(pwc: Any, tmp_path: Path, caplog: p
     assert_warnings(get_warnings(caplog), REPEATED)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize(
     ("sampling", "warnings"), [({"fps": 25}, [REPEATED]), ({"steps": 1}, [REPEATED]), ({"tail": "pad"}, [])]
 )

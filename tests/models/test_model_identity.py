@@ -335,6 +335,7 @@ def edit_sidecars(edit):
         sidecar.write_text(json.dumps(metadata))
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("create", [write_toy, define_toy])
 @pytest.mark.parametrize("body", ["size = 1", "weights = Weights(path=__file__)"])
 def test_read_ahead_is_no_change(create, body):
@@ -347,6 +348,7 @@ def test_read_ahead_is_no_change(create, body):
     assert run(create("-frames", body=ahead)) == ["failed"]
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("create", [write_toy, define_toy])
 @pytest.mark.parametrize("use", ["self.read_ahead", "getattr(self, 'read_ahead')", "toy_helper.get(self)"])
 def test_read_ahead_counts_if_the_model_reads_it(create, use, monkeypatch):

@@ -34,6 +34,7 @@ def save_base(architecture, **options):
     return architecture.save("base", architecture.build(architecture.pretrained, **options))
 
 
+@pytest.mark.sample(quick=4)
 @pytest.mark.parametrize("prefix", ["net.", ""])
 @pytest.mark.parametrize("name", ["videomae", "vivit", "whisper", "wav2vec2", "w2v_bert", "ast"])
 def test_classifier_loads_into_its_pretrained_model(name, prefix, caplog):
@@ -116,6 +117,7 @@ def test_search_restores_other_weights_in_the_models_folder():
     assert Path(restore_model_settings(load("base", weights=weights).provenance())["weights"]).samefile(weights)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("is_base", [False, True])
 def test_layers_before_a_length_adapter(is_base):
     architecture = ARCHITECTURES["w2v_bert"]
@@ -174,6 +176,7 @@ def test_tensors_that_the_base_lacks_are_named(name, options, part, caplog):
     assert_warnings(get_warnings(caplog), f"{part} is not used")
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("name", "file", "change", "is_reported"),
     [
@@ -192,6 +195,7 @@ def test_other_configs_beside_the_weights_are_named(name, file, change, is_repor
     assert_warnings(get_warnings(caplog), *(change if is_reported else ()))
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("content", ['{"lr": 0.1}', "[1]", "lr: 1"])
 def test_config_of_another_program_is_ignored(content, caplog):
     Path("config.json").write_text(content)
@@ -200,6 +204,7 @@ def test_config_of_another_program_is_ignored(content, caplog):
     assert get_warnings(caplog) == []
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("subfolder", "modules", "settings", "phrases"),
     [
@@ -219,6 +224,7 @@ def test_modules_of_sentence_transformers_are_named(subfolder, modules, settings
     assert_warnings(get_warnings(caplog), *phrases)
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", ["videomae", "ast"])
 @pytest.mark.parametrize("problem_type", ["multi_label_classification", "single_label_classification"])
 def test_probabilities_follow_the_problem_type(name, problem_type):

@@ -45,6 +45,7 @@ def test_columns_read_back_unchanged(format, tmp_path):
     assert read_list(tmp_path / "new" / f"table.{format}")[1] == Video("/videos/1.mp4", 1.25, 1 + 1 / 3)
 
 
+@pytest.mark.sample(quick=1)
 @settings(max_examples=200, deadline=None)
 @given(st.lists(TEXTS, min_size=1, max_size=3))
 @example(["Downloads\nintro.mp4"])

@@ -77,6 +77,7 @@ def test_status_that_was_pickled_without_the_names_is_printed():
     assert "1 failed" in repr(pickle.loads(pickle.dumps(state)))
 
 
+@pytest.mark.sample(quick=4)
 @pytest.mark.parametrize(
     ("first", "second", "advice"),
     [

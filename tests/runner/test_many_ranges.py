@@ -178,6 +178,7 @@ def test_random_rows_of_more_files_than_stay_open(recording: Recording, feature:
     check_rows(rows, outcomes, feature, **settings)
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("name", ["aac.mp4", "open_gop.ts"])
 @pytest.mark.parametrize("first", [35, 36, 37])  # frame 36 is a keyframe
 def test_deinterlaced_range_equals_ffmpegs_yadif(
@@ -303,6 +304,7 @@ def test_frames_are_decoded_from_a_nearby_keyframe(recording: Recording, decoded
             assert decoded["video"] < num_before
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     ("module", "name", "value"),
     [

@@ -51,6 +51,7 @@ def replace_streams(request, tmp_path, monkeypatch):
     return replace
 
 
+@pytest.mark.sample(quick=2)
 def test_functions_run_and_their_results_print(replace_streams):
     replace_streams()
     summary = vf.extract("v", "colour", output="out").run()
@@ -66,6 +67,7 @@ def test_functions_run_and_their_results_print(replace_streams):
     assert "a.mp4" in repr(hits)
 
 
+@pytest.mark.sample(quick=2)
 def test_commands_run(replace_streams):
     replace_streams()
     run = partial(cli.main, prog_name="video-features")

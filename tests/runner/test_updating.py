@@ -963,6 +963,7 @@ def test_renamed_video_is_refused_for_other_settings_too() -> None:
     assert summarize(extract_colour()) == [("done", "moved")]
 
 
+@pytest.mark.sample(quick=3)
 @pytest.mark.parametrize("is_move_recorded", [False, True])
 def test_overwrite_replaces_the_outputs_under_a_former_name(
     is_move_recorded: bool, destination: dict[str, str]

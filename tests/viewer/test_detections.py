@@ -95,6 +95,7 @@ def test_curve_has_the_best_score_at_each_time(tmp_path: Path) -> None:
     assert np.delete(curve["scores"], 3) == pytest.approx([0.6, 1, 0.6, -0.5], abs=0.02)
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("shape", [(4,), (4, 1)])
 @pytest.mark.parametrize("scale", [1, 1e-6])
 def test_numbers_are_a_curve_and_positions_have_no_lane(shape: tuple[int, ...], scale: float, tmp_path: Path) -> None:

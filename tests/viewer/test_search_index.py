@@ -83,6 +83,7 @@ def test_a_large_run_is_listed_before_all_of_it_is_read(folder: Path, monkeypatc
         check_best(fetch_when_indexed(address, SEARCH))
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("trouble", ["damaged", "unwritable"])
 def test_search_works_with_an_unusable_cache(trouble: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with serving(folder) as address:

@@ -131,6 +131,7 @@ def save_rows(rows, feature="rows", degrees=None, **settings):
     return Rows
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize("form", ["file", "path", "class", "extractor", "pickled"])
 def test_each_form_of_a_model_answers_each_query(form, caplog):
     model = {"path": Path("colors.py"), "class": define_class()}.get(form, "colors.py:Colors")
@@ -157,6 +158,7 @@ def test_hit_names_its_step_and_can_be_cut():
     assert [clip.status for clip in vf.cut("hits.csv", output="clips")] == ["done"]
 
 
+@pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("settings", [{"fps": 1, "normalize": True}, {"every": "2s"}, {"segments": "parts.csv"}])
 def test_frame_model_gets_its_saved_checkpoint(settings, caplog):
     Path("parts.csv").write_text("path,start_seconds,end_seconds\na.mp4,0,4\n")

@@ -42,6 +42,7 @@ def test_a_video_is_ranked_by_its_mean_and_not_by_its_best_frame():
         assert [hit.score for hit in hits] == pytest.approx([1, 0.8, 1 / 10**0.5], abs=1e-6)
 
 
+@pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
     "settings", [{"fps": 3}, {"fps": 3, "normalize": True}, {"min_change": 0.05}, {"keyframes": True}]
 )

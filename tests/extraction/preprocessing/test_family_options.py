@@ -34,6 +34,7 @@ REFUSALS = {
 FIXED_SIDES = {"synchformer": 224, "pe_av": 32, "hf_video": 32, "clip": 224}
 
 
+@pytest.mark.sample(quick=6)
 @pytest.mark.parametrize("feature", VISUAL)
 def test_family_takes_the_options_or_says_why_not(feature, request):
     settings = {"model_name": "resnet18"} if feature == "timm" else {}
