@@ -47,8 +47,8 @@ FAULTS = [
     Fault(
         "a frame is early or late at a sampling rate",
         "media/timeline/frame_rates.py",
-        "math.floor(abs(value) + Fraction(1, 2))",
-        "math.floor(abs(value))",
+        "(2 * abs(numerator) + denominator) // (2 * denominator)",
+        "abs(numerator) // denominator",
         "media/timeline/test_windows.py",
     ),
     Fault(
@@ -282,8 +282,8 @@ FAULTS = [
     Fault(
         "flow points to the previous frame",
         "models/raft/modeling_raft.py",
-        "(first, context), (second, _) = pair",
-        "(second, _), (first, context) = pair",
+        "(first, context), (second, _) = ",
+        "(second, _), (first, context) = ",
         "models/test_flow.py -k raft_matches_torchvision",
     ),
     Fault(
@@ -335,6 +335,28 @@ FAULTS = [
         "if get_file_crc32(folder / name) != expected:",
         "if False:",
         "runtimes/test_runtimes.py -k damaged_conversion",
+    ),
+    # GPUs
+    Fault(
+        "a result is read before the GPU has written it",
+        "runtimes/pytorch.py",
+        "self._arrived.synchronize()",
+        "pass",
+        "runtimes/test_gpu_values.py -k copies_wait",
+    ),
+    Fault(
+        "an upload overwrites a batch that the GPU has yet to read",
+        "runtimes/pytorch.py",
+        "moved.record_stream(torch.cuda.current_stream(device))",
+        "pass",
+        "runtimes/test_gpu_values.py -k copies_wait",
+    ),
+    Fault(
+        "the next pass overwrites a model's reused output",
+        "runtimes/pytorch.py",
+        'tensor.to("cpu", dtype, copy=True)',
+        'tensor.to("cpu", dtype)',
+        "runtimes/test_forward_lock.py -k reuses",
     ),
     # Weights
     Fault(

@@ -15,10 +15,12 @@ def main() -> None:
     if sys.argv[1:] and sys.argv[1] in LISTING_COMMANDS:
         gc.set_threshold(LISTING_GC_THRESHOLD)
     exit_on_interrupt()  # the imports below take a moment
+    from ._utils.logs import quiet_pytorch_unless_verbose
     from ._utils.process import mark_as_own_process
     from .runner.engines.forkserver import prestart_forkserver
 
     mark_as_own_process()
+    quiet_pytorch_unless_verbose(sys.argv[1:])
     prestart_forkserver(sys.argv[1:])
     from .cli.main import main as run
 

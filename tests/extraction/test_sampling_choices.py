@@ -130,7 +130,7 @@ def test_first_clip_of_a_range_that_starts_within_a_frame(video: Path, sampling:
 @pytest.mark.parametrize(
     ("settings", "frames", "first_clip"),
     [
-        ({"extraction_total": 4, "sampling": "linspace"}, [0, 33, 66, 99], [0, 1, 2, 3]),
+        ({"extraction_total": 5, "sampling": "linspace"}, [0, 24, 49, 74, 99], [0, 1, 2, 3]),
         ({"extraction_total": 4, "sampling": "first", "clips.fps": 5}, [0, 25, 50, 75], [0, 5, 10, 15]),
         ({"fps": 1, "clips.frame_step": 2}, [12, 37, 62, 87], [0, 2, 4, 6]),
         ({"frame_step": 2, "frames.fps": 1}, [12, 37, 62, 87], [0, 2, 4, 6]),

@@ -233,6 +233,31 @@ def test_raft_uses_tiles_on_a_small_gpu(extract: Any, synthetic_checkpoint: Any,
 
 
 @pytest.mark.sweep
+@pytest.mark.parametrize(
+    ("size", "pairs", "mib", "remedy"),
+    [((2160, 3840), 1, 143_000, "in tiles"), ((1080, 1920), 10, 81_920, "batch size 10; using 5")],
+    ids=["4K", "batch"],
+)
+def test_raft_volume_beyond_32_bits_counts_as_too_large(
+    extract: Any, synthetic_checkpoint: Any, size: Any, pairs: int, mib: int, remedy: str
+) -> None:
+    raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--num-flow-updates", 1, "--device", "cuda"]
+    options = ["--batch-size", pairs, "--memory-limit", "16GB", "--no-isolate"]
+    output, _ = extract(*raft, *options, lengths=[pairs + 1], size=size, mib=mib, capability=90)
+    assert remedy in output
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("options", [[], ["--verbose"]], ids=["default", "verbose"])
+def test_allocator_logs_recovered_errors_only_if_verbose(
+    extract: Any, resnet: list[Any], options: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("TORCH_CPP_LOG_LEVEL", raising=False)
+    output, (process,) = extract(*resnet, "--device", "cuda:0", "--batch-size", 128, *options, lengths=[128], mib=1024)
+    assert process.ooms and ("allocation failed with OOM" in output) == bool(options)
+
+
+@pytest.mark.sweep
 def test_queued_frames_of_tiled_raft_do_not_fill_the_gpu(extract: Any, synthetic_checkpoint: Any) -> None:
     raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--num-flow-updates", 1, "--batch-size", 128]
     _, (process,) = extract(*raft, "--device", "cuda", lengths=[48], size=(1080, 1920), mib=4096)

@@ -14,6 +14,7 @@ import torch
 from torch import Tensor, nn
 
 from plugins import colour
+from support.models.reused_outputs import check_reused_outputs
 from video_features.extraction import ImageTransform, WithHead
 from video_features.extraction.preprocessing import device_transform
 from video_features.runtimes import forward_lock, pytorch
@@ -77,16 +78,15 @@ def test_preprocessing_is_retried_after_a_pass_frees_memory(step: str, monkeypat
 
 
 @pytest.mark.parametrize("is_thread_safe", [True, False])
-@pytest.mark.parametrize(
-    ("method", "step"), [("forward", "_stack"), ("encode", "_stack"), ("forward", "_copy_to_host")]
-)
+@pytest.mark.parametrize(("method", "step"), [("forward", "_stack"), ("encode", "_stack"), ("forward", "wait")])
 def test_other_passes_may_run_during_a_copy_unless_that_aborts_the_process(
     method: str, step: str, is_thread_safe: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert "mps" in set(pytorch.NOT_THREAD_SAFE) - set(pytorch.PREPROCESSING_DEVICES)
     monkeypatch.setattr(pytorch, "NOT_THREAD_SAFE", [] if is_thread_safe else ["cpu"])
     runtime = make_runtime(torch.neg)
-    copy, were_free = getattr(runtime, step), []
+    owner = pytorch.HostCopy if step == "wait" else runtime
+    copy, were_free = getattr(owner, step), []
     runtime.model.encode = torch.neg
 
     def is_free() -> bool:
@@ -96,10 +96,14 @@ def test_other_passes_may_run_during_a_copy_unless_that_aborts_the_process(
 
     with ThreadPoolExecutor(1) as other:
         monkeypatch.setattr(
-            runtime, step, lambda *given: were_free.append(other.submit(is_free).result()) or copy(*given)
+            owner, step, lambda *given: were_free.append(other.submit(is_free).result()) or copy(*given)
         )
         getattr(runtime, method)(ROWS)
     assert were_free == [is_thread_safe]
+
+
+def test_results_survive_a_model_that_reuses_its_outputs() -> None:
+    check_reused_outputs(Placement(CPU))
 
 
 def test_out_of_memory_error_does_not_keep_activations() -> None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
+import os
 import re
 import threading
 import traceback
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from types import TracebackType
 
@@ -15,12 +16,22 @@ from ..messages import join_messages, to_message
 
 PACKAGE = __name__.partition(".")[0]
 SILENT_WAIT_SECONDS = 3.0
+VERBOSE_FLAGS = ("-v", "--verbose")
 # HTTP clients also quote pieces of a URL, which `redact_urls` cannot recognize: `/a.mp4?token=…`, `password@host`.
 URL_SECRETS = re.compile(r"""\?[\w.~%-]+=[^\s'"]*|[^\s'"/@]+@(?=[\w\[])""")
 
 
 def is_verbose() -> bool:
     return logging.getLogger(PACKAGE).isEnabledFor(logging.DEBUG)
+
+
+def quiet_pytorch_unless_verbose(arguments: Sequence[str]) -> None:
+    """Hide the warnings of PyTorch's C++ log, such as its allocator's line for each batch that we retry in halves.
+
+    PyTorch reads the variable when it is imported, so a command calls this first. Its workers inherit the variable.
+    """
+    if not any(flag in arguments for flag in VERBOSE_FLAGS):
+        os.environ.setdefault("TORCH_CPP_LOG_LEVEL", "ERROR")
 
 
 def get_record_message(record: logging.LogRecord) -> str:

@@ -17,7 +17,7 @@ from typing import Any
 import click
 
 from .._utils.hints import EXTRACT, CommandOptions, render, running_command
-from .._utils.logs import PACKAGE, get_record_message, is_verbose, log_traceback, route_hub_logs
+from .._utils.logs import PACKAGE, VERBOSE_FLAGS, get_record_message, is_verbose, log_traceback, route_hub_logs
 from .._utils.option_names import find_spellings
 from .._utils.signals import EXIT_INTERRUPTED
 from ..errors import (
@@ -41,7 +41,6 @@ from ..weights.adapters import suggest_saved_models
 
 log = logging.getLogger(__name__)
 
-VERBOSE_FLAGS = ("-v", "--verbose")
 TRACEBACK_HINT = "--verbose shows the traceback"
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 MAX_NAMED_FEATURES = 3  # in the message about a setting of other features

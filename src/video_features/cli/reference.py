@@ -18,6 +18,7 @@ import click
 import yaml
 
 from .._utils.hints import KeyValueArguments, running_command
+from .._utils.logs import VERBOSE_FLAGS
 from .._utils.option_names import find_spellings
 from .._utils.signals import exit_on_interrupt
 from .._utils.text_tables import fit_paragraphs
@@ -34,7 +35,7 @@ from ..settings.parsing import coerce, drop_empty_values, get_setting_names
 from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..settings.yaml_values import QuotedString
 from ..storage.paths.locations import absolute_path
-from .error_handling import EXIT_OK, VERBOSE_FLAGS, enable_verbose_logging, handle_errors
+from .error_handling import EXIT_OK, enable_verbose_logging, handle_errors
 from .runs.config import (
     CLI_DEFAULTS,
     FEATURE_TYPE_KEY,

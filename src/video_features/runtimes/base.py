@@ -105,6 +105,8 @@ class ModelSpec:
 class Runtime(Protocol):
     """A model that is ready to run. Its methods are called from several threads at once.
 
+    The results of `forward` and `encode` belong to the caller: no later pass changes them.
+
     Attributes:
         name: Library, version, precision and device, for the metadata.
         pads: Whether to pad incomplete batches, because a new batch size is expensive (it may recompile the model).

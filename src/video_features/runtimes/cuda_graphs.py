@@ -173,7 +173,10 @@ def _find_unused_stream() -> torch.cuda.Stream:
 
 
 def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction:
-    """Capture a pass as a CUDA graph. See https://docs.pytorch.org/docs/stable/notes/cuda.html#cuda-graphs."""
+    """Capture a pass as a CUDA graph. Each replay overwrites the tensors that the previous replay has returned.
+
+    See https://docs.pytorch.org/docs/stable/notes/cuda.html#cuda-graphs.
+    """
     # Before PyTorch 2.13, a failed capture stays active in the allocator, which then never frees the memory of frames:
     # https://github.com/pytorch/pytorch/pull/180395. This private function ends the capture. It is missing before 2.8,
     # where the AttributeError makes the caller run without graphs.
@@ -203,6 +206,6 @@ def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction
         for static, leaf in zip(iter_leaves(inputs), iter_leaves(batch), strict=True):
             static.copy_(leaf)
         graph.replay()
-        return map_leaves(result, lambda leaf: None if leaf is None else leaf.clone())  # the next replay overwrites it
+        return result
 
     return replay

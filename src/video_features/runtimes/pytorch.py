@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cache, partial
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 import torch
@@ -16,8 +16,8 @@ from torch import Tensor, nn
 from .._utils.capture_lock import gpu_work
 from ..errors import one_line_message
 from ..settings.feature_settings import PRECISIONS
-from .base import Array, Placement, Session, stack_arrays, stack_inputs
-from .cuda_graphs import CudaGraphRunner, wait_for_gpu
+from .base import Array, Placement, Session, map_leaves, stack_arrays, stack_inputs
+from .cuda_graphs import CudaGraphRunner
 from .devices import is_out_of_memory
 from .fallbacks import suggest_plain_pytorch
 from .forward_lock import exclusive_forward, retry_on_oom
@@ -28,6 +28,8 @@ from .timing import timed
 from .triton_overrides import disable_triton_overrides
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 # The device types on which PyTorch also preprocesses frames. On a CPU, PIL and NumPy are faster.
 PREPROCESSING_DEVICES = ("cuda",)
@@ -85,15 +87,13 @@ class TorchRuntime:
 
     def forward(self, rows: Sequence[Any]) -> tuple[Array, Array | None]:
         with self._device_lock(), self._explain_errors():
-            features, logits = self._run("forward", rows)
-            with timed("network"), gpu_work():  # a GPU computes asynchronously: the copy waits for the result
-                keeps_float64 = getattr(self.model, "keeps_float64", False)  # see `PackedOutputs`
-                values = self._copy_to_host(features if keeps_float64 else features.float())
-                return values, None if logits is None else self._copy_to_host(logits.float())
+            features, logits = self._run("forward", rows, self._copy_outputs)
+            with timed("network"):  # a GPU computes asynchronously: the copy waits for the result
+                return features.wait(), None if logits is None else logits.wait()
 
     def encode(self, items: Sequence[Array]) -> tuple[list[Any], int]:
         with self._device_lock(), self._explain_errors():
-            output = self._run("encode", items)
+            output = self._run("encode", items, partial(map_leaves, function=Tensor.clone))
         tensors = [output] if isinstance(output, Tensor) else output
         num_bytes = sum(tensor.untyped_storage().nbytes() for tensor in tensors if tensor.device.type == "cpu")
         encodings = list(output) if isinstance(output, Tensor) else list(zip(*output, strict=True))
@@ -103,7 +103,7 @@ class TorchRuntime:
     def session(self) -> Iterator[Session]:
         """Open a session without CUDA graphs, which would copy all inputs, such as a key-value cache, in each call."""
         with self._forward_context(), self._explain_errors():
-            yield _TorchSession(self._call_model, self._stack, self._copy_to_host)
+            yield _TorchSession(self._call_model, self._stack, self._start_copy)
 
     @contextmanager
     def lend_model(self) -> Iterator[nn.Module]:
@@ -123,21 +123,32 @@ class TorchRuntime:
         with gpu_work():
             return stack_on_device(self._device, arrays, uses_copy_stream=self._is_optimized)
 
-    def _copy_to_host(self, tensor: Tensor) -> Array:
-        return copy_to_host(tensor) if self._is_optimized else tensor.cpu().numpy()
+    def _start_copy(self, tensor: Tensor, dtype: torch.dtype = torch.float32) -> HostCopy:
+        return HostCopy(tensor, dtype, may_queue=self._is_optimized)
 
-    def _run(self, method: str, inputs: Sequence[Any]) -> Any:
+    def _copy_outputs(self, outputs: tuple[Tensor, Tensor | None]) -> tuple[HostCopy, HostCopy | None]:
+        features, logits = outputs
+        keeps_float64 = getattr(self.model, "keeps_float64", False)  # see `PackedOutputs`
+        features_copy = self._start_copy(features, features.dtype if keeps_float64 else torch.float32)
+        return features_copy, None if logits is None else self._start_copy(logits)
+
+    def _run(self, method: str, inputs: Sequence[Any], copy: Callable[[Any], T]) -> T:
+        """Run one pass, and return `copy(outputs)`.
+
+        The copy is made before the next pass can start, because a model may write each result into the same tensor, as
+        CUDA graphs and inference engines do.
+        """
         # Copy the inputs to the device before taking the lock, so that the copy overlaps with another thread's pass.
         batch = retry_on_oom(lambda: stack_inputs(inputs, self._stack))
         with exclusive_forward():
             try:
-                return self._run_batch(method, batch)
+                return self._run_batch(method, batch, copy)
             except RuntimeError as error:
                 if not self._is_channels_last or not LAYOUT_ERROR.search(str(error)):
                     raise
                 log.debug("Retrying without channels-last, which `Tensor.view` may not support: %s", error)
             self._undo_channels_last()
-        return self._run(method, inputs)  # stack the inputs again, because the model may have modified the batch
+        return self._run(method, inputs, copy)  # stack the inputs again, because the model may have modified the batch
 
     def _undo_channels_last(self) -> None:
         self._is_channels_last = False
@@ -145,10 +156,11 @@ class TorchRuntime:
         if self.graphs is not None:
             self.graphs = CudaGraphRunner()  # captured graphs refer to the old weights
 
-    def _run_batch(self, method: str, batch: Any) -> Any:
+    def _run_batch(self, method: str, batch: Any, copy: Callable[[Any], T]) -> T:
         with self._forward_context():
             run = partial(self._call_model, method)
-            return run(batch) if self.graphs is None else self.graphs.run(method, run, batch)
+            outputs = run(batch) if self.graphs is None else self.graphs.run(method, run, batch)
+            return copy(outputs)
 
     @contextmanager
     def _forward_context(self) -> Iterator[None]:
@@ -177,11 +189,11 @@ class _TorchSession:
         self,
         call_model: Callable[[str, Any], Any],
         stack: Callable[[Sequence[Any]], Tensor],
-        to_host: Callable[[Tensor], Array],
+        start_copy: Callable[[Tensor], HostCopy],
     ) -> None:
         self._call_model = call_model
         self._stack = stack
-        self._to_host = to_host
+        self._start_copy = start_copy
 
     def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
         batch = [leaf if isinstance(leaf, Tensor) else self._stack([leaf])[0] for leaf in inputs]
@@ -191,18 +203,39 @@ class _TorchSession:
         return like.new_zeros(shape)
 
     def to_numpy(self, output: Any) -> Array:
-        return self._to_host(output.float())
+        return self._start_copy(output).wait()
+
+
+class HostCopy:
+    """A tensor's values at the time of construction, on their way to the host.
+
+    From a CUDA device, the copy is only queued if `may_queue`. Later work in the same stream cannot overtake it, and
+    `wait` sleeps where `Tensor.cpu` would busy-wait.
+    """
+
+    def __init__(self, tensor: Tensor, dtype: torch.dtype, *, may_queue: bool = True) -> None:
+        self._arrived: torch.cuda.Event | None = None
+        if tensor.device.type != "cuda" or not may_queue:
+            self._values: Array = tensor.to("cpu", dtype, copy=True).numpy()
+            return
+        with torch.cuda.device(tensor.device):
+            self._values = tensor.to(dtype).to("cpu", non_blocking=True).numpy()
+            self._arrived = torch.cuda.Event(blocking=True)  # type: ignore[no-untyped-call]
+            self._arrived.record()
+
+    def wait(self) -> Array:
+        if self._arrived is not None:
+            with gpu_work():
+                self._arrived.synchronize()
+                self._arrived = None
+                self._values = self._values.copy()  # pinned memory is scarce, and results may be kept for long
+        return self._values
 
 
 def copy_to_host(tensor: Tensor) -> Array:
-    """Return a tensor as a NumPy array. Unlike `Tensor.cpu`, this sleeps instead of busy-waiting for the GPU."""
-    if tensor.device.type != "cuda":
-        return tensor.cpu().numpy()
-    with gpu_work(), torch.cuda.device(tensor.device):
-        # Queue the copy before waiting. Otherwise, another thread could queue its next pass ahead of the copy.
-        pinned = tensor.to("cpu", non_blocking=True)
-        wait_for_gpu()
-    return pinned.numpy().copy()  # pinned memory is scarce, and results may be kept for long
+    """Return a tensor's values as a NumPy array."""
+    with gpu_work():
+        return HostCopy(tensor, tensor.dtype).wait()
 
 
 @contextmanager

@@ -56,6 +56,7 @@ def run_in_fork(function, arguments, environment, output):
     os.environ.clear()
     os.environ.update(environment)
     sys.modules["sitecustomize"].imitate_wsl_if_requested()
+    sys.modules["sitecustomize"].compute_values_if_requested()
     function(**arguments)
 
 

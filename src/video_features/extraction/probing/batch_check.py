@@ -65,7 +65,7 @@ class BatchCheck:
 def _run_and_compare(runner: ModelRunner, agree: Comparison, inputs: Sequence[Any], size: int) -> Outputs | None:
     """Return the outputs of a batch, or None if the batch fails or its inputs give other features alone."""
     try:
-        features, logits = _copy_outputs(runner(inputs, size))
+        features, logits = runner(inputs, size)
     except Exception as error:  # raised by the user's model
         log.debug("A batch of %d inputs fails: %s", len(inputs), format_exception(error))
         return None
@@ -82,13 +82,7 @@ def _run_and_compare(runner: ModelRunner, agree: Comparison, inputs: Sequence[An
 
 def run_one_by_one(runner: ModelRunner, inputs: Sequence[Any], size: int = 1) -> Outputs:
     """Run each input in its own forward pass. The model gets copies, because it may modify its input in place."""
-    return concatenate_outputs([_copy_outputs(runner([copy_arrays(single)], size)) for single in inputs])
-
-
-def _copy_outputs(outputs: Outputs) -> Outputs:
-    """Copy the arrays, because the model may reuse its output buffer in the next pass."""
-    features, logits = outputs
-    return features.copy(), None if logits is None else logits.copy()
+    return concatenate_outputs([runner([copy_arrays(single)], size) for single in inputs])
 
 
 def is_close(actual: Array, expected: Array, tolerance: float = TOLERANCE) -> bool:

@@ -265,15 +265,16 @@ def _to_array(key: object, value: object) -> Array:
             cause += ", and its items differ in shape"
             hints = ["concatenate the items and repeat their start_seconds and end_seconds, or pad them to one shape"]
         raise MediaError(cause, hints=hints) from error
+    is_copied = isinstance(value, list | tuple) or not getattr(value, "is_cpu", True)  # stacked, or from a GPU
     if array.dtype.kind == "f":
         if np.isinf(array).any():
             hints = ["return NaN for what was not measured"]
             # The FloatingPointError marks this as a failure that the device, and not the video, may have caused.
             raise MediaError(f"compute returns infinity in {key}", hints=hints) from FloatingPointError()
-        return array.copy()
+        return array.astype(array.dtype, order="C", copy=not is_copied)
     for dtype in (np.uint8, np.int64):
         if np.can_cast(array.dtype, dtype):
-            return array.astype(dtype, order="C")
+            return array.astype(dtype, order="C", copy=not is_copied)
     if array.dtype.kind == "u":  # uint64, the only unsigned type that does not fit into int64
         hints = ["convert it to int64"]
     elif array.dtype.kind == "U":  # strings

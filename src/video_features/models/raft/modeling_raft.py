@@ -53,6 +53,7 @@ ALIASES = {
     for tensor in ("weight", "bias", "running_mean", "running_var", "num_batches_tracked")
 }
 MAX_GRID_SAMPLE_BATCH = 65535  # cuDNN's limit
+MAX_CUDA_POOLED_VALUES = 2**31 - 1  # on CUDA, `avg_pool2d` refuses a larger output
 # The most correlations in one tile. Small tiles waste less arithmetic, but on a GPU they need too many kernel launches.
 MAX_CPU_TILE_VALUES = 2**18
 MAX_GPU_TILE_VALUES = 2**26
@@ -160,7 +161,10 @@ class CorrelationPyramid:
 
     def __init__(self, first: Tensor, second: Tensor, num_levels: int, radius: int) -> None:
         """Correlate all pixel pairs of two feature maps (B, C, H, W), and pool the result into a pyramid."""
-        _, channels, height, width = first.shape
+        batch, channels, height, width = first.shape
+        if first.is_cuda and batch * height * width * (height // 2) * (width // 2) > MAX_CUDA_POOLED_VALUES:
+            # As for any volume that does not fit, the runner then halves the batch, or switches to tiles.
+            raise torch.cuda.OutOfMemoryError("CUDA out of memory: the correlation volume is too large for avg_pool2d")
         # Scale before the matrix product. Scaling the product would copy it, which takes 4 GB at 1080p.
         first = first / math.sqrt(channels)
         maps = (first.flatten(2).transpose(1, 2) @ second.flatten(2)).view(-1, 1, height, width)  # one per pixel

@@ -26,6 +26,12 @@ def imitate_wsl_if_requested():
         os.environ["WSL_DISTRO_NAME"] = "Ubuntu"
 
 
+def compute_values_if_requested():
+    # The resource tracker of `multiprocessing` needs no PyTorch.
+    if os.environ.get("STUB_COMPUTES", "0") != "0" and "resource_tracker" not in str(sys.orig_argv):
+        importlib.import_module("support.cuda_stub.computing_gpu").install()
+
+
 def trust_the_gpu(numpy):
     """Let the zeros from the stub pass the check that a GPU preprocesses frames exactly as the CPU does."""
     real_array_equal = numpy.array_equal
@@ -55,3 +61,4 @@ sys.meta_path.insert(0, TorchImportHook())
 imitate_wsl_if_requested()
 if "STUB_CPUS" in os.environ:
     os.sched_getaffinity = lambda pid: set(range(int(os.environ["STUB_CPUS"])))
+compute_values_if_requested()
