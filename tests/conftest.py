@@ -49,7 +49,7 @@ from video_features.outputs.readers import index
 from video_features.outputs.readers.caching import cached_folder
 from video_features.runtimes import devices, thread_pools
 from video_features.storage.http import retries
-from video_features.weights import hub_download
+from video_features.weights import hub_download, resolve
 
 CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 NETWORK_LOG = Path(tempfile.gettempdir(), f"video_features_network_{os.getpid()}.log")
@@ -262,7 +262,7 @@ def seeded_generators() -> None:
 @pytest.fixture(autouse=True)
 def no_logged_warnings() -> None:
     """Forget the warnings that a process logs only once."""
-    for warn in (log_once, warn_shadowed_builtin, devices._warn_once, index._warn_once):
+    for warn in (log_once, warn_shadowed_builtin, devices._warn_once, index._warn_once, resolve._report_mirror):
         warn.cache_clear()
     cached_folder._warned_folders.clear()
 

@@ -193,7 +193,7 @@ def test_crop_of_torchvision_0_8(repository, resnet, bikes):
         output=repository.publish("crop.pt", save_as_reference(expected)),
         tolerance=1e-4,
     )
-    assert check(replace(case, rounds_crop_up=True)).exit_code == 0
+    assert check(replace(case, settings={**case.settings, "crop_rounding": "up"})).exit_code == 0
     assert check(case).exit_code == 1
 
 

@@ -43,7 +43,7 @@ from ..settings.parsing import get_model_name, is_model_field
 from ..settings.sampling_choices import list_unused_settings
 from ..settings.views import read_raw, read_shared
 from ..storage.caches.disk_cache import code_digest
-from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
+from ..weights.resolve import check_weights_path, choose_cached_source, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
 from .color_notice import ColorNotice
 from .inference.batching import Batcher
@@ -721,7 +721,8 @@ def collect_findings(extractors: Sequence[Extractor]) -> FindingsByKey:
 def has_local_weights(extractor: Extractor) -> bool:
     """Return whether the models can be loaded without a download."""
     specs = [stream.weights for stream in extractor.all_streams()]
-    return all(isinstance(spec, WeightsInMemory) or find_local_weights(spec) is not None for spec in specs)
+    files = [choose_cached_source(spec) for spec in specs if not isinstance(spec, WeightsInMemory)]
+    return all(find_local_weights(file) is not None for file in files)
 
 
 def run_or_raise(extractor: Extractor, source: MediaSource, cells: Mapping[str, Any] | None = None) -> Features:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import NoReturn
 
 import numpy as np
@@ -35,7 +36,7 @@ def _has_windows(streams: Sequence[Stream]) -> bool:
 
 
 def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Sequence[Stream]) -> Sequence[Stream]:
-    """Return the streams with the user's `mean`, `std` and `interpolation`.
+    """Return the streams with the user's `mean`, `std`, `interpolation` and `crop_rounding`.
 
     Raises SettingsError if the model's preprocessing cannot be changed in this way.
     """
@@ -44,7 +45,8 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
     shared = read_shared(settings)
     mean, std, interpolation = shared.mean, shared.std, shared.interpolation
     changes_normalization = bool(mean or std)
-    if not changes_normalization and not interpolation:
+    rounds_crop_up = shared.crop_rounding == "up"
+    if not changes_normalization and not interpolation and not rounds_crop_up:
         return streams
     if changes_normalization and not any(map(_normalizes, transforms)):
         setting = Setting("std" if mean is None else "mean")
@@ -52,6 +54,8 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
         raise SettingsError(cause, hints=[Hint("remove {}", setting)])
     if interpolation:
         _check_interpolation(feature, interpolation, transforms)
+    if rounds_crop_up:
+        _check_crop_rounding(feature, transforms)
 
     def apply(stream: Stream) -> Stream:
         if stream.over is not None:
@@ -63,6 +67,8 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
             transform = transform.with_normalization(mean, std)
         if interpolation:
             transform = with_interpolation(transform, interpolation)
+        if rounds_crop_up:
+            transform = replace(transform, rounds_center_up=True)
         if isinstance(stream.preprocess, FrameAndAudioTransform):
             return stream.changed(preprocess=FrameAndAudioTransform(transform))
         return stream.changed(preprocess=transform)
@@ -87,6 +93,16 @@ def _check_interpolation(feature: str, interpolation: str, transforms: Sequence[
             _refuse("interpolation", feature, "its preprocessing is part of its own code")
         if not _depends_on_filter(transform):
             _refuse("interpolation", feature, "with these settings, it does not resize frames with a given filter")
+
+
+def _check_crop_rounding(feature: str, transforms: Sequence[object]) -> None:
+    for transform in transforms:
+        if not isinstance(transform, ImageTransform):
+            _refuse("crop_rounding", feature, "its preprocessing is part of its own code")
+        if not transform.crop:
+            _refuse("crop_rounding", feature, "this model takes full frames and does not crop")
+        if transform.rounds_centre_down:
+            _refuse("crop_rounding", feature, Message("this {preprocessing} crops as FFmpeg does"))
 
 
 def _depends_on_filter(transform: ImageTransform) -> bool:

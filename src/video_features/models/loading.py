@@ -63,7 +63,15 @@ log = logging.getLogger(__name__)
 
 MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
 # Shared settings that are pickled only if they are set, which keeps the released bytes; see `LoadArguments`.
-PICKLED_ONLY_IF_SET = ("weights_by_order", "model_kwargs", "normalize", "channel_order", "resize", "crop_size")
+PICKLED_ONLY_IF_SET = (
+    "weights_by_order",
+    "model_kwargs",
+    "normalize",
+    "channel_order",
+    "resize",
+    "crop_size",
+    "crop_rounding",
+)
 
 
 class LoadArguments(NamedTuple):

@@ -1,7 +1,8 @@
 """ResNet: torchvision's ImageNet models, one embedding per frame.
 
 Models, weights (`IMAGENET1K_V1`) and preprocessing are torchvision's: resize the shorter side to 256 with Pillow
-(bilinear), center-crop to 224, and normalize with the ImageNet mean and standard deviation.
+(bilinear), center-crop to 224, and normalize with the ImageNet mean and standard deviation. If torchvision's file is
+neither cached nor reachable, timm's copy of it is used.
 
     resnet   float32 (N, 512) for resnet18 and resnet34, else (N, 2048): the pooled features before `fc`
 """
@@ -9,14 +10,16 @@ Models, weights (`IMAGENET1K_V1`) and preprocessing are torchvision's: resize th
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..extraction import ModelCard, Paper, from_pil
 from ..extraction.layers.selection import ModelStructure
 from ..settings import FrameSettings, ResizeSettings, setting
+from ..settings.visual_settings import CropRoundingSettings
 from ..weights import Weights, disk_cached, sha256_prefix_from_url
+from ..weights.copies import RESNET_COPIES
 from ._library_transforms import build_image_transform, describe_transform
 from ._torchvision import get_checkpoint_size
 from .base import FrameModel
@@ -45,7 +48,7 @@ class ResNet(FrameModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ResizeSettings, FrameSettings):
+    class Settings(CropRoundingSettings, ResizeSettings, FrameSettings):
         is_small = True
         model_name: str = setting("resnet50", f"Model: {', '.join(NAMES)}.", metavar="NAME")
 
@@ -59,13 +62,27 @@ class ResNet(FrameModel):
     def published_weights(cls, model_name: str) -> Weights:
         cls.check_model_name(model_name)
         info = _inspect_weights(model_name)
-        return Weights(
+        weights = Weights(
             url=info["url"],
             sha256=sha256_prefix_from_url(info["url"]),
             paper=PAPER.url,
             trained_on="ImageNet-1k",
             size_bytes=info["size_bytes"],
         )
+        copy = RESNET_COPIES.get(model_name)
+        # A plug-in's own `build_model` may not read the copy's file format.
+        if copy is None or cls.build_model is not ResNet.build_model:
+            return weights
+        mirror = replace(
+            weights,
+            url="",
+            repository=copy.repository,
+            revision=copy.revision,
+            filenames=("model.safetensors",),
+            sha256=copy.sha256,
+            size_bytes=copy.size_bytes,
+        )
+        return replace(weights, mirror=mirror)
 
     @property
     def dimension(self) -> int:  # type: ignore[override]

@@ -24,6 +24,7 @@ from ..storage.atomic_write import short_hash
 from ..storage.file_versions import is_unchanged
 from ..storage.paths.locations import absolute_path, is_absolute_anywhere
 from ..weights import LocalWeights
+from ..weights.copies import get_original_sha256, is_copy_source
 from .model_signature import ModelSignature
 
 T = TypeVar("T")
@@ -80,6 +81,16 @@ class WeightsMetadata:
     def has_file(self) -> bool:
         """Whether the weights came from a checkpoint file, as opposed to a PyTorch module in memory."""
         return self.source != IN_MEMORY_SOURCE
+
+    @property
+    def compared_sha256(self) -> str:
+        """The SHA-256 by which outputs are compared. A known copy of a checkpoint counts as its original."""
+        return get_original_sha256(self.sha256)
+
+    @property
+    def requested_sha256(self) -> str:
+        """The SHA-256 of the file that the settings name, even if its mirror was loaded. Saved digests depend on it."""
+        return self.compared_sha256 if is_copy_source(self.source) else self.sha256
 
 
 @dataclass(frozen=True)
@@ -187,7 +198,7 @@ class Provenance:
 
         Settings that are None are omitted, because legacy metadata predates some of them.
         """
-        hashes = {f"weights of {key}": weights.sha256 for key, weights in self.weights.items()}
+        hashes = {f"weights of {key}": weights.compared_sha256 for key, weights in self.weights.items()}
         compared = {**self.requested_settings, **hashes, **self.counts_as}
         return {name: value for name, value in compared.items() if value is not None}
 
@@ -202,7 +213,10 @@ class Provenance:
 
     def get_compared_weights(self) -> dict[str, str]:
         """Return the SHA-256 of each checkpoint by key, with `counts_as` applied."""
-        hashes = {key: self.counts_as.get(f"weights of {key}", weights.sha256) for key, weights in self.weights.items()}
+        hashes = {
+            key: self.counts_as.get(f"weights of {key}", weights.requested_sha256)
+            for key, weights in self.weights.items()
+        }
         return {key: sha256 for key, sha256 in hashes.items() if sha256 is not None}
 
     def as_json(self) -> dict[str, Any]:

@@ -44,6 +44,7 @@ class SharedSettings:
     box: tuple[int, ...] | None
     resize: str | None
     crop_size: int | None
+    crop_rounding: Literal["even", "up"]
     pad_to_square: bool
     channel_order: Literal["rgb", "bgr"]
     mean: tuple[float, ...] | None

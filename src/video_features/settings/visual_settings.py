@@ -347,6 +347,19 @@ class AddedSizes(VisualSettings):
         parse_resize(get_shared(self, "resize"))
 
 
+@shared_settings
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class CropRoundingSettings(VisualSettings):
+    """Adds `crop_rounding`, for models whose published features come from several versions of torchvision."""
+
+    crop_rounding: Literal["even", "up"] = processing_setting(
+        "even",
+        "How to round the center crop's offset if it falls on half a pixel: to the even number, or up, as in "
+        "torchvision 0.8, which v-iashin/video_features used until January 2024.",
+        group=Group.SIZE,
+    )
+
+
 def check_crop_size(settings: FeatureSettings, feature: str, side: int, *, is_fixed: bool = False) -> None:
     """Raise SettingsError if `crop_size` is below `side` or, with `is_fixed`, differs from `side`."""
     crop_size = get_shared(settings, "crop_size") or side

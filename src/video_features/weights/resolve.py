@@ -7,7 +7,8 @@ import logging
 import os
 import re
 import urllib.parse
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import cache
 from pathlib import Path
 
 from .._utils.legacy_names import legacy_fields
@@ -20,6 +21,7 @@ from ..storage.paths.locations import NOT_UTF8, display_location, glob_user_file
 from .adapters import check_not_adapter, check_not_distributed, suggest_saved_models
 from .cache_errors import explain_unwritable_cache
 from .connectivity import check_reachable
+from .copies import get_original_sha256
 from .digests import get_file_digests, hash_folder
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder, sha256_in_name
 from .hub_download import download_companions
@@ -51,6 +53,10 @@ class DownloadError(WeightsError):
     problem = ""
 
 
+class UnreachableError(DownloadError):
+    """A download failed because of the network or the server."""
+
+
 @legacy_fields({"licence": "license"}, defaults={"licence": "unknown"})
 @dataclass(frozen=True, kw_only=True)
 class Weights:
@@ -78,6 +84,7 @@ class Weights:
         has_unique_name: Whether the file name in `url` is unique to this checkpoint, for example because it contains a
             hash. The file is then cached without a subfolder, where `torch.hub` finds it too.
         is_gated: Whether the repository is known to require a Hugging Face login and an accepted license.
+        mirror: A known copy of the file that `sha256` names. It is used if that file is neither cached nor reachable.
     """
 
     url: str = ""
@@ -97,6 +104,7 @@ class Weights:
     has_unique_name: bool = False
     is_gated: bool = False
     dependencies: tuple[Weights, ...] = ()
+    mirror: Weights | None = field(default=None, metadata={"is_hashed": False})  # see `get_stable_state`
 
     def __post_init__(self) -> None:
         if self.path is not None:  # a user's model may pass a string
@@ -178,19 +186,45 @@ def resolve_weights(
     check_weights_path(weights, model=model, allows_folder=allows_folder)
     if not (weights.path or weights.url or weights.repository):
         raise WeightsError(f"{model}: no published weights", hints=_suggest_own_file(setting))
-    path = find_local_weights(weights)
+    chosen = choose_cached_source(weights)
+    path = find_local_weights(chosen)
     if path is None:
         log.debug("%s: not cached, so downloading from %s", model, display_location(weights.source))
-        path = _download(weights, model, setting, command)
+        chosen, path = _download_from_either(weights, model, setting, command)
     else:
         log.debug("%s: using %s", model, path)
-    return LocalWeights(path, verify_weights(path, weights, reread=reread, command=command), weights)
+    local = LocalWeights(path, verify_weights(path, chosen, reread=reread, command=command), chosen)
+    if chosen is not weights:
+        _report_mirror(model, chosen.source, weights.source)
+    return local
+
+
+def list_sources(weights: Weights) -> list[Weights]:
+    """Return the checkpoint and its mirror, if it has one, in order of preference."""
+    if weights.mirror is None or weights.path is not None or not weights.sha256:
+        return [weights]
+    # `dataclasses.replace` keeps the mirror, also if it points a description at another checkpoint.
+    is_copy = get_original_sha256(weights.mirror.sha256).startswith(weights.sha256)
+    return [weights, weights.mirror] if is_copy else [weights]
+
+
+def choose_cached_source(weights: Weights) -> Weights:
+    """Return the first source that is on this machine, or else `weights`."""
+    return next((source for source in list_sources(weights) if find_local_weights(source) is not None), weights)
+
+
+@cache  # once per process
+def _report_mirror(model: str, mirror: str, original: str) -> None:
+    log.info("%s: using %s, a copy of %s", model, mirror.partition("@")[0], original)
 
 
 def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND) -> LocalWeights:
     """Like `resolve_weights`, but rehash cached files, replace corrupt ones, and get the model's other files."""
-    path = None if weights.path else find_local_weights(weights)  # never delete the user's own file
-    cached = {} if path is None else _checkpoint_files(path, weights)
+    cached: dict[Path, Weights] = {}
+    for source in list_sources(weights):
+        path = None if source.path else find_local_weights(source)  # never delete the user's own file
+        if path is not None:
+            cached |= _checkpoint_files(path, source)
     for file, published in cached.items():
         _, mismatch = _hash_and_compare(file, published, reread=True)
         if mismatch:
@@ -337,6 +371,23 @@ def _suggest_own_file(setting: str | None) -> list[Hint]:
     return [] if setting is None else [Hint("give {}", Setting(setting, "PATH"))]
 
 
+def _download_from_either(weights: Weights, model: str, setting: str | None, command: str) -> tuple[Weights, Path]:
+    """Download a checkpoint or, if it is unreachable, its mirror. Return the source that was used, and the path."""
+    try:
+        return weights, _download(weights, model, setting, command)
+    except UnreachableError as error:  # not a wrong hash, which stays an error
+        _, *mirrors = list_sources(weights)
+        if not mirrors:
+            raise
+        log.debug("%s: trying a copy, because %s", model, error.problem)
+        try:
+            return mirrors[0], _download(mirrors[0], model, setting, command)
+        except WeightsError as mirror_error:
+            log.debug("The copy is unavailable: %s", mirror_error)
+            problem = f"{error.problem}, nor could their copy in {mirrors[0].repository} on the Hugging Face Hub"
+            raise _unreachable_error(weights, problem, model, setting, command) from error
+
+
 def _download(weights: Weights, model: str, setting: str | None, command: str) -> Path:
     """Download a checkpoint from its URL or the Hugging Face Hub, and return its path.
 
@@ -355,13 +406,18 @@ def _download(weights: Weights, model: str, setting: str | None, command: str) -
         if unwritable := explain_unwritable_cache(error, is_hub=not weights.url):
             problem = f"{_describe_missing(weights)} {unwritable}"
             failure = DownloadError(f"{model}: {problem}")
-        else:
-            advice = f"; {CERTIFICATE_ADVICE}" if is_certificate_error(error) else ""
-            problem = f"{_describe_missing(weights)} could not be downloaded ({one_line_message(error)}){advice}"
-            manual = f"on another machine, {_manual_download_hint(weights, command)}"
-            failure = DownloadError(f"{model}: {problem}", hints=[either(manual, *_suggest_own_file(setting))])
-        failure.problem = problem
-        raise failure from error
+            failure.problem = problem
+            raise failure from error
+        advice = f"; {CERTIFICATE_ADVICE}" if is_certificate_error(error) else ""
+        problem = f"{_describe_missing(weights)} could not be downloaded ({one_line_message(error)}){advice}"
+        raise _unreachable_error(weights, problem, model, setting, command) from error
+
+
+def _unreachable_error(weights: Weights, problem: str, model: str, setting: str | None, command: str) -> WeightsError:
+    manual = f"on another machine, {_manual_download_hint(weights, command)}"
+    error = UnreachableError(f"{model}: {problem}", hints=[either(manual, *_suggest_own_file(setting))])
+    error.problem = problem
+    return error
 
 
 def _describe_missing(weights: Weights) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,10 @@ from support.models.light_video_model import Means
 from video_features import SettingsError, load, plan
 from video_features.extraction import WithHead, take_crops
 from video_features.extraction.preprocessing.array_ops import center_offset
+from video_features.extraction.preprocessing.device_transform import DeviceTransform
+from video_features.media import Frame
 from video_features.models import i3d
+from video_features.models.loading import build_extractor
 
 MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 
@@ -135,3 +139,22 @@ def test_mirrored_crop_negates_horizontal_flow() -> None:
 def test_invalid_crop_counts_are_rejected() -> None:
     with pytest.raises(SettingsError, match="crops must be one of 1, 2, 3, 5, 6, 10, got 4"):
         load("resnet", crops=4)
+
+
+@pytest.mark.parametrize("feature", ["resnet", "clip"])
+@pytest.mark.parametrize(("rounding", "left"), [("even", 58), ("up", 59)])
+def test_crop_rounding_places_the_crop(feature: str, rounding: str, left: int) -> None:
+    """A 4:3 frame is 341 pixels wide at a height of 256, which leaves 58.5 pixels on each side of the crop."""
+    settings = {"crop_rounding": rounding, "resize": "256", "interpolation": "bilinear", "mean": MEAN, "std": STD}
+    (stream,) = build_extractor(feature, settings).streams
+    rgb = random_image(240, 320)
+    resized = PIL.Image.fromarray(rgb).resize((341, 256), PIL.Image.Resampling.BILINEAR)
+    expected = transforms.Normalize(MEAN, STD)(transforms.ToTensor()(resized.crop((left, 16, left + 224, 240))))
+    assert np.array_equal(stream.preprocess(rgb), expected)
+    on_device = DeviceTransform(stream.preprocess, torch.device("cpu"))
+    assert np.array_equal(on_device([Frame(Fraction(0), Fraction(1), lambda: rgb)])[0], expected)
+
+
+def test_crop_rounding_is_refused_where_ffmpeg_crops() -> None:
+    with pytest.raises(SettingsError, match="crops as FFmpeg does"):
+        build_extractor("clip", {"crop_rounding": "up", "preprocessing": "hero"})

@@ -500,7 +500,7 @@ def _warn_if_model_changed(saved: FeatureItem, model: QueryModel | None) -> None
         return
     extractor = _get_unloaded_extractor(_ModelKey.from_output(saved, model))
     current = extractor.describe_weights()
-    if any(recorded[key].sha256 != current[key].sha256 for key in recorded.keys() & current.keys()):
+    if any(recorded[key].compared_sha256 != current[key].compared_sha256 for key in recorded.keys() & current.keys()):
         message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
         log.warning(message, saved.model_in_messages)
 

@@ -62,7 +62,6 @@ class PublishedCase(ABC):
         label: The name in the report.
         seconds: The length of the excerpt, at the start of the video, that suffices for the comparison.
         is_default: Whether the case runs if the user names its feature, but no model.
-        rounds_crop_up: Whether the result came from the center crop of torchvision 0.8.
         is_tolerance_estimated: True until the case has passed with trained weights.
     """
 
@@ -72,7 +71,6 @@ class PublishedCase(ABC):
     video: PinnedFile = LIFTING_VIDEO
     seconds: float
     is_default: bool = True
-    rounds_crop_up: bool = False
     is_tolerance_estimated: bool = True
 
     @property
@@ -180,20 +178,18 @@ CASES: tuple[PublishedCase, ...] = (
     FeaturesCase(
         label="resnet50",
         feature="resnet",
-        settings={"model_name": "resnet50"},
+        settings={"model_name": "resnet50", "crop_rounding": "up"},
         output=_pin_output("resnet", "resnet50_1_None_resnet", "fa57d6a71458b8b87a2a34cefaa77de9c0a36fd5"),
         seconds=1.6,
         num_steps=32,
-        rounds_crop_up=True,
     ),
     FeaturesCase(
         label="resnet34",
         feature="resnet",
-        settings={"model_name": "resnet34"},
+        settings={"model_name": "resnet34", "crop_rounding": "up"},
         output=_pin_output("resnet", "resnet34_64_None_resnet", "bca1bd38ee398a5619b9073986d59de45a7946b6"),
         seconds=1.6,
         num_steps=32,
-        rounds_crop_up=True,
         is_default=False,
         is_tolerance_estimated=False,
     ),

@@ -7,7 +7,7 @@ import logging
 import platform
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
@@ -19,8 +19,6 @@ from ..._utils.hints import render
 from ..._utils.logs import log_traceback
 from ...api import load
 from ...errors import WeightsError, error_message
-from ...extraction import Extractor, ImageTransform
-from ...extraction.preprocessing.array_ops import Size
 from ...extraction.preprocessing.device_transform import FrameBatch
 from ...media import iter_frames, open_source
 from ...models.loading import obtain_weights
@@ -35,7 +33,7 @@ log = logging.getLogger(__name__)
 
 IS_X86 = platform.machine().lower() in ("x86_64", "amd64")
 TABLE_HEADER = ("check", "mode", "runtime", "error", "tolerance", "× real time", "verdict")
-CROP_NOTE = "ResNet's crop is moved by one pixel for this check, as in the torchvision 0.8 of the published results."
+CROP_NOTE = "ResNet runs with --crop-rounding up, because the published results come from torchvision 0.8."
 COLOR_NOTE = (
     "FFmpeg rounds colors differently here than on x86, which moves the embeddings of normal runs. For this check, "
     "frames are converted as on x86, and speeds exclude decoding."
@@ -88,7 +86,7 @@ class Result:
 def report_published(cases: Sequence[PublishedCase], device: Device) -> bool:
     """Run the cases, print their results, and return whether all have passed."""
     click.echo(f"\nComparing with the published results of v-iashin/video_features, on {describe_device(device)}.")
-    if any(case.rounds_crop_up for case in cases):
+    if any("crop_rounding" in case.settings for case in cases):
         click.echo(CROP_NOTE)
     if not IS_X86:
         click.echo(COLOR_NOTE)
@@ -149,8 +147,6 @@ def _download(case: PublishedCase, device: Device) -> Sample:
 def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) -> Measurement:
     """Extract the sample's features, on a GPU several times. Every run is compared, and the last is timed."""
     extractor = load(case.feature, device=str(device), runtime=mode.runtime, fast=mode.is_fast, **case.settings)
-    if case.rounds_crop_up:
-        extractor = _round_crop_up(extractor).load_on(device)
     runners = [extractor.vf_get_host(stream).runner for stream in extractor.all_streams()]
     for runner in runners:
         runner.defer_conversions(None)  # check OpenVINO itself, not PyTorch in its place
@@ -184,20 +180,6 @@ def _judge(case: PublishedCase, mode: Mode, measurement: Measurement) -> Result:
     kind = "estimated tolerance" if measurement.is_tolerance_estimated else "tolerance"
     description = f"error {measurement.error:.2g}, {kind} {measurement.tolerance:g}, with {measurement.runtime}"
     return Result(case, mode, "ok" if has_passed else "FAILED", description, measurement)
-
-
-class _RoundUpTransform(ImageTransform):
-    """Rounds a crop offset of 58.5 up, as torchvision 0.8 does. Other versions round it to the even 58, as we do."""
-
-    def centre(self, size: Size, crop: Size) -> Size:
-        return (size[0] - crop[0] + 1) // 2, (size[1] - crop[1] + 1) // 2
-
-
-def _round_crop_up(extractor: Extractor) -> Extractor:
-    (stream,) = extractor.streams
-    assert isinstance(stream.preprocess, ImageTransform)
-    transform = _RoundUpTransform(**asdict(stream.preprocess))
-    return extractor.changed(streams=[stream.changed(preprocess=transform)])
 
 
 def _decode_as_on_x86(sample: Sample) -> tuple[Array, float]:

@@ -22,7 +22,15 @@ from ...models.custom.arguments import open_feature
 from ...results.selectors import name_model
 from ...settings.parsing import get_model_name, get_model_setting
 from ...weights import Weights
-from ...weights.resolve import fetch_command, fetch_weights, find_local_weights, is_digest_published, verify_weights
+from ...weights.copies import is_copy_source
+from ...weights.resolve import (
+    fetch_command,
+    fetch_weights,
+    find_local_weights,
+    is_digest_published,
+    list_sources,
+    verify_weights,
+)
 from ...weights.shards import checkpoint_size
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK
@@ -64,6 +72,7 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
     for name, model, spec in published:
         title = model if feature else f"{name} {model}"
         rows.append(_table_row(title, spec))
+        rows += [_table_row(f"{title} (copy)", mirror) for mirror in list_sources(spec)[1:]]
     click.echo("\n".join(format_table(["MODEL", "LOCAL", "SIZE", "LICENSE", "SOURCE"], rows)))
 
 
@@ -111,12 +120,13 @@ def weights_verify(feature: str | None, model_name: str | None) -> None:
     verified_paths: set[Path] = set()
     is_damaged = False
     for feature_name, model, spec in _iter_published_weights(feature, model_name):
-        path = find_local_weights(spec)
-        if path is None or path in verified_paths:
-            continue
-        verified_paths.add(path)
-        if not _verify_and_report(feature_name, model, spec, path):
-            is_damaged = True
+        for source in list_sources(spec):
+            path = find_local_weights(source)
+            if path is None or path in verified_paths:
+                continue
+            verified_paths.add(path)
+            if not _verify_and_report(feature_name, model, source, path):
+                is_damaged = True
     if not verified_paths:
         click.echo(_explain_no_local_weights(feature, model_name), err=True)
     sys.exit(EXIT_FAILED if is_damaged or (feature and not verified_paths) else EXIT_OK)
@@ -152,6 +162,7 @@ def _as_json(feature: str, model: str, spec: Weights) -> dict[str, Any]:
         **asdict(spec, dict_factory=_with_json_keys),
         "path": str(path) if path else None,
         "size_bytes": _size_bytes(spec, path),
+        "mirror": None if spec.mirror is None else _as_json(feature, model, spec.mirror),
     }
     return {"feature": feature, "model": model, "source": spec.source, **details}
 
@@ -185,7 +196,7 @@ def _short_source(spec: Weights) -> str:
     if spec.path is not None:
         return spec.path.name
     if not spec.url:
-        return spec.source.removeprefix("hf-hub:")
+        return spec.repository if is_copy_source(spec.source) else spec.source.removeprefix("hf-hub:")
     url = urlsplit(spec.url)
     repository = url.path.split("/")[1:3] if url.hostname == "github.com" else []
     return "/".join([url.hostname or "", *repository])

@@ -45,6 +45,7 @@ class ImageTransform:
         rounds_levels: Round the output of PyTorch's bilinear to integers, as PIL does.
         crop: The (height, width) of the center crop. Empty keeps the full image.
         rounds_centre_down: Round a crop offset of 1.5 down to 1, instead of to the even 2.
+        rounds_center_up: Round a crop offset of 2.5 up to 3, instead of to the even 2.
         fill: The RGB color that pads images smaller than `crop`. If it is empty, such images raise `MediaError`.
         is_bgr: Reverse the channels before normalization.
         mean: Per-channel mean, for pixels scaled to 0 … 1.
@@ -62,6 +63,7 @@ class ImageTransform:
     rounds_levels: bool = False
     crop: tuple[int, ...] = ()
     rounds_centre_down: bool = False
+    rounds_center_up: bool = False
     fill: tuple[int, ...] = (0, 0, 0)
     is_bgr: bool = False
     mean: tuple[float, ...] = (0.0, 0.0, 0.0)
@@ -155,6 +157,8 @@ class ImageTransform:
         """Return the top left corner of the center crop."""
         if self.rounds_centre_down:
             return (size[0] - crop[0]) // 2, (size[1] - crop[1]) // 2
+        if self.rounds_center_up:
+            return (size[0] - crop[0] + 1) // 2, (size[1] - crop[1] + 1) // 2
         return center_offset(size, crop)
 
     def _resize(self, images: Any) -> Any:

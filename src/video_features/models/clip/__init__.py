@@ -27,6 +27,7 @@ from ...settings import setting
 from ...settings.feature_settings import LibrarySettings
 from ...settings.model_kwargs import ModelKwargs
 from ...settings.views import read_shared
+from ...settings.visual_settings import CropRoundingSettings
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.resolve import resolve_weights
 from ...weights.selection import LoadOptions
@@ -95,7 +96,7 @@ CARD = ModelCard(
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(PatchSettings, LibrarySettings):
+class Settings(CropRoundingSettings, PatchSettings, LibrarySettings):
     model_name: str = setting(
         "ViT-B/32",
         Message(

@@ -190,7 +190,7 @@ class _ObjectHasher:
         """Return a digest of the weights of the extractors that were hashed, or "" if there are none."""
         extractors = [value for value, _ in self._seen.values() if isinstance(value, Extractor)]
         checkpoints = [weights for extractor in extractors for weights in extractor.describe_weights().values()]
-        digests = {weights.sha256 for weights in checkpoints if not weights.file.endswith(".py")}
+        digests = {weights.requested_sha256 for weights in checkpoints if not weights.file.endswith(".py")}
         for extractor in extractors:
             if extractor.vf_tracked is not None:  # a user's class may hold weights, or another extractor
                 code = extractor.vf_tracked.code

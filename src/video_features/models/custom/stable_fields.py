@@ -4,7 +4,8 @@ The digest includes our dataclasses in two ways. A user's class holds instances,
 has nested classes that inherit from ours, such as `Settings`. Their generated methods name every inherited field.
 
 `stable_fields.json` lists the fields that are always hashed, and must never be extended. Any newer field is hashed only
-if the user has declared it, or has given it a value other than its default.
+if the user has declared it, or has given it a value other than its default. A field that we fill in ourselves opts out
+with the metadata `is_hashed`.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ def get_stable_state(instance: Any) -> dict[str, Any]:
     state = {name: attributes[name] for name in _list_stable_names(type(instance)) if name in attributes}
     for name, value in attributes.items():
         field = instance.__dataclass_fields__.get(name)
-        if field is None or not _is_default(value, field):
+        if field is None or (field.metadata.get("is_hashed", True) and not _is_default(value, field)):
             state[name] = value
     return state
 
