@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, fields
 from fractions import Fraction
 from types import TracebackType
@@ -150,7 +150,10 @@ class AudioChunk:
         samples: int16 (n, channels), clipped to full scale.
         layout: FFmpeg's channel layout, such as "5.1". Empty if unknown.
         warnings: The source's warnings, for problems that appear only during downmixing.
+        piece_ends: In a long chunk, the sample indices at which short chunks would have ended.
     """
+
+    piece_ends: Sequence[int] = ()
 
     def __init__(
         self,

@@ -21,6 +21,7 @@ import numpy as np
 from ..._utils.garbage_collection import release_free_memory
 from ...errors import MediaError, attach_hint, failure_reason
 from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
+from ...media.audio.audio_track import AudioFileTrack
 from ...media.audio.shared_pass import SharedPasses
 from ...messages import AnyHint, Hint, Setting
 from ...outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
@@ -32,6 +33,7 @@ from ...settings import FeatureSettings
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.views import read_raw
 from ..flow_notices import SMALLER_FRAMES_HINT, FlowNotices, has_side_size
+from ..sampling.audio_sampler import AudioSampler
 from ..sampling.audiovisual_sampler import AudioPairing, share_resamplers
 from ..sampling.base import Sampler
 from ..sampling.keyframe_sampler import build_keyframe_filter
@@ -560,8 +562,18 @@ def feed_pipelines(
     `on_progress` gets the position in seconds, several times a second and at the end. If the source cannot be read,
     all pipelines are canceled and MediaError is raised.
     """
+    _use_long_audio_chunks(pipelines)
     for _ in iter_feeding(source, pipelines, on_progress, audio_passes=audio_passes):
         pass
+
+
+def _use_long_audio_chunks(pipelines: Sequence[FeaturePipeline]) -> None:
+    """Decode audio in long chunks if it is only cut into regular windows, whose reader stops at a known time."""
+    for track, consumers in _group_by_track(pipelines).items():
+        is_plain = all(type(each.sampler) is AudioSampler and not each.segmentation for each in consumers)
+        if is_plain and isinstance(track, AudioFileTrack):
+            end = consumers[0].sampler.segment.end  # of the source's time range
+            track.use_long_chunks(math.inf if end is None else float(end))
 
 
 def iter_feeding(

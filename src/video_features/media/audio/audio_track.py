@@ -46,6 +46,7 @@ MAX_DURATION_RATIO = 100
 MIN_WRAPPED_TICKS = 1 << 31  # in a short Ogg file, the last frame's duration can be negative, and wraps around at 2³²
 MAX_OGG_PAGE_BYTES = 65_307
 MIN_CHUNK_SECONDS = 0.25  # decoded frames are joined to this length, to amortize the per-chunk overhead
+LONG_CHUNK_SECONDS = 2  # see `AudioFileTrack.use_long_chunks`
 MAX_JITTER_SECONDS = 0.9 * MIN_AUDIO_GAP_SECONDS  # what the aligner ignores, with a margin for the rounding of floats
 OPUS_DECODERS = {"opus", "libopus"}
 # The declared duration is considered wrong if duration × bit rate exceeds the file size by more than this factor.
@@ -86,6 +87,9 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
                 header = WavHeader.read(file)
             self._wav_end = None if header is None else header.seconds
         self._pending: SampleBuffer | None = None  # the samples of the next chunk
+        self._piece_ends: list[int] = []  # in `_pending`; see `AudioChunk.piece_ends`
+        self._piece_start = 0
+        self._long_chunks_until = -math.inf  # seconds
         self._peak = 0.0  # 1 is full scale
         self._values_over_full_scale = self._values_seen = 0
         self._aligner = AudioAligner(container.location, self.end_seconds)
@@ -204,6 +208,14 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
                     power = chunk.waveform.var(axis=0, dtype=np.float64) * float(chunk.end_seconds - chunk.seconds)
                     powers[len(power)] = powers.get(len(power), 0) + power
         return powers
+
+    def use_long_chunks(self, until_seconds: float) -> None:
+        """Join chunks up to this time, which costs less. A live stream keeps its short delay.
+
+        The caller must need all audio up to then: a long chunk reports, or fails on, damage that lies further ahead.
+        """
+        if not self.container.is_live:
+            self._long_chunks_until = until_seconds
 
     def describe(self) -> TrackMetadata:
         return TrackMetadata(sample_rate=self.rate, channels=self.channels, stream=self.stream.index)
@@ -384,8 +396,20 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         self._last_decoded_packet = self._last_packet
         if overlap < decoded.samples:
             self._pending.add_frame(decoded, skip=overlap)
-        if self._pending.count >= MIN_CHUNK_SECONDS * rate:
+        if self._pending.count - self._piece_start >= MIN_CHUNK_SECONDS * rate:
+            yield from self._end_piece()
+
+    def _end_piece(self) -> Iterator[AudioChunk]:
+        """Yield the pending samples, unless they become part of a long chunk."""
+        assert self._pending is not None
+        pending_seconds = self._pending.count / self._pending.rate
+        end_seconds = self._chunk_start_float + pending_seconds
+        if pending_seconds >= LONG_CHUNK_SECONDS or end_seconds >= self._long_chunks_until:
             yield from self._flush()
+        else:
+            self._piece_start = self._pending.count
+            self._piece_ends.append(self._piece_start)
+            self._has_just_seeked = False
 
     def _check_duration(self, decoded: AudioFrame) -> None:
         """Raise MediaError if the time base is so wrong that the resulting gaps would become hours of silence."""
@@ -436,7 +460,11 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
             waveform = samples.astype(np.float32) / np.float32(1 << 31)
         else:
             waveform = self._check_levels(samples)
-        yield AudioChunk(start, end, rate, pcm16, waveform=waveform, layout=layout, warnings=self.container.warnings)
+        chunk = AudioChunk(start, end, rate, pcm16, waveform=waveform, layout=layout, warnings=self.container.warnings)
+        chunk.piece_ends = self._piece_ends
+        self._piece_ends = []
+        self._piece_start = 0
+        yield chunk
 
     def _check_levels(self, waveform: npt.NDArray[Any]) -> npt.NDArray[Any]:
         """Return the waveform without NaN or infinite samples, and count the samples above full scale."""
@@ -456,5 +484,5 @@ class AudioFileTrack(FileTrack[AudioChunk, "AudioStream"]):
         rate = self._pending.rate
         for remaining in range(round(seconds * rate), 0, -rate):
             self._pending.add_silence(min(rate, remaining))
-            if self._pending.count >= MIN_CHUNK_SECONDS * rate:
-                yield from self._flush()
+            if self._pending.count - self._piece_start >= MIN_CHUNK_SECONDS * rate:
+                yield from self._end_piece()

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from fractions import Fraction
+from itertools import pairwise
 
 import numpy as np
 import numpy.typing as npt
 from av.audio.layout import AudioLayout
 
 from ...messages import Hint
-from ..source import INT16_FULL_SCALE, AudioChunk, AudioTrack
+from ..source import INT16_FULL_SCALE, AudioChunk, AudioTrack, SourceWarnings
 from .audio_track import AudioFileTrack
 from .channel_layouts import measure_downmix_weights
 
@@ -85,9 +86,10 @@ class _PhaseCancellationDetector:
     """Warns once if the channels cancel each other out in the mono mix for at least half a second."""
 
     def __init__(self) -> None:
-        self._first: AudioChunk | None = None  # where the current run of canceling chunks began
+        self._start_seconds: Fraction | None = None  # where the current cancellation began
         self._duration = Fraction(0)
-        self._has_normal_audio = False  # True after any audible chunk without cancellation
+        self._warnings: SourceWarnings | None = None
+        self._has_normal_audio = False  # True after any audible piece without cancellation
         self._has_warned = False
 
     def add(
@@ -96,24 +98,28 @@ class _PhaseCancellationDetector:
         """Inspect an audio chunk, and warn once the channels have canceled each other out in the mix for too long.
 
         `waveform` is (n, channels), `mixed` is its mono mix (n,), and `weights` are the mixing weights (channels,).
+        A long chunk is inspected piece by piece, because its normal audio would hide a short cancellation.
         """
-        if self._has_warned:
-            return
-        signals = np.array([*waveform[::POWER_STRIDE].T, mixed[::POWER_STRIDE]])  # contiguous rows are much faster
-        *powers, mix_power = signals.var(axis=1).tolist()
-        if max(powers) < AUDIBLE_POWER:  # silence says nothing about cancellation
-            return
-        uncorrelated_mix_power = np.square(weights).dot(powers)
-        is_mix_normal = mix_power > MIN_MIX_POWER_RATIO * uncorrelated_mix_power
-        if is_mix_normal:
-            self._first = None
-            self._duration = Fraction(0)
-            self._has_normal_audio = True
-            return
-        self._first = self._first or chunk  # where the current cancellation began
-        self._duration += chunk.end_seconds - chunk.seconds
-        if self._duration >= MIN_CANCELLATION_SECONDS:
-            self._warn()
+        self._warnings = chunk.warnings
+        for start, stop in pairwise([0, *chunk.piece_ends, len(mixed)]):
+            if self._has_warned or start == stop:
+                return
+            sampled = slice(start, stop, POWER_STRIDE)
+            signals = np.array([*waveform[sampled].T, mixed[sampled]])  # contiguous rows are much faster
+            *powers, mix_power = signals.var(axis=1).tolist()
+            if max(powers) < AUDIBLE_POWER:  # silence says nothing about cancellation
+                continue
+            uncorrelated_mix_power = np.square(weights).dot(powers)
+            if mix_power > MIN_MIX_POWER_RATIO * uncorrelated_mix_power:
+                self._start_seconds = None
+                self._duration = Fraction(0)
+                self._has_normal_audio = True
+                continue
+            if self._start_seconds is None:
+                self._start_seconds = chunk.seconds + Fraction(start, chunk.rate)
+            self._duration += Fraction(stop - start, chunk.rate)
+            if self._duration >= MIN_CANCELLATION_SECONDS:
+                self._warn()
 
     def finish(self) -> None:
         """Warn about a cancellation of less than half a second, too, if the track has no other audible audio."""
@@ -121,10 +127,10 @@ class _PhaseCancellationDetector:
             self._warn()
 
     def _warn(self) -> None:
-        if self._first is not None and self._first.warnings is not None:
+        if self._start_seconds is not None and self._warnings is not None:
             self._has_warned = True
-            self._first.warnings.add(
-                f"from {float(self._first.seconds):.2f} s on, the channels cancel each other out, as if one were "
+            self._warnings.add(
+                f"from {float(self._start_seconds):.2f} s on, the channels cancel each other out, as if one were "
                 "inverted, so the mix is nearly silent",
                 hints=[Hint("use {channels}", channels="left")],
             )
