@@ -19,7 +19,7 @@ from ..outputs.readers.caching.catalog import open_catalog
 from ..results import Features, Outcome
 from ..settings.feature_settings import is_fast
 from ..storage.paths.locations import Location
-from .engines.base import Observer
+from .engines.base import Executor, Observer
 from .engines.executor_factory import choose_executor
 from .engines.process_executor import stop_probe_process
 from .finishing import count_missing_videos, prune_outputs, remove_outdated_outputs, write_recipe_files
@@ -141,19 +141,19 @@ class Job:
             write_error,
             on_decision=notices.add_decision,
         )
-        outcomes = self._process_videos(scheduler, notices, observer, is_writable=is_writable)
+        outcomes = self._process_videos(scheduler, executor, notices, observer, is_writable=is_writable)
         yield from outcomes if claims is None else allow_takeover(outcomes, claims)
         self._finish(scheduler, notices, is_writable=is_writable)
 
     def _process_videos(
-        self, scheduler: Scheduler, notices: RunNotices, observer: Observer, *, is_writable: bool
+        self, scheduler: Scheduler, executor: Executor, notices: RunNotices, observer: Observer, *, is_writable: bool
     ) -> Generator[Outcome, None, None]:
         """Yield the scheduler's outcomes. For a dataset format, finished videos are packed into shards meanwhile."""
         context, run = self.prepared.context, self.prepared.run
         packer = create_background_packer(context.sink, context.provenance.values(), run.claim_seconds)
         must_save_settings = is_writable
-        advice = WorkerAdvice(self.prepared, observer)
         with ExitStack() as stack:
+            advice = WorkerAdvice(self.prepared, observer, executor, locks=stack)
             if self.root is not None:
                 stack.callback(open_catalog(self.root).save)
             if packer is not None:

@@ -67,6 +67,7 @@ class Request:
         given_settings: The settings that the user, a config or the recipe has set, such as `clip.batch_size`.
         loaded: The extractors that the caller has passed in place of a name, by name.
         override_layers: The names of the settings that override the recipe, and of those that override the config.
+        may_add_workers: Whether the run may start more workers on its GPUs, instead of only suggesting them.
     """
 
     features: dict[str, FeatureSettings]
@@ -78,6 +79,7 @@ class Request:
     given_settings: frozenset[str] = field(default=frozenset(), compare=False)
     loaded: Mapping[str, LoadedExtractor] = field(default_factory=dict, compare=False)
     override_layers: tuple[frozenset[str], ...] = field(default=(), compare=False)
+    may_add_workers: bool = field(default=False, compare=False)
 
     @classmethod
     def from_settings(

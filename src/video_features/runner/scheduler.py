@@ -87,7 +87,7 @@ class Scheduler:
         # Claims are locks on output names, which keep jobs that share a folder from extracting the same video.
         self._claims = TaskClaims(claims, context, self._log)
         self._copies = WaitingCopies()
-        self._order = OutcomeOrder(keeps_order=executor.keeps_order)
+        self._order = OutcomeOrder(executor)
         history = run_log
         if run_log is not None and not run_log.has_read and context.sink.root is not None:
             # A run that streams its video list has not read the log. `RunHealth` gets a separate reader, which it uses

@@ -360,13 +360,18 @@ def _drop_full_gpus(free_bytes: dict[str, int]) -> dict[str, int]:
 
 def _assign_round_robin(free_bytes: dict[str, int], bytes_per_process: int, max_per_gpu: int) -> list[str]:
     """Give every GPU one process, then a second process wherever it fits, and so on. Return each process's GPU."""
-    exclusive = {f"cuda:{index}" for index, gpu in enumerate(query_gpus()) if gpu.compute_mode == EXCLUSIVE_PROCESS}
+    exclusive = list_exclusive_gpus()
     assigned = list(free_bytes)
     for count in range(2, max_per_gpu + 1):
         for name, size in free_bytes.items():
             if name not in exclusive and count * bytes_per_process <= size:
                 assigned.append(name)
     return assigned
+
+
+def list_exclusive_gpus() -> list[str]:
+    """Return the GPUs that only one process can use."""
+    return [f"cuda:{index}" for index, gpu in enumerate(query_gpus()) if gpu.compute_mode == EXCLUSIVE_PROCESS]
 
 
 def get_free_bytes(gpu: Device) -> int:

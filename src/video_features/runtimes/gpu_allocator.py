@@ -47,18 +47,13 @@ def configure_allocator(device: Device, processes: int = 1) -> None:
         return
     if device in _configured and processes == 1:
         return
-    import torch
-
     _configured.add(device)
     total_bytes = get_total_bytes(device)
     if not total_bytes:
         return  # an unusable GPU is reported when a model is loaded
-    user_options = "".join(os.environ.get(name, "") for name in OPTION_VARIABLES)
-    if not user_options:
+    if not _get_user_options():
         with log_and_ignore((AttributeError, RuntimeError), log, "Keeping PyTorch's default allocator options"):
             _set_options(DEFAULT_OPTIONS)
-    if "per_process_memory_fraction" in user_options:  # the user has set a limit
-        return
     if processes > 1:
         # Guarantee a minimum: a restarted worker sees little free memory, because the other workers are running.
         min_bytes = min(BYTES_PER_PROCESS, total_bytes / processes)
@@ -67,12 +62,36 @@ def configure_allocator(device: Device, processes: int = 1) -> None:
     else:
         return
     limit = USABLE_GPU_FRACTION * max(get_free_bytes(device) / processes, min_bytes)
-    log.debug("Limiting this process, one of %d on %s, to %s", processes, device, format_gigabytes(limit))
-    torch.cuda.set_per_process_memory_fraction(limit / total_bytes, device.index)
-    if processes == 1:
+    limit_allocator(device, limit, may_lift=processes == 1)
+
+
+def limit_allocator(device: Device, limit: float, *, may_lift: bool = False) -> None:
+    """Limit the bytes that PyTorch reserves, unless the user has set a limit.
+
+    With `may_lift`, `retry_with_spilling` removes the limit if it is too low.
+    """
+    if "per_process_memory_fraction" in _get_user_options():
+        return
+    import torch
+
+    log.debug("Limiting this process to %s on %s", format_gigabytes(limit), device)
+    torch.cuda.set_per_process_memory_fraction(limit / get_total_bytes(device), device.index)
+    if may_lift:
         _limited_against_spilling.add(device)
     else:
         _limited_against_spilling.discard(device)
+
+
+def get_peak_gpu_bytes() -> int:
+    """Return the most memory that PyTorch has reserved for this process on any one GPU."""
+    cuda = getattr(sys.modules.get("torch"), "cuda", None)
+    if cuda is None or not cuda.is_initialized():
+        return 0
+    return max(int(cuda.max_memory_reserved(index)) for index in range(cuda.device_count()))
+
+
+def _get_user_options() -> str:
+    return "".join(os.environ.get(name, "") for name in OPTION_VARIABLES)
 
 
 def _driver_spills() -> bool:

@@ -165,6 +165,16 @@ def machine_memory(root: Path = Path("/")) -> int:
     return min((size for size in sizes if size > 0), default=FALLBACK_BYTES)
 
 
+def get_peak_host_bytes() -> int:
+    """Return the most RAM that this process has held, or 0 on Windows."""
+    if sys.platform == "win32":
+        return 0
+    import resource
+
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return peak if sys.platform == "darwin" else 1024 * peak
+
+
 def _physical_memory() -> int:
     if sys.platform != "win32":
         return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")

@@ -97,9 +97,12 @@ _cores: int | None = None
 
 
 def set_num_cores(number: int) -> None:
-    """Set the number of cores that this process uses, before its thread pools are created."""
-    global _cores
-    _cores = number
+    """Set the number of cores that this process uses. Thread pools of another size finish their tasks, and then end."""
+    global _cores, _pools
+    with _pools_lock:
+        _cores = number
+        if _pools is not None and _pools.threads != number:
+            _pools = None
     set_cpu_share(number)
     torch = _imported_torch()
     if torch is not None:

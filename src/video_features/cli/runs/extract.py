@@ -7,10 +7,8 @@ The settings are declared in `settings/`. `_utils/option_names.py` gives some of
 from __future__ import annotations
 
 import dataclasses
-import errno
 import logging
 import os
-import socket
 import sys
 from collections.abc import Container, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -29,7 +27,7 @@ from ...models.custom.arguments import open_features
 from ...outputs.formats import describe_formats
 from ...runner.request import Request, list_run_settings
 from ...runtimes.devices import Device, assign_gpu_processes, available_devices, choose_device
-from ...runtimes.nvidia import query_gpus
+from ...runtimes.gpu_lock import try_locking_gpu
 from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
 from ...settings.model_kwargs import ModelKwargs
@@ -37,8 +35,6 @@ from ...settings.parsing import drop_empty_values, get_ordered_fields, get_setti
 from ...settings.shared import is_recent, is_shared
 from ...settings.validation import get_type_hints, list_choices, union_members
 from ...settings.visual_settings import has_small_footprint
-from ...storage.caches.disk_cache import cache_folder
-from ...storage.locks.file_lock import file_lock
 from ...storage.paths.member_paths import is_archive
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
@@ -358,7 +354,9 @@ def _run_extract(
         if dry_run:
             return report_dry_run(request)
         with ExitStack() as locks:
-            request = dataclasses.replace(request, run=_spread_over_gpus(request, locks))
+            run = _spread_over_gpus(request, locks)
+            may_add_workers = _leaves_workers_open(request.run) and None not in run.device_names
+            request = dataclasses.replace(request, run=run, may_add_workers=may_add_workers)
             return run_and_report(request, as_json=log_json, profile=profile, quiet=quiet)
 
 
@@ -423,7 +421,7 @@ def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
         gpu = choose_device(run.device)
         gpus = assign_gpu_processes(are_small=are_small, only=gpu)[:max_processes]
         _report_idle_gpus(gpu)
-        if len(gpus) > 1 and run.workers is None and not _try_lock_first_gpu(locks):
+        if len(gpus) > 1 and run.workers is None and not locks.enter_context(try_locking_gpu(gpu)):
             log.info("Using one worker, because another command already fills %s", gpu)
             return run
     if len(gpus) > 1:
@@ -431,6 +429,11 @@ def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
     if not gpus:
         return run
     return dataclasses.replace(run, device=gpus[0])
+
+
+def _leaves_workers_open(run: RunSettings) -> bool:
+    """Return whether the user has chosen no number of processes. Several shards may share the machine."""
+    return run.workers is None and run.devices is None and run.shard is None and run.device in (None, "cuda", "gpu")
 
 
 def _is_one_video(path: object) -> bool:
@@ -441,16 +444,3 @@ def _report_idle_gpus(used: Device) -> None:
     idle = [str(device) for device in available_devices() if device.type == "cuda" and device != used]
     if idle:
         log.info("Using %s, and leaving %s idle; without --device, a run uses all GPUs", used, ", ".join(idle))
-
-
-def _try_lock_first_gpu(locks: ExitStack) -> bool:
-    """Return False if another command fills cuda:0. Commands that start at once would all count its memory as free."""
-    gpus = query_gpus()
-    path = cache_folder() / "gpus" / f"{socket.gethostname()}-{gpus[0].uuid if gpus else 0}.lock"
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        locks.enter_context(file_lock(path, timeout=0))
-    except OSError as error:
-        log.debug("The GPU is not locked: %s", error)
-        return error.errno != errno.EDEADLK
-    return True

@@ -6,11 +6,11 @@ import threading
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import Executor, Future, wait
+from concurrent.futures import Future, wait
 from contextlib import contextmanager
 from dataclasses import dataclass
 from fractions import Fraction
-from functools import cached_property, partial
+from functools import partial
 from itertools import groupby
 from typing import Any, NamedTuple
 
@@ -214,10 +214,9 @@ WindowResults = dict[PendingWindow, TimedEmbedding | Exception]
 class Batch:
     """Windows that share a forward pass."""
 
-    def __init__(self, stream: Stream, model: ModelRunner, size: int, pool: Executor) -> None:
+    def __init__(self, stream: Stream, model: ModelRunner, size: int) -> None:
         self.windows: list[PendingWindow | None] = []  # None replaces a canceled or computed window
         self.results: Future[list[TimedEmbedding | Exception | None]] = Future()  # one per window
-        self._pool = pool
         self._stream = stream
         self.model = model
         self._size = size
@@ -231,7 +230,7 @@ class Batch:
                     positions.setdefault(item.chunk, {})[item.position] = None
             for chunk, needed in positions.items():
                 chunk.encode(needed, self._size)
-        self._pool.submit(self._run)
+        get_thread_pools().inference.submit(self._run)
 
     def _list_uncanceled(self) -> list[PendingWindow]:
         return [window for window in self.windows if window is not None]
@@ -307,10 +306,6 @@ class Batcher:
         self._started: deque[Batch] = deque()  # of all videos, full or not, from the oldest unfinished batch on
         self._max_started: dict[ModelRunner, int] = {}
 
-    @cached_property
-    def _pool(self) -> Executor:
-        return get_thread_pools().inference  # lazily, because the device determines the number of threads
-
     def add(
         self, stream: Stream, model: ModelRunner, size: int, windows: Iterable[PendingWindow], max_started: int
     ) -> list[tuple[Batch, int]]:
@@ -322,7 +317,7 @@ class Batcher:
         slots = []
         for window in windows:
             if id(stream) not in self._open:
-                self._open[id(stream)] = Batch(stream, model, size, self._pool)
+                self._open[id(stream)] = Batch(stream, model, size)
             batch = self._open[id(stream)]
             slots.append((batch, len(batch.windows)))
             batch.windows.append(window)

@@ -16,16 +16,29 @@ MAX_WAIT_SECONDS = 0.5  # longest single wait: on some systems, waiting for a th
 SHUTDOWN_SECONDS = 10.0  # grace period before a worker is killed
 
 
+@dataclass(frozen=True)
+class Usage:
+    """What a worker's process has used: its CPU time since its previous task, and its peak memory so far."""
+
+    cpu_seconds: float = 0.0
+    peak_gpu_bytes: int = 0
+    peak_host_bytes: int = 0
+
+
 class Observer:
     """Receives the events of a run. This base class only accumulates timings.
 
     Attributes:
         seconds: The time that all workers together have spent on each activity.
         cpu_seconds: The CPU time that the local workers have spent on videos.
+        peak_gpu_bytes: The most GPU memory that PyTorch has reserved in one local worker.
+        peak_host_bytes: The most RAM that one local worker has held, or 0 if that is unknown.
         has_filled_gpu: Whether workers that share a GPU have run out of memory.
     """
 
     cpu_seconds = 0.0
+    peak_gpu_bytes = 0
+    peak_host_bytes = 0
     has_filled_gpu = False
 
     def __init__(self) -> None:
@@ -53,6 +66,11 @@ class Observer:
         """Add the time that a worker has spent on each activity since its last report."""
         for activity, spent in seconds.items():
             self.seconds[activity] += spent
+
+    def add_usage(self, usage: Usage) -> None:
+        self.cpu_seconds += usage.cpu_seconds
+        self.peak_gpu_bytes = max(self.peak_gpu_bytes, usage.peak_gpu_bytes)
+        self.peak_host_bytes = max(self.peak_host_bytes, usage.peak_host_bytes)
 
     def ended(self, outcomes: Sequence[Outcome]) -> None:
         """A video has finished, with one outcome per feature."""

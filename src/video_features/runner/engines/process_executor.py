@@ -31,15 +31,17 @@ from ...errors import (
 from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
+from ...results import Outcome
 from ...runtimes.conversion_status import MAX_CONVERSION_SECONDS, ConversionEnded, ConversionStarted
 from ...runtimes.devices import CPU, available_devices, choose_device
+from ...runtimes.memory_budget import default_memory_limit
 from ...settings import RunSettings
 from ...storage.caches.disk_cache import on_cache_miss
 from ..video_processor import WorkerConfig
 from .base import SHUTDOWN_SECONDS, Observer
 from .channel import Channel, ChannelClosed, LogRelay
 from .forkserver import get_start_method, start_forkserver
-from .retries import Worker
+from .retries import Worker, may_lack_resources
 from .worker_loop import (
     ComputeProgress,
     LoadModels,
@@ -48,6 +50,7 @@ from .worker_loop import (
     ProbeModels,
     ReadProgress,
     ReadWaiting,
+    SetShare,
     StartFailed,
     TaskDone,
     VideoRead,
@@ -61,6 +64,7 @@ log = logging.getLogger(__name__)
 MAX_STARTS = 3  # failed starts after which the run continues without that process
 PROBE_EXIT_SECONDS = 1.0  # grace period before an unused probe process is killed
 RESTART_PAUSE_SECONDS = 0.5  # a dying fork server refuses requests before `multiprocessing` sees that it has ended
+REGROW_PAUSE_SECONDS = 60.0  # so that a run with many bad videos does not spend its time on loading models
 ORPHAN_EXIT_CODE = 255  # what `multiprocessing` reports for all children of a dead fork server, even if they still run
 
 
@@ -85,6 +89,18 @@ def prepare_worker_processes(config: WorkerConfig) -> None:
         ) from error
 
 
+class AddedWorkers(NamedTuple):
+    """Workers that join a run that is under way.
+
+    Attributes:
+        devices: The device of each new worker.
+        gpu_bytes: For each of those devices, the memory that every worker on it may reserve.
+    """
+
+    devices: list[str | None]
+    gpu_bytes: dict[str | None, int]
+
+
 class ProcessExecutor(WorkerPool["_WorkerProcess"]):
     """Runs and supervises one worker process per device.
 
@@ -93,6 +109,12 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
 
     A process counts as dead once its channel has closed, and only `_receive` concludes that. Whatever ends a process,
     `_end_process` queues its tasks again, so a task is always in one process, in the retry queue, or completed.
+
+    Added workers must fail no video. So a video that may have lacked memory or time is retried by the original workers:
+
+        original workers ── add_workers ──► all workers ── a video fails ──► original workers, restarted
+                                                 ▲                            │ it fails again    │ it succeeds
+                                                 └────────────────────────────┘                   ▼ they continue alone
 
     Args:
         threads: CPU threads if there is only one process, by default all. Several processes share the cores evenly.
@@ -114,12 +136,23 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         devices = config.run.device_names
         self._max_in_progress = config.max_in_progress
         self._threads = threads
-        self._processes = [
-            _WorkerProcess(device, name=f"{number}: {device or 'default'}", site=str(device))
-            for number, device in enumerate(devices, 1)
-        ]
+        self._processes = _create_processes(devices, first_number=1)
         self._displaced: dict[int, list[_WorkerProcess]] = {}  # by the index of the task that needed their memory
+        self._added: AddedWorkers | None = None
+        self._is_grown = False  # whether `_processes` includes the added workers
+        self._may_grow_at = 0.0  # time.monotonic()
+        self._retried_without_added: set[int] = set()  # the indices of tasks
         self.keeps_order = len(devices) == 1
+
+    @property
+    def is_loading(self) -> bool:
+        return any(process.is_loading for process in self._processes)
+
+    def add_workers(self, added: AddedWorkers) -> None:
+        """Start more workers, and divide the machine among all. A new worker gets videos once it has loaded."""
+        self._added = added
+        self.keeps_order = False
+        self._adjust_added_workers()
 
     def has_room(self) -> bool:
         return bool(self._list_free_processes())
@@ -138,19 +171,24 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
             process.request_stop()
         deadline = time.monotonic() + SHUTDOWN_SECONDS
         for process in running:
-            process.join(max(0.0, deadline - time.monotonic()))
+            if process.is_ready or process.tasks:  # an added worker that is still loading has nothing to clean up
+                process.join(max(0.0, deadline - time.monotonic()))
             process.kill()
             self._on_worker_lost(process.tasks)
 
     def _list_usable_workers(self) -> list[_WorkerProcess]:
-        return self._processes
+        """Return the processes that may get tasks. With added workers, no task waits for a process to load."""
+        if not self._is_grown:
+            return self._processes
+        return [process for process in self._processes if process.is_started and process.is_ready] or self._processes
 
     def _list_free_processes(self) -> list[_WorkerProcess]:
         """Return the processes that have room for a new task and have no retry waiting for them."""
+        usable = self._list_usable_workers()
         return [
             process
-            for process in self._processes
-            if self._has_room(process) and process.takes_new_tasks and not self._retries.find(process, self._processes)
+            for process in usable
+            if self._has_room(process) and process.takes_new_tasks and not self._retries.find(process, usable)
         ]
 
     def _has_room(self, process: _WorkerProcess) -> bool:
@@ -160,10 +198,68 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
 
     def _dispatch(self, process: _WorkerProcess, task: Task) -> None:
         if not process.is_started:
-            count = len(self._processes)
-            threads = max(1, available_cpus() // count) if count > 1 else self._threads
-            process.start(self._config, threads, num_sharing=len(self._list_sharing(process)))
+            self._start(process)
         process.send_task(task)
+
+    def _start(self, process: _WorkerProcess) -> None:
+        threads = self._count_threads() if len(self._processes) > 1 else self._threads
+        process.start(self._config, threads, num_sharing=len(self._list_sharing(process)))
+        if self._is_grown:
+            self._send_share(process)
+
+    def _count_threads(self) -> int:
+        return max(1, available_cpus() // len(self._processes))
+
+    def _send_share(self, process: _WorkerProcess) -> None:
+        assert self._added is not None
+        memory_limit = self._config.run.memory_limit or default_memory_limit(len(self._processes))
+        share = SetShare(self._count_threads(), memory_limit, self._added.gpu_bytes.get(process.device))
+        with suppress(ChannelClosed):  # a dead process is detected by the next read
+            process.channel.send(share)
+
+    def _adjust_added_workers(self) -> None:
+        """Stop the added workers while a task is retried without them, and otherwise keep all workers started."""
+        if self._added is None:
+            return
+        num_original = len(self._config.run.device_names)
+        if self._retried_without_added:
+            if self._is_grown:
+                self._is_grown = False
+                for process in self._processes:
+                    if process.is_started:
+                        self._end_process(process)
+                del self._processes[num_original:]
+            return
+        if not self._is_grown:
+            if time.monotonic() < self._may_grow_at:
+                return
+            self._may_grow_at = time.monotonic() + REGROW_PAUSE_SECONDS
+            self._is_grown = True
+            self._processes += _create_processes(self._added.devices, first_number=num_original + 1)
+            for process in self._processes:
+                if process.is_started:
+                    self._send_share(process)
+        for process in self._processes:
+            if not process.is_started:
+                self._start(process)
+
+    def _retry_without_added_workers(self, task: Task) -> None:
+        location, count = escape_unprintable(task.location), len(self._processes)
+        log.warning("%s: failed with %d workers; retrying without the added workers", location, count)
+        self._retried_without_added.add(task.index)
+        self._deaths[task.index] = 0
+        self._retries.extend([task])
+
+    def _complete(self, task: Task, outcomes: list[Outcome], *, is_workers_fault: bool) -> None:
+        lacks_resources = any(map(may_lack_resources, outcomes))
+        if lacks_resources and self._is_grown:
+            self._retry_without_added_workers(task)
+            return
+        if task.index in self._retried_without_added:
+            self._retried_without_added.remove(task.index)
+            if not lacks_resources:
+                self._added = None
+        super()._complete(task, outcomes, is_workers_fault=is_workers_fault)
 
     def _list_sharing(self, process: _WorkerProcess) -> list[_WorkerProcess]:
         return [other for other in self._processes if other.device == process.device]
@@ -183,6 +279,9 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
 
     def _handle_full_gpu(self, process: _WorkerProcess, message: TaskDone) -> None:
         """Give a task the whole GPU once. If that does not help, fail it and bring the other workers back."""
+        if self._is_grown:
+            self._retry_without_added_workers(process.tasks.popleft())
+            return
         index = process.tasks[0].index
         if process.shares_gpu and index not in self._displaced:
             self._stop_sharing(process)
@@ -196,20 +295,21 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
             displaced.clear()
 
     def _assign(self) -> None:
-        for process in self._processes:
-            task = None if process.tasks else self._retries.take(process, self._processes)
+        usable = self._list_usable_workers()
+        for process in usable:
+            task = None if process.tasks else self._retries.take(process, usable)
             if task is not None:
                 self._dispatch(process, task)
 
     def _listen(self, seconds: float) -> None:
-        busy = {process.channel.connection: process for process in self._processes if process.tasks}
+        busy = {process.channel.connection: process for process in self._processes if process.is_busy}
         for connection in wait(list(busy), seconds):
             self._receive(busy[connection])
 
     def _receive(self, process: _WorkerProcess) -> None:
         """Handle all messages that a process has sent, and then its death if it has died."""
         try:
-            while process.tasks:
+            while process.is_busy:
                 message = process.channel.receive(partial(self._log_relay.log, process.name), timeout=0)
                 if message is None:
                     break
@@ -252,12 +352,12 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
                 self._observer.progress(process.name, process.tasks[0], message.seconds, message.length)
             case TaskDone(lacked_gpu_memory=True):
                 self._handle_full_gpu(process, message)
-            case StartFailed(lacked_gpu_memory=True) if process.shares_gpu:
+            case StartFailed(lacked_gpu_memory=True) if process.shares_gpu and not self._is_grown:
                 self._stop_sharing(process)
             case TaskDone():
                 process.timed_since = process.last_message_at
                 self._observer.timed(message.seconds)
-                self._observer.cpu_seconds += message.cpu_seconds
+                self._observer.add_usage(message.usage)
                 self._handle_outcomes(process, process.tasks.popleft(), message.outcomes)
                 if message.is_exiting:
                     process.join(SHUTDOWN_SECONDS)
@@ -327,6 +427,10 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         self._processes.remove(worker)
 
     def _check_workers(self) -> None:
+        self._kill_late_processes()
+        self._adjust_added_workers()
+
+    def _kill_late_processes(self) -> None:
         """Kill the processes that have exceeded the time limit for a video, or have stopped making progress."""
         now = time.monotonic()
         time_limit = self._config.run.time_limit_seconds
@@ -437,6 +541,15 @@ class _WorkerProcess(Worker):
         return self._child is not None
 
     @property
+    def is_loading(self) -> bool:
+        return self.is_started and not self.is_ready
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the process owes a message."""
+        return bool(self.tasks) or self.is_loading
+
+    @property
     def shares_gpu(self) -> bool:
         return self.device != "cpu" and self.num_sharing > 1
 
@@ -512,6 +625,13 @@ class _WorkerProcess(Worker):
         child = self._running
         self._child = None
         child.kill()
+
+
+def _create_processes(devices: list[str | None], *, first_number: int) -> list[_WorkerProcess]:
+    return [
+        _WorkerProcess(device, name=f"{number}: {device or 'default'}", site=str(device))
+        for number, device in enumerate(devices, first_number)
+    ]
 
 
 def _describe_exit(exit_code: int | None) -> str:

@@ -14,8 +14,9 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from ...errors import strip_location
+from ...errors import MediaError, VideoFeaturesError, strip_location
 from ...inputs.tasks import Task
+from ...messages import to_message
 from ...results import Outcome
 
 MAX_STRIKES = 3
@@ -24,6 +25,15 @@ MAX_WORKERS_PER_VIDEO = 8  # on a large cluster, a bad video must not visit ever
 
 def may_be_workers_fault(outcome: Outcome) -> bool:
     return outcome.fault in ("storage", "model")
+
+
+def may_lack_resources(outcome: Outcome) -> bool:
+    """Return whether a failed video might succeed with more memory, threads or time."""
+    if outcome.status != "failed":
+        return False
+    has_killed_workers = outcome.error == VideoFeaturesError.__name__  # or has made them time out
+    has_model_failed = outcome.fault == "model" and outcome.error != MediaError.__name__  # NaN is a MediaError
+    return has_killed_workers or has_model_failed or "memory_limit" in to_message(outcome.reason).setting_names
 
 
 def describe_cause(outcome: Outcome) -> str:

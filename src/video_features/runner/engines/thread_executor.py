@@ -86,7 +86,7 @@ class ThreadExecutor:
             self._silent_since = time.monotonic()
             if isinstance(message, TaskDone):
                 self._observer.timed(message.seconds)
-                self._observer.cpu_seconds += message.cpu_seconds
+                self._observer.add_usage(message.usage)
                 yield Completed(self._tasks.pop(0), message.outcomes)
                 return
             self._handle(message)

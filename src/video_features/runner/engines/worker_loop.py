@@ -6,6 +6,7 @@ exchange these messages, over a `Channel` or a queue:
     scheduler -> worker    worker -> scheduler
     ProbeModels            ProbeDone                                 processes only, optional
     LoadModels             ModelsLoaded or StartFailed               processes only
+    SetShare                                                         processes only, at any time after `LoadModels`
     Task                   ReadProgress or ReadWaiting ...,
                            VideoRead,                                the next task may follow `VideoRead`
                            ComputeProgress ..., TaskDone
@@ -47,9 +48,12 @@ from ...messages import Hint, Message
 from ...results import Outcome
 from ...runtimes.conversion_status import ConversionEvent, PassAdvanced, set_conversion_listener
 from ...runtimes.devices import Device, available_devices, choose_device, describe_device, is_out_of_memory
-from ...runtimes.gpu_allocator import configure_allocator
+from ...runtimes.gpu_allocator import configure_allocator, get_peak_gpu_bytes, limit_allocator
+from ...runtimes.memory_budget import get_memory_budget, get_peak_host_bytes
+from ...runtimes.thread_pools import set_num_cores
 from ...runtimes.timing import pop_timings
 from ..video_processor import VideoInProgress, VideoProcessor, WorkerConfig
+from .base import Usage
 from .channel import ChannelClosed, WorkerChannel
 
 log = logging.getLogger(__name__)
@@ -79,6 +83,15 @@ class LoadModels:
     device: str | None
     threads: int | None
     num_sharing: int = 1  # the number of workers on this device
+
+
+@dataclass(frozen=True)
+class SetShare:
+    """Gives a worker its share of the machine, after the run has added workers. A GPU without a limit keeps its own."""
+
+    threads: int
+    memory_limit: int
+    gpu_bytes: int | None
 
 
 @dataclass(frozen=True)
@@ -130,7 +143,7 @@ class TaskDone:
     seconds: dict[str, float]  # time per activity since the previous task
     is_exiting: bool  # the device has failed, so the worker exits
     lacked_gpu_memory: bool = False
-    cpu_seconds: float = 0.0  # of the whole process, since the previous task
+    usage: Usage = field(default_factory=Usage)
 
 
 @dataclass(frozen=True)
@@ -218,7 +231,20 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
             channel.send(StartFailed(_to_start_error(error, request.device), lacked_gpu_memory))
             return
         channel.send(ModelsLoaded(describe_device(device)))
-        run_worker_loop(processor, channel.receive, partial(_send, channel))
+        run_worker_loop(processor, partial(_receive_task, channel, device), partial(_send, channel))
+
+
+def _receive_task(channel: WorkerChannel, device: Device, timeout: float | None) -> Task | None:
+    """Return the next task, after applying any new share. See `Receive`."""
+    while True:
+        message: Task | SetShare | None = channel.receive(timeout)
+        if not isinstance(message, SetShare):
+            return message
+        log.debug("Continuing with %s", message)
+        set_num_cores(message.threads)
+        get_memory_budget().limit = message.memory_limit
+        if message.gpu_bytes is not None:
+            limit_allocator(device, message.gpu_bytes)
 
 
 def _keep_from_children(connection: Connection) -> None:
@@ -294,7 +320,8 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
             outcomes = video.finish()
             cpu_seconds = time.process_time() - reported_cpu_seconds
             reported_cpu_seconds += cpu_seconds
-            send(TaskDone(outcomes, pop_timings(), video.has_device_failed, video.lacked_gpu_memory, cpu_seconds))
+            usage = Usage(cpu_seconds, get_peak_gpu_bytes(), get_peak_host_bytes())
+            send(TaskDone(outcomes, pop_timings(), video.has_device_failed, video.lacked_gpu_memory, usage))
             if video.has_device_failed:
                 raise WorkerStopped
 

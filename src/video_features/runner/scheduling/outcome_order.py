@@ -6,17 +6,18 @@ from collections.abc import Iterator
 
 from ...inputs.tasks import Task
 from ...results import Outcome
+from ..engines.base import Executor
 
 
 class OutcomeOrder:
-    """Holds back a task's outcomes until all earlier tasks have finished. Does so only if `keeps_order` is set."""
+    """Holds back a task's outcomes until all earlier tasks have finished, for as long as the executor keeps order."""
 
-    def __init__(self, *, keeps_order: bool) -> None:
-        self._keeps_order = keeps_order
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
         self._outcomes: dict[int, list[Outcome] | None] = {}  # by task index; None until the task has finished
 
     def reserve(self, task: Task) -> None:
-        if self._keeps_order:
+        if self._executor.keeps_order:
             self._outcomes[task.index] = None
 
     def finish(self, task: Task, outcomes: list[Outcome]) -> Iterator[Outcome]:
