@@ -72,7 +72,7 @@ def _iter_blocks(context: click.Context) -> Iterator[str]:
         yield _format_verbatim(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
     yield from map(_format_paragraph, inspect.cleandoc(command.help or "").split("\n\n"))
     if command is extract:
-        yield from _iter_extract_blocks(context)
+        yield from _iter_extract_blocks()
         return
     defaults = _collect_options(context)
     if defaults:
@@ -84,14 +84,13 @@ def _iter_blocks(context: click.Context) -> Iterator[str]:
                 yield from _iter_blocks(click.Context(subcommand, context, info_name=name))
 
 
-def _iter_extract_blocks(parent: click.Context) -> Iterator[str]:
+def _iter_extract_blocks() -> Iterator[str]:
     """Yield the options of all features by group, with one entry for each flag."""
     features = registry.installed()
     yield f"[Features](../features/index.md): {', '.join(features)}."
     variants_by_flag: dict[tuple[str, str], Variants] = defaultdict(dict)
     for feature in features:
-        _, command, _ = extract.resolve_command(parent, [feature])
-        for option, default in _collect_options(click.Context(command, parent)).items():
+        for option, default in collect_feature_options(feature).items():
             variants = variants_by_flag[option.group, option.flag]
             variants.setdefault(option, {})[feature] = default
     for group in GROUPS:
@@ -113,6 +112,13 @@ def _format_flag(variants: Variants, all_features: Sequence[str]) -> str:
         own_usage = "" if option.usage == usual.usage else f" (`{option.usage}`)"
         lines.append(f"    - *{', '.join(variants[option])}*{own_usage}: {texts[option]}")
     return "\n".join(lines)
+
+
+def collect_feature_options(feature: str) -> dict[Option, str]:
+    """Return the options in the help of `extract FEATURE`, each with its default or ""."""
+    parent = click.Context(extract, click.Context(cli, info_name=PROGRAM, **cli.context_settings), info_name="extract")
+    _, command, _ = extract.resolve_command(parent, [feature])
+    return _collect_options(click.Context(command, parent))
 
 
 def _collect_options(context: click.Context) -> dict[Option, str]:

@@ -13,17 +13,20 @@ from typing import Any
 import numpy as np
 
 from video_features import SettingsError, plan
-from video_features._utils.hints import ConfigKeys, render
+from video_features._utils.option_names import ALL_ALIASES, to_option
 from video_features.cli.demo import packaged_video
 from video_features.extraction import Extractor, Stream
 from video_features.extraction.preprocessing.image_transform import ImageTransform
 from video_features.models import registry
+from video_features.outputs.file_names import OutputPaths
+from video_features.outputs.formats.numpy import FORMAT as NUMPY_FORMAT
 from video_features.settings.parsing import get_model_name
 from video_features.weights import Weights
 
 VIDEOS = ("bikes", "bigbuckbunny")
 EMPTY_CELL = "–"
 HEIGHT, WIDTH = 272, 640  # frame size of bikes.mp4, used for the example shapes
+LISTED_SETTINGS = ("weights", "extraction_fps", "stack_size", "step_size", "crop_rounding")  # although they are shared
 # Each page's example uses the first of these that its family accepts.
 EXAMPLES: tuple[dict[str, Any], ...] = (
     {"hop_seconds": 0.32},
@@ -32,15 +35,6 @@ EXAMPLES: tuple[dict[str, Any], ...] = (
     {"side_size": 256},
     {"extraction_fps": 1},
 )
-
-
-@dataclasses.dataclass(frozen=True)
-class Setting:
-    """A documented setting. `default` and `help` are Markdown."""
-
-    name: str
-    default: str
-    help: str
 
 
 class FamilyInfo:
@@ -64,12 +58,12 @@ class FamilyInfo:
         """Whether the input and output shapes are known without a checkpoint."""
         return self.card is None or self.card.shapes_are_known
 
-    @cached_property
-    def settings(self) -> list[Setting]:
-        """All settings, with the family's own before inherited ones."""
-        declared = self._family.Settings.__annotations__
-        fields = sorted(dataclasses.fields(self._family.Settings), key=lambda field: field.name not in declared)
-        return [describe_setting(field) for field in fields]
+    @property
+    def own_options(self) -> list[str]:
+        """The options that the family declares or changes, and those of `LISTED_SETTINGS`, with the model first."""
+        declared = [field for field in dataclasses.fields(self._family.Settings) if _is_listed(field)]
+        names = sorted((field.name for field in declared), key=lambda name: name != self.model_setting)
+        return [to_option(ALL_ALIASES.get(name, name)) for name in names]
 
     @property
     def model_setting(self) -> str:
@@ -124,6 +118,12 @@ class FamilyInfo:
         chosen = {self.model_setting: model} if model else self.required
         return self._family.build(self._family.Settings(**{**chosen, **settings}), predict=False)
 
+    def list_saved_files(self, video_name: str, **settings: Any) -> list[tuple[str, Stream]]:
+        """Return the path of each stream's NumPy file in the output folder."""
+        extractor = self.extractor(**settings)
+        paths = OutputPaths.for_video(video_name, extractor.provenance(lambda extractor: {}))
+        return [(paths.array(stream.key, NUMPY_FORMAT), stream) for stream in extractor.streams]
+
     def plan_examples(self) -> Iterator[tuple[Path, dict[str, Any], list[str]]]:
         """Yield (demo video, settings, planned output shapes)."""
         for settings in ({}, self.example):
@@ -133,17 +133,8 @@ class FamilyInfo:
                     yield video, settings, [f"`{key}` {format_shape(*sizes)}" for key, sizes in shapes.items()]
 
 
-def describe_setting(field: dataclasses.Field[Any]) -> Setting:
-    help, _, documented = render(field.metadata["help"], ConfigKeys()).partition("[default: ")
-    default = documented.rstrip("] ") or format_value(field.default)
-    return Setting(field.name, default, help.strip())
-
-
-def format_value(value: Any) -> str:
-    """Return a value as Markdown: `true` rather than `True`, and a dash for none."""
-    if value in (None, ""):
-        return "–"
-    return f"`{str(value).lower() if isinstance(value, bool) else value}`"
+def _is_listed(field: dataclasses.Field[Any]) -> bool:
+    return field.name in LISTED_SETTINGS or field.metadata["group"] is None  # only shared settings have a group
 
 
 def format_shape(*sizes: Any) -> str:
@@ -165,7 +156,7 @@ def format_table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
 
 
 def describe_inputs(extractor: Extractor, stream: Stream) -> str:
-    """Describe one window's input to each model in the stream's chain, for 272×640 frames."""
+    """Describe one window's input to each model in the stream's chain, for frames of 640x272 pixels."""
     item: Any = np.zeros((HEIGHT, WIDTH, 3), np.uint8)
     if extractor.audio is not None:
         item = np.zeros(extractor.audio.size, np.float32)
@@ -179,7 +170,7 @@ def describe_inputs(extractor: Extractor, stream: Stream) -> str:
 
 
 def get_output_shape(stream: Stream) -> tuple[int, ...]:
-    """Return the shape of one time step, for 272×640 frames."""
+    """Return the shape of one time step, for frames of 640x272 pixels."""
     return stream.output_shape(HEIGHT, WIDTH) if callable(stream.output_shape) else stream.output_shape
 
 
@@ -236,7 +227,8 @@ def _describe_transform(transform: ImageTransform) -> dict[str, str]:
 
 
 def _format_size(size: tuple[int, ...]) -> str:
-    return "×".join(map(str, size))
+    """Return a (height, width) as `--resize` takes it: WIDTHxHEIGHT."""
+    return "x".join(map(str, reversed(size)))
 
 
 def read_feature_rows(name: str, page: str, heading: str) -> list[list[str]]:

@@ -7,6 +7,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any
 
+from command_reference import collect_feature_options
 from family_info import (
     EMPTY_CELL,
     FamilyInfo,
@@ -23,30 +24,108 @@ from site_links import read_for_folder
 
 from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.extraction import Extractor
+from video_features.settings.views import read_raw
 from video_features.weights import Weights
+from video_features.weights.resolve import list_sources
 
-# The features of v-iashin/video_features. tables.py updates their pages; the other pages exist only on the site.
-COMMITTED_FAMILIES = ("clip", "i3d", "pwc", "r21d", "raft", "resnet", "s3d", "timm", "vggish")
+# The features of v-iashin/video_features, and what each is for. tables.py updates their pages; the other pages exist
+# only on the site.
+PURPOSES = {
+    "clip": "CLIP embeds frames and texts in one space. Use it to [search videos by text](../search.md), or to label "
+    "frames without training. open_clip's models include Perception Encoder, such as `--model PE-Core-B-16/meta`.",
+    "i3d": "I3D is the usual input of models for temporal action localization, dense captioning and anomaly detection. "
+    "Its flow stream runs RAFT, so **the example is very slow on a CPU**; `--streams rgb` leaves that stream out.",
+    "pwc": "PWC-Net is faster and less accurate than [RAFT](raft.md). Use it to match features from before 2024, when "
+    "it computed the flow for I3D. Its weights are not licensed for commercial use.",
+    "r21d": "R(2+1)D describes actions in short clips, from RGB frames alone. It is a common baseline for action "
+    "recognition and retrieval.",
+    "raft": "RAFT estimates how each pixel moves. Use it to measure motion, or as the input of a flow model. It is "
+    "slow on a CPU, and its outputs are large, so reduce the frame size.",
+    "resnet": "ResNet describes the objects and the scene in a frame, but no motion. It is a fast baseline for "
+    "classifying and matching frames.",
+    "s3d": "S3D describes actions in clips of a few seconds. It is a lighter variant of [I3D](i3d.md), and needs no "
+    "optical flow.",
+    "timm": "timm has over a thousand pretrained image models, from small convolutional models to large vision "
+    "transformers. Each runs with the preprocessing of its own config.",
+    "vggish": "VGGish describes audio events, such as speech, music or traffic. It is a common audio input of "
+    "captioning models, and the model of FAD.",
+}
+COMMITTED_FAMILIES = tuple(PURPOSES)
+TESTED_CHECKPOINTS = "../parity.md#which-checkpoints-are-tested"
+LOADED_DEFAULTS = ("clip", "embeddinggemma", "shots", "speech")  # the families whose default checkpoint has run
+CLASSIFIERS = ("clip", "i3d", "r21d", "resnet", "s3d", "timm")
 Cells = tuple[tuple[str, str], ...]  # (column, text)
-MATCHING_COLORS = {"bt601": "The default BT.601 conversion", "tagged": "`--colors tagged`"}
+COLOR_ADVICE = {
+    "bt601": "The default conversion, BT.601, gives the same colors.",
+    "tagged": "For HD video, pass `--colors tagged`.",
+}
 
 
 def render_page(info: FamilyInfo) -> str:
     parts = [
         f"# `{info.name}`: {info.title}",
-        info.summary,
-        *(_render_output(info, info.extractor()) if info.shapes_are_known else _render_checkpoint_output(info)),
+        f"{info.summary} {PURPOSES.get(info.name, '')}".rstrip(),
         *_render_example(info),
+        *(_render_output(info, info.extractor()) if info.shapes_are_known else _render_checkpoint_output(info)),
+        *_render_settings(info),
         *(_render_preprocessing(info, info.extractor()) if info.shapes_are_known and info.models else ()),
         *_render_colors(info),
         *(_render_models(info) if info.models else ()),
-        "## Settings",
-        format_table(["setting", "default", "meaning"], ([f"`{s.name}`", s.default, s.help] for s in info.settings)),
-        "On the command line, `batch_size` is `--batch-size`. See also the [run settings](../settings.md).",
         *_render_parity(info.name),
         *_render_papers(info),
     ]
     return "\n\n".join(parts)
+
+
+def _render_example(info: FamilyInfo) -> Iterator[str]:
+    settings = {**info.required, **info.example}
+    options = "".join(f" {preferred_option(name)} {value}" for name, value in settings.items())
+    pairs = "".join(f" {name}={value}" for name, value in settings.items())
+    yield (
+        f"```sh\nvideo-features extract {info.name} video.mp4{options} -o features\n"
+        "# The same in the syntax of v-iashin/video_features:\n"
+        f"video-features feature_type={info.name} video_paths=video.mp4{pairs} on_extraction=save_numpy "
+        "output_path=features\n```"
+    )
+    if info.shapes_are_known:
+        files = (
+            f"`features/{path}`, {stream.dtype.__name__} {format_shape('N', *get_symbolic_shape(stream))}"
+            for path, stream in info.list_saved_files("video", **info.example)
+        )
+        yield f"This saves {', and '.join(files)}, with the [timestamps and metadata](../outputs.md) beside it."
+    if info.models:
+        yield _describe_checkpoint_status(info)
+    arguments = "".join(f", {ALIASES.get(name, name)}={value!r}".replace("'", '"') for name, value in settings.items())
+    key = info.extractor().streams[0].key if info.shapes_are_known else info.name
+    yield "In Python, which can also [load saved features](../results.md#loading-features):"
+    yield (
+        "```python\nfrom video_features import extract\n\n"
+        f'for outcome in extract("video.mp4", "{info.name}"{arguments}):\n'
+        f'    print(outcome.features.values["{key}"].shape, outcome.features.start_seconds)\n```'
+    )
+
+
+def _describe_checkpoint_status(info: FamilyInfo) -> str:
+    if info.required:
+        return f"There is no default checkpoint. [A few checkpoints]({TESTED_CHECKPOINTS}) have been loaded and tested."
+    if info.name in LOADED_DEFAULTS:
+        return f"The default checkpoint has been [loaded and run]({TESTED_CHECKPOINTS})."
+    if info.weights(info.default_model).mirror is not None:
+        return (
+            f"The default checkpoint has been [loaded and tested]({TESTED_CHECKPOINTS}) only as timm's copy, which is "
+            "used if torchvision's file is unreachable."
+        )
+    return f"**The default checkpoint has not been loaded yet.** [Tests]({TESTED_CHECKPOINTS}) use synthetic weights."
+
+
+def _render_settings(info: FamilyInfo) -> Iterator[str]:
+    yield "## Settings"
+    defaults = collect_feature_options(info.name)
+    options = {f"--{option.flag}": option for option in defaults}
+    own = [options[flag] for flag in info.own_options]
+    rows = [[f"`{option.usage}`", defaults[option] or EMPTY_CELL, option.help] for option in own]
+    yield format_table(["option", "default", "meaning"], rows)
+    yield f"`video-features extract {info.name} --help` also lists the [shared options](../cli/extract.md)."
 
 
 def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
@@ -54,18 +133,14 @@ def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
     if info.card:
         yield info.card.embedding
     (first, *_) = extractor.streams
-    arrays = "; ".join(
-        f"`{s.key}` {s.dtype.__name__} {format_shape('N', *get_symbolic_shape(s))}" for s in extractor.streams
-    )
     if not info.models:
-        yield f"Output: {arrays}."
         return
-    model = f"`{info.models[0]}`" if info.required else "the default model"
-    yield f"Output of {model}: {arrays}."
     if first.join is not None:
         yield "N is the number of [shots](../shots.md)."
         return
     yield _describe_length(extractor)
+    if info.name in CLASSIFIERS:
+        yield "`--show-pred` also prints and saves the [top classes](index.md#class-predictions) of each time step."
     if first.frames_per_embedding > 2:
         yield f"The first clips with {_format_settings(info.example)}:"
         yield draw_windows(
@@ -112,32 +187,22 @@ def _describe_length(extractor: Extractor) -> str:
     if extractor.audio is not None:
         audio = extractor.audio
         window = audio.size / audio.rate
-        return f"For S seconds of audio, N = ⌊(S − {window:g}) / {float(audio.step_seconds):g}⌋ + 1. {link}"
+        hop = float(audio.step_seconds)
+        return f"For S seconds of audio and the default hop, N = ⌊(S − {window:g}) / {hop:g}⌋ + 1. {link}"
     size, step = extractor.streams[0].frames_per_embedding, extractor.streams[0].window.step
+    fps = read_raw(extractor.settings).extraction_fps
+    rate = "all frames" if fps is None else f"{fps:g} per second"
+    frames = f"For T sampled frames ({rate} by default)"
     if size == 1:
-        return f"For T frames, N = T. {link}"
+        return f"{frames}, N = T. {link}"
     if extractor.streams[0].is_frame_sized:
-        return f"For T frames, N = T − {size - 1}. {link}"
-    return f"For T frames and default settings, N = ⌊(T − {size}) / {step}⌋ + 1. {link}"
+        return f"{frames}, N = T − {size - 1}. {link}"
+    return f"{frames} and the default clips, N = ⌊(T − {size}) / {step}⌋ + 1. {link}"
 
 
 def _format_settings(settings: dict[str, Any]) -> str:
-    return ", ".join(f"`{name}={value}`" for name, value in settings.items())
-
-
-def _render_example(info: FamilyInfo) -> Iterator[str]:
-    settings = {**info.required, **info.example}
     options = " ".join(f"{preferred_option(name)} {value}" for name, value in settings.items())
-    arguments = ", ".join(f"{ALIASES.get(name, name)}={value!r}".replace("'", '"') for name, value in settings.items())
-    key = info.extractor().streams[0].key if info.shapes_are_known else info.name
-    yield "## Example"
-    yield f"```sh\nvideo-features extract {info.name} video.mp4 {options} -o features\n```"
-    yield (
-        "```python\nfrom video_features import extract\n\n"
-        f'for outcome in extract("video.mp4", "{info.name}", {arguments}):\n'
-        f'    print(outcome.features.values["{key}"].shape, outcome.features.start_seconds)\n```'
-    )
-    yield "See [loading features](../results.md#loading-features)."
+    return f"`{options}`" if options else ""
 
 
 def _render_preprocessing(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
@@ -171,14 +236,18 @@ def _render_colors(info: FamilyInfo) -> Iterator[str]:
         return
     yield "## Color conversion"
     for value, reason in info.card.colours.items():
-        yield f"{reason}. {MATCHING_COLORS[value]} matches this for HD videos."
+        yield f"{reason}. {COLOR_ADVICE[value]}"
 
 
 def _render_models(info: FamilyInfo) -> Iterator[str]:
     yield "## Models and weights"
     if info.shapes_are_known:
         yield from _render_model_shapes(info)
-    rows = [[f"`{name}`", *_describe_weights(info.weights(name))] for name in info.models]
+    rows = []
+    for name in info.models:
+        original, *copies = list_sources(info.weights(name))
+        rows.append([f"`{name}`", *_describe_weights(original)])
+        rows += [[f"`{name}` (copy)", *_describe_weights(copy)] for copy in copies]
     yield format_table(["weights", "source", "digest", "license", "trained on"], rows)
     yield "Checkpoints load without executing code, and all keys and shapes must match."
 
@@ -189,7 +258,7 @@ def _render_model_shapes(info: FamilyInfo) -> Iterator[str]:
             f"These models are a selection: `video-features models {info.name}` lists all, and "
             f"`video-features weights list {info.name}` their weights."
         )
-    size = "" if info.extractor().audio else ", for 272×640 frames"
+    size = "" if info.extractor().audio else ", for frames of 640x272 pixels"
     yield f"Shapes per window, without the batch axis{size}:"
     named = info.model_setting
     rows = []
@@ -204,7 +273,7 @@ def _render_model_shapes(info: FamilyInfo) -> Iterator[str]:
                     f"{stream.dtype.__name__} {format_shape(*get_output_shape(stream))}",
                 ]
             )
-    yield format_table([f"`{named}`" if named else "model", "input", "output"], rows)
+    yield format_table(["`--model`" if named else "model", "input", "output"], rows)
 
 
 def _describe_weights(weights: Weights) -> list[str]:
@@ -218,7 +287,7 @@ def _describe_weights(weights: Weights) -> list[str]:
     digest = f"SHA-256 `{weights.sha256[:12]}…`" if weights.sha256 else "–"
     if weights.git_blob:
         digest = f"git blob `{weights.git_blob[:12]}…`"
-    elif weights.repository:
+    elif weights.repository and not weights.sha256:
         digest = "SHA-256, from the Hub"
     license_text = weights.license or "unknown"
     if weights.is_gated:
@@ -239,7 +308,7 @@ def _render_parity(name: str) -> Iterator[str]:
         yield format_table(["case", "compared", "tolerance"], [cells[1:] for cells in compared])
     if differences:
         yield "Intended differences:"
-        yield format_table(["", "reference", "this package"], differences)
+        yield format_table(["", "v-iashin/video_features", "this package"], differences)
 
 
 def _render_papers(info: FamilyInfo) -> Iterator[str]:

@@ -50,7 +50,7 @@ CHOICES = (
     Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "4 s"),
     Choice("recognize actions †", "s3d", cpu_time="10 s"),
     Choice("recognize actions in shorter clips †", "r21d"),
-    Choice("recognize actions from frames and flow †", "i3d"),
+    Choice("localize or caption actions †", "i3d", "--streams rgb"),
     Choice("classify audio †", "vggish", cpu_time="3 s"),
     Choice("[transcribe speech](../speech.md)", "speech", cpu_time="11 s"),
     Choice("optical flow: more accurate †", "raft", "--side-size 256", "about 5 min"),

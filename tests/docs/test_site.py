@@ -7,14 +7,20 @@ import inspect
 import re
 import sys
 from dataclasses import fields
+from fractions import Fraction
 from pathlib import Path
 
+import numpy as np
 import pytest
 from doc_examples import fake_models, parse_all, run_page, videos, workdir
 
 import video_features
+from support.media.media_files import gray_frames, write_video
 from support.models import family_cases
+from support.running import check_line
+from video_features._utils.option_names import ALL_ALIASES
 from video_features.models import registry
+from video_features.settings.shared import get_group
 
 ROOT = Path(__file__).parents[2]
 sys.path.append(str(ROOT / "docs" / "generator"))
@@ -41,6 +47,14 @@ def get_page(name: str) -> str:
     return generate_files()[path]
 
 
+def assert_lists_own_options(name: str, text: str) -> None:
+    """The page has each setting that only this family declares, and lists no option that its help lacks."""
+    listed = re.findall(r"^\| `(--[\w-]+)", text.partition("## Settings")[2].partition("\n## ")[0], flags=re.MULTILINE)
+    own = [field.name for field in fields(registry.family(name).Settings) if get_group(field.name) is None]
+    assert listed and {f"--{ALL_ALIASES.get(setting, setting)}".replace("_", "-") for setting in own} <= set(listed)
+    assert set(listed) <= set(re.findall(r"--[\w-]+", check_line(f"extract {name} --help")))
+
+
 @pytest.mark.slow
 def test_the_site_builds_without_a_warning(tmp_path: Path) -> None:
     from mkdocs.commands.build import build
@@ -51,7 +65,7 @@ def test_the_site_builds_without_a_warning(tmp_path: Path) -> None:
     build(config)  # raises Abort for a warning
     for name in FAMILIES:
         html = (tmp_path / "features" / name / "index.html").read_text(encoding="utf-8")
-        assert all(f"<code>{field.name}</code>" in html for field in fields(registry.family(name).Settings))
+        assert all(f"<code>{option}" in html for option in FamilyInfo(name).own_options)
     api = (tmp_path / "api" / "index.html").read_text(encoding="utf-8")
     assert set(re.findall(r"<h2 [^>]*>(\w+)", api)) == set(video_features.__all__)
     for name in REDIRECTS:
@@ -77,7 +91,7 @@ def test_reference_has_the_parameters_of_every_function() -> None:
 @pytest.mark.parametrize("name", EXPECTED)
 def test_every_feature_has_its_page(name: str) -> None:
     text, (shape, model_input, rows) = get_page(name), EXPECTED[name]
-    assert all(f"`{field.name}`" in text for field in fields(registry.family(name).Settings))
+    assert_lists_own_options(name, text)
     assert shape in text and model_input in text
     assert re.search(rf"`bikes.mp4` \| defaults \| `\w+` \({rows},", text) or rows is None
     assert all(f"`{model}`" in text for model in FamilyInfo(name).models)
@@ -104,9 +118,9 @@ def test_citations_are_valid_bibtex(name: str) -> None:
 @pytest.mark.parametrize("name", FAMILIES)
 def test_visual_models_document_their_color_conversion(name: str) -> None:
     colors = registry.card(name).colours
-    assert bool(colors) == issubclass(registry.family(name).Settings, VisualSettings) and set(colors) <= set(
-        COLOR_MODES
-    )
+    is_visual = issubclass(registry.family(name).Settings, VisualSettings)
+    assert bool(colors) == is_visual, f"{name}: set `colours` in the card of a visual model, and only there"
+    assert set(colors) <= set(COLOR_MODES)
 
 
 @pytest.mark.slow
@@ -114,7 +128,7 @@ def test_visual_models_document_their_color_conversion(name: str) -> None:
 def test_features_with_checkpoint_dependent_shapes_have_pages(name: str) -> None:
     text, info = get_page(name), FamilyInfo(name)
     assert not info.shapes_are_known and info.card is not None and info.card.row in text
-    assert all(f"`{field.name}`" in text for field in fields(registry.family(name).Settings))
+    assert_lists_own_options(name, text)
     assert all(f"`{model}`" in text and info.weights(model).repository == model for model in info.models)
     assert all(paper.bibtex in text for paper in info.card.papers)
     parse_all(text)
@@ -126,7 +140,19 @@ def test_features_with_checkpoint_dependent_shapes_have_pages(name: str) -> None
 def test_the_examples_of_a_page_run(name: str, workdir: Path, fake_models: None) -> None:
     text = get_page(name)
     parse_all(text)
-    assert run_page(text, workdir)["outcome"].status == "done"
+    features = run_page(text, workdir)["outcome"].features
+    files = re.findall(r"`(features/\S+\.npy)`", text)
+    assert [np.load(workdir / file).shape for file in files] == list(features.shapes.values())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["clip", "i3d", "pwc", "r21d", "raft", "resnet", "s3d"])
+def test_the_formula_of_a_page_agrees_with_a_dry_run(name: str, tmp_path: Path) -> None:
+    video = write_video(tmp_path / "a.mp4", gray_frames(240, 128, 128), fps=Fraction(30))
+    rate, formula = re.search(r"For T sampled frames \((\d*).*N = (.*?)\. See", get_page(name)).groups()
+    expression = formula.replace("−", "-").replace("⌊", "int(").replace("⌋", ")")
+    (planned,) = video_features.plan(video, name)
+    assert {shape[0] for shape in planned.shapes[name].values()} == {eval(expression, {"T": 8 * int(rate or 30)})}
 
 
 def test_a_family_without_a_card_has_a_page(monkeypatch: pytest.MonkeyPatch) -> None:
