@@ -42,7 +42,7 @@ class RunSettings:
     )
     devices: tuple[str, ...] | None = setting(
         None,
-        "Comma-separated devices to run on in parallel, with one process each: cuda:0,cuda:1 or cpu,cpu.",
+        "Comma-separated devices to run on in parallel, with one process each, such as cuda:0,cuda:1.",
         metavar="NAMES",
     )
     output_path: Location | None = setting(None, "Output folder or URL, such as s3://bucket/features.", metavar="DIR")

@@ -27,9 +27,7 @@ USUAL_NAMES: Advice = {
     "checkpoint ckpt": either(Hint("use {weights} for a file"), Hint("use {model_name} for a pretrained model")),
     "half amp fp16 bf16": either(Hint("use {precision}", precision="bf16"), Hint("{precision}", precision="fp16")),
     "cpu cuda gpu gpus": either(Hint("use {device} or {}", Setting("device", "cpu"), device="cuda")),
-    "j jobs n_jobs num_workers": either(
-        Hint("use {} to run several processes, as in {devices}", Setting("devices"), devices="cpu,cpu")
-    ),
+    "j jobs n_jobs num_workers": either(Hint("use {workers} to run several processes", workers=4)),
     "resume skip_existing": either("remove it, as finished videos are always skipped"),
 }
 # Names that are not keywords in the Python API, because a separate function or class does the job.

@@ -45,7 +45,7 @@ log = logging.getLogger(__name__)
 
 CHILD_PROCESS_HINTS = either(
     "in a worker, use threads and a DataLoader with num_workers=0",
-    Hint("run on one {device} with {isolate}", isolate=False),
+    Hint("run on one {device} with {isolate}, and without {workers}", isolate=False),
 )
 
 

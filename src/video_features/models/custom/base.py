@@ -95,7 +95,9 @@ class CustomFeature(str):
         except Exception as error:  # raised by the user's objects
             raise SettingsError(
                 f"{self} cannot be sent to another process ({format_exception(error)})",
-                hints=[Hint("define it in a file and pass that path, or do not use {devices} and {isolate}")],
+                hints=[
+                    Hint("define it in a file and pass that path, or do not use {workers}, {devices} and {isolate}")
+                ],
             ) from error
         identity = replace(self.identity, containers=[], rehash=None)
         return CustomFeature, (str(self), partial(_unpickle_family, pickled), self.digest, self.file, identity)

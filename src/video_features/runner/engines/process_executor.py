@@ -76,7 +76,11 @@ def prepare_worker_processes(config: WorkerConfig) -> None:
     if str(getattr(sys.modules["__main__"], "__file__", "")).endswith("<stdin>"):
         raise SettingsError(
             "Python cannot start processes from a script on standard input",
-            hints=[Hint("save the script as a file, or do not use {devices}, {isolate} and {time_limit_seconds}")],
+            hints=[
+                Hint(
+                    "save the script as a file, or do not use {workers}, {devices}, {isolate} and {time_limit_seconds}"
+                )
+            ],
         )
     try:
         start_forkserver(on_cpu=config.run.device == "cpu", features=config.features)

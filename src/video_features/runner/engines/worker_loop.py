@@ -390,7 +390,9 @@ def _send(channel: WorkerChannel, message: WorkerMessage) -> None:
         if not isinstance(message, TaskDone):
             raise
         reason = Message(
-            "its features cannot be pickled ({})", format_exception(error), hints=[Hint("set {isolate}", isolate=False)]
+            "its features cannot be pickled ({})",
+            format_exception(error),
+            hints=[Hint("set {isolate}, without {workers} and {devices}", isolate=False)],
         )
         channel.send(replace(message, outcomes=[_as_failed(outcome, reason) for outcome in message.outcomes]))
 
