@@ -1,6 +1,6 @@
-"""Times a newcomer's first three commands in this source tree and in another, and checks that their results agree.
+"""Times a newcomer's first three commands in this source tree. Given another tree, it also compares times and results.
 
-    python benchmarks/first_minute.py OTHER/src [--cases demo s3d] [--repeats 3]
+    python benchmarks/first_minute.py [OTHER/src] [--cases demo s3d] [--repeats 3]
 
 The commands run one right after another, from an empty cache, each with a new output folder. CLIP's weights must be
 downloaded (`video-features weights fetch clip`); the other models get synthetic weights.
@@ -58,6 +58,16 @@ def check_equal(folder: Path, expected_folder: Path) -> None:
         np.testing.assert_allclose(actual, expected, atol=TOLERANCE * largest, err_msg=file.name)
 
 
+def measure(case: str, repeats: int) -> list[str]:
+    """Return the table's row for a case: the medians of this tree."""
+    runs = []
+    for _ in range(repeats):
+        with tempfile.TemporaryDirectory() as folder:
+            runs.append(run_three_times(case, SOURCE, Path(folder)))
+    *times, peak_mb = np.median(runs, axis=0)
+    return [case, *(f"{seconds:.1f} s" for seconds in times), f"{peak_mb:,.0f} MB"]
+
+
 def compare(case: str, other: Path, repeats: int) -> list[str]:
     """Return the table's row for a case: the medians of the other tree and of this one."""
     theirs, ours = [], []
@@ -75,15 +85,19 @@ def compare(case: str, other: Path, repeats: int) -> list[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("other", type=Path, help="the folder that holds the other video_features package")
+    parser.add_argument("other", type=Path, nargs="?", help="the folder that holds the other video_features package")
     parser.add_argument("--cases", nargs="+", choices=CASES, default=["demo", "clip-1fps", "s3d", "i3d"])
     parser.add_argument("--repeats", type=int, default=1)
     arguments = parser.parse_args()
+    compileall.compile_dir(SOURCE, quiet=1)  # as pip does
+    if arguments.other is None:
+        rows = [measure(case, arguments.repeats) for case in arguments.cases]
+        print_table(["command", *ORDINALS, "together", "peak memory"], rows)
+        return
     other = arguments.other.resolve()
     if not (other / "video_features").is_dir():
         parser.error(f"{other} does not hold the package video_features")
-    for source in (other, SOURCE):
-        compileall.compile_dir(source, quiet=1)  # as pip does
+    compileall.compile_dir(other, quiet=1)
     rows = [compare(case, other, arguments.repeats) for case in arguments.cases]
     print_table(["other tree → this tree", *ORDINALS, "together", "peak memory"], rows)
 

@@ -23,7 +23,8 @@ FLOW_SECONDS = (0.12, 0.6)  # two lengths, whose difference leaves out the start
 WARM_UP_SECONDS = 3  # enough for one clip of S3D
 OPTIONS = {
     **dict.fromkeys(FRAME_MODELS, ("--fps", 1)),
-    **dict.fromkeys(("s3d", "vggish", "speech"), ()),
+    **dict.fromkeys(("s3d", "r21d", "vggish", "speech"), ()),
+    "i3d": ("--streams", "rgb"),
     **dict.fromkeys(FLOW_MODELS, ("--side-size", 256)),
 }
 

@@ -159,7 +159,10 @@ FORMS = {
 
 
 def form_of(family: str, checkpoint: str) -> Form:
-    return next(form for pattern, form in FORMS.items() if fnmatchcase(f"{family}/{checkpoint}", pattern))
+    for pattern, form in FORMS.items():
+        if fnmatchcase(f"{family}/{checkpoint}", pattern):
+            return form
+    raise LookupError(f"{family}: set form_evidence in family_cases.py, or add the form of {checkpoint} to FORMS")
 
 
 def state_dict(family: str, checkpoint: str) -> State:
