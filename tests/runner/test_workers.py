@@ -68,11 +68,13 @@ GB = 10**9
 def advise_on_gpus(monkeypatch, caplog):
     """Return (the added workers, the messages) for 100 videos of a second, with a worker on each GPU of 24 GB."""
 
-    def advise(*, free=(22,), peak=1, busy=0.01, total=100, may_add=True, is_built_in=True, exclusive=(), locked=()):
+    def advise(
+        *, limit=None, free=(22,), peak=1, busy=0.01, total=100, may_add=True, is_built_in=True, exclusive=(), locked=()
+    ):
         names = [f"cuda:{index}" for index in range(len(free))]
         prepared = SimpleNamespace(
             devices=[Device("cuda", index) for index in range(len(free))],
-            run=RunSettings(devices=tuple(names)),
+            run=RunSettings(devices=tuple(names), memory_limit=limit),
             inputs=SimpleNamespace(total=total),
             request=SimpleNamespace(may_add_workers=may_add),
             context=SimpleNamespace(extractors=[Mock(all_streams=list)]),
@@ -108,6 +110,7 @@ def advise_on_gpus(monkeypatch, caplog):
         ({"total": None}, [0] * 7),
         ({"peak": 4, "free": [19]}, [0] * 2),  # each needs 1.5 × 4 GB and a context
         ({"busy": 0.25}, [0] * 3),
+        ({"limit": 40 * GB}, [0] * 2),  # three times the user's memory limit fit into 128 GB
         ({"free": [22, 7]}, [0, 1, 0, 1, 0, 0, 0, 0, 0]),
         ({"free": [22, 22], "exclusive": ["cuda:0"]}, [1] * 7),
     ],

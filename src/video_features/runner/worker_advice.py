@@ -86,6 +86,7 @@ class WorkerAdvice:
         cores_per_worker = max(1, spent.cpu_seconds / spent.seconds / current)
         # The lower bound keeps each worker's default `memory_limit` at 1 GB or more.
         host_bytes = max(HOST_BYTES_PER_PROCESS, int(MEMORY_MARGIN * self._observer.peak_host_bytes))
+        host_bytes = max(host_bytes, self._observer.peak_host_bytes + (self._prepared.run.memory_limit or 0))
         count = min(round(available_cpus() / cores_per_worker), machine_memory() // host_bytes, MAX_DEVICES)
         return min(count, round(current / busy_share)) if busy_share else count
 

@@ -1,10 +1,12 @@
 """Workers that join a run change no value, and fail no video that would have succeeded without them."""
 
+import errno
 import os
 import signal
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -16,9 +18,12 @@ from support.stress.worker_deaths import failing_if_it_hangs, is_running
 from support.waiting import wait_until
 from support.warning_lists import assert_warnings, get_warnings
 from video_features.runner.engines import process_executor
+from video_features.runner.engines.base import Observer
 from video_features.runner.engines.process_executor import AddedWorkers
+from video_features.runner.engines.worker_loop import TaskDone
 from video_features.runner.worker_advice import WorkerAdvice
 from video_features.runtimes import memory_budget
+from video_features.settings import RunSettings
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="looks at processes in /proc")]
 MISSING = cuda_stub.find_missing_requirement()
@@ -169,6 +174,26 @@ def test_added_workers_return_after_a_video_that_fails_anyway(extract_growing):
     fail = "if number == 3: wait_for('late_*', 2); raise MediaError(Message('exceeds {memory_limit}'))"
     read = f"{fail}\n        number == 7 and wait_for('late_*', 5)"
     assert list_failed(extract_growing(read=read)) == [3]
+
+
+def test_worker_that_cannot_be_spawned_fails_no_video(extract_growing, monkeypatch, caplog):
+    start = process_executor._start_process
+    calls = iter([start, start, Mock(side_effect=OSError(errno.EMFILE, "Too many open files")), start])
+    monkeypatch.setattr(process_executor, "_take_or_start_process", lambda run, device: next(calls)())
+    assert list_failed(extract_growing()) == []
+    assert_warnings(get_warnings(caplog), "Too many open files); continuing without the added workers")
+
+
+def test_added_workers_stay_away_while_a_video_has_the_whole_gpu(monkeypatch):
+    monkeypatch.setattr(process_executor, "prepare_worker_processes", Mock())
+    monkeypatch.setattr(process_executor, "_take_or_start_process", Mock())
+    monkeypatch.setattr(process_executor, "wait", Mock(return_value=[]))
+    config = Mock(run=RunSettings(devices=("cuda:0", "cuda:0")), max_in_progress=2)
+    executor = process_executor.ProcessExecutor(config, Observer(), Mock())
+    executor.submit(Mock(index=0))
+    executor._handle(executor._processes[0], TaskDone([], {}, is_exiting=False, lacked_gpu_memory=True))
+    executor.add_workers(AddedWorkers(["cuda:0"], {}))
+    assert [process.num_sharing for process in executor._processes] == [1]
 
 
 def start_on_stub(*arguments, environment=(), **machine):

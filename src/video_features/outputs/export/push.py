@@ -118,7 +118,7 @@ def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]
     for output in [*index.outputs, *index.former_outputs]:
         metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
         provenance = metadata.provenance
-        key = provenance.feature, provenance.get_fingerprint()
+        key = provenance.feature, str(sorted(provenance.get_compared_settings().items()))
         group = groups.setdefault(key, FeatureGroup(provenance))
         # `files` is a dict that serves as an ordered set.
         group.files.update((Path(file).relative_to(folder).as_posix(), None) for file in output.files)

@@ -143,7 +143,7 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         self._processes = _create_processes(devices, first_number=1)
         self._displaced: dict[int, list[_WorkerProcess]] = {}  # by the index of the task that needed their memory
         self._added: AddedWorkers | None = None
-        self._is_grown = False  # whether `_processes` includes the added workers
+        self._num_before_growth: int | None = None  # set while `_processes` ends with the added workers
         self._may_grow_at = 0.0  # time.monotonic()
         self._retried_without_added: set[int] = set()  # the indices of tasks
         self.keeps_order = len(devices) == 1
@@ -151,6 +151,10 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
     @property
     def is_loading(self) -> bool:
         return any(process.is_loading for process in self._processes)
+
+    @property
+    def _is_grown(self) -> bool:
+        return self._num_before_growth is not None
 
     def add_workers(self, added: AddedWorkers) -> None:
         """Start more workers, and divide the machine among all. A new worker gets videos once it has loaded."""
@@ -225,27 +229,38 @@ class ProcessExecutor(WorkerPool["_WorkerProcess"]):
         """Stop the added workers while a task is retried without them, and otherwise keep all workers started."""
         if self._added is None:
             return
-        num_original = len(self._config.run.device_names)
         if self._retried_without_added:
-            if self._is_grown:
-                self._is_grown = False
-                for process in self._processes:
-                    if process.is_started:
-                        self._end_process(process)
-                del self._processes[num_original:]
+            self._shrink()
             return
-        if not self._is_grown:
-            if time.monotonic() < self._may_grow_at:
-                return
-            self._may_grow_at = time.monotonic() + REGROW_PAUSE_SECONDS
-            self._is_grown = True
-            self._processes += _create_processes(self._added.devices, first_number=num_original + 1)
+        has_gpu_for_one = any(self._displaced.values())  # see `_stop_sharing`
+        if not self._is_grown and not has_gpu_for_one and time.monotonic() >= self._may_grow_at:
+            self._grow(self._added)
+        try:
             for process in self._processes:
-                if process.is_started:
-                    self._send_share(process)
+                if self._is_grown and not process.is_started:
+                    self._start(process)
+        except (OSError, VideoFeaturesError) as error:  # such as a limit on processes or open files
+            log.warning("a worker cannot be started (%s); continuing without the added workers", error)
+            self._shrink()
+            self._added = None
+
+    def _grow(self, added: AddedWorkers) -> None:
+        self._may_grow_at = time.monotonic() + REGROW_PAUSE_SECONDS
+        self._num_before_growth = len(self._processes)
+        self._processes += _create_processes(added.devices, first_number=len(self._config.run.device_names) + 1)
         for process in self._processes:
-            if not process.is_started:
-                self._start(process)
+            if process.is_started:
+                self._send_share(process)
+
+    def _shrink(self) -> None:
+        """Remove the added workers, if they are running. The others restart with their original shares."""
+        if not self._is_grown:
+            return
+        for process in self._processes:
+            if process.is_started:
+                self._end_process(process)
+        del self._processes[self._num_before_growth :]
+        self._num_before_growth = None
 
     def _retry_without_added_workers(self, task: Task) -> None:
         location, count = escape_unprintable(task.location), len(self._processes)
