@@ -61,7 +61,7 @@ class Request:
     Attributes:
         features: The settings of each extractor, by its name: the feature or the model, as the user wrote it.
         videos: The inputs, in any form that `extract` accepts.
-        list_file: The file that `videos` was read from, if any.
+        list_file: The file that `videos` was read from, if any. Of several files, the first.
         feature_by_name: Maps extractor names to features, such as {"siglip": "hf_image"}. A name that is itself a
             feature is omitted, unless the feature is a user's model (`CustomFeature`).
         given_settings: The settings that the user, a config or the recipe has set, such as `clip.batch_size`.

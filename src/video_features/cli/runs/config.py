@@ -9,11 +9,11 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -37,6 +37,9 @@ from ...settings.recipes import find_recipe
 from ...settings.yaml_values import QuotedString
 from ...storage.paths.locations import parse_location
 from ...storage.write_guard import WriteGuard
+
+if TYPE_CHECKING:
+    from ...media.video_spec import Video
 
 log = logging.getLogger(__name__)
 
@@ -113,13 +116,17 @@ class ParsedConfig:
     written_keys: tuple[str, ...] = field(default=(), compare=False)
 
     def with_overrides(
-        self, settings: Mapping[str, Any], paths: tuple[str, ...], list_file: str | None, names: Sequence[str] = ()
+        self,
+        settings: Mapping[str, Any],
+        paths: tuple[str, ...],
+        list_files: Sequence[str] | None,
+        names: Sequence[str] = (),
     ) -> ParsedConfig:
         """Apply command-line arguments on top of this config. Paths on the command line replace the config's paths.
 
         `names` are the names of the run's extractors.
         """
-        list_files: tuple[str, ...] = () if list_file is None else (list_file,)
+        list_files = tuple(dict.fromkeys(list_files or ()))  # standard input can be read only once
         if not paths and not list_files:
             paths, list_files = self.paths, self.list_files
         prefixes = [*registry.names(), *self.features, *names]  # what may precede a setting, as in `clip.fps`
@@ -151,8 +158,9 @@ class ParsedConfig:
         from ...inputs.video_lists import ListedVideos, iter_list
 
         run = request.run
-        videos = chain.from_iterable(
-            iter_list(
+        lists: list[Iterable[Video]] = []
+        for file in self.list_files:
+            listed = iter_list(
                 file,
                 video_root,
                 run.source_fps,
@@ -160,14 +168,13 @@ class ParsedConfig:
                 column_map=column_map,
                 uses_columns=request.uses_columns,
             )
-            for file in self.list_files
-        )
-        # Read the first entry now even if the list is streamed, to fail early if the list cannot be read.
-        num_preloaded = 1 if run.streams_list else None  # None reads all entries
-        preloaded = list(islice(videos, num_preloaded))
+            # Read the first entry now even if the list is streamed, to fail early if the list cannot be read.
+            num_preloaded = 1 if run.streams_list else None  # None reads all entries
+            lists += [list(islice(listed, num_preloaded)), listed]
+        videos = chain.from_iterable(lists)
         if not self.paths and not run.streams_list:  # all videos come from list files, and have been read
-            return replace(request, videos=ListedVideos(preloaded, video_root), list_file=self.list_files[0])
-        return replace(request, videos=chain(self.paths, preloaded, videos))
+            return replace(request, videos=ListedVideos(videos, video_root), list_file=self.list_files[0])
+        return replace(request, videos=chain(self.paths, videos))
 
 
 def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:

@@ -43,7 +43,7 @@ from ...storage.paths.member_paths import is_archive
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
 from ..hidden_aliases import AliasedOption
-from .config import CLI_DEFAULTS, CONFIG_OPTION, ParsedConfig, load_config_file, prepend_features
+from .config import CLI_DEFAULTS, CONFIG_OPTION, VIDEO_LIST_KEY, ParsedConfig, load_config_file, prepend_features
 from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption
 from .run_job import report_dry_run, run_and_report
 
@@ -165,9 +165,11 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
                 "file_with_video_paths",
                 *_option_names("file_with_video_paths", taken),
                 metavar="FILE",
+                multiple=True,
                 shell_complete=completion.complete_file,
                 help="Read more inputs from a text file with one path per line, or from a table (CSV, JSON or .xlsx) "
-                "with columns such as path, start_seconds, end_seconds and id. Use - for standard input.",
+                "with columns such as path, start_seconds, end_seconds and id. Use - for standard input. "
+                "Repeat the option to read several lists as one.",
             ),
             click.Option(
                 ["--video-root"],
@@ -333,6 +335,7 @@ def _run_extract(
     /,
     *,
     paths: tuple[str, ...],
+    file_with_video_paths: tuple[str, ...],
     config: str | None,
     dry_run: bool,
     profile: bool,
@@ -344,14 +347,14 @@ def _run_extract(
     names = lookup.list_selected(selections)
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = drop_empty_values({key: value for key, value in options.items() if value is not None})
-        list_file = settings.pop("file_with_video_paths", None)
-        _check_inputs(names, paths, list_file)
+        list_files = [file for file in file_with_video_paths if drop_empty_values({VIDEO_LIST_KEY: file})]
+        _check_inputs(names, paths, list_files)
         parsed = ParsedConfig() if config is None else load_config_file(config, names)
         # Errors about settings that only the config file sets should use the file's spelling, not option names.
         config_keys = _strip_prefixes(parsed.settings) - _strip_prefixes(settings)
         settings = lookup.resolve_settings(selections, settings, parsed.settings)
         with _keep_spelling_of(config_keys, parsed.written_keys):
-            request = parsed.with_overrides(settings, paths, list_file, names).to_request(names, CLI_DEFAULTS)
+            request = parsed.with_overrides(settings, paths, list_files, names).to_request(names, CLI_DEFAULTS)
         request = request.with_override_layer(settings)
         if not request.videos and not request.run.retry_failed:
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
@@ -362,7 +365,7 @@ def _run_extract(
             return run_and_report(request, as_json=log_json, profile=profile, quiet=quiet)
 
 
-def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | None) -> None:
+def _check_inputs(names: list[str], paths: tuple[str, ...], list_files: list[str]) -> None:
     """Raise SettingsError for a feature or a setting in place of a path, and for a folder in place of a list."""
     features = set(lookup.list_names())
     suspects = [path for path in paths if (path in features or "=" in path) and not os.path.lexists(path)]
@@ -380,8 +383,9 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_file: str | Non
         key, equals, value = path.partition("=")
         if equals and to_option(key) in options:
             raise SettingsError(f"{key}={value}: no such file; to set {key}, use the option {preferred_option(key)}")
-    if list_file is not None and os.path.isdir(list_file):  # noqa: PTH112
-        raise SettingsError(f"--from-list {list_file}: is a folder; to read the videos in it, remove --from-list")
+    for file in list_files:
+        if os.path.isdir(file):  # noqa: PTH112
+            raise SettingsError(f"--from-list {file}: is a folder; to read the videos in it, remove --from-list")
 
 
 def _strip_prefixes(names: Iterable[str]) -> set[str]:
