@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -20,6 +21,7 @@ from ..media.identification.identity import Frames
 from ..media.sources.memory_sources import MemoryVideo
 from ..media.sources.source_paths import source_or_member_exists
 from ..media.video_spec import EXPECTED_SOURCE, Video
+from ..messages import Message, to_message
 from ..outputs.segments import SegmentRow
 from ..storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
@@ -33,9 +35,12 @@ from ..storage.paths.member_paths import has_archive_suffix, list_later_parts
 from .scanning.archive_scan import (
     ScannedArchive,
     expand_seekable,
+    is_archive_or_folder_in_one,
 )
 from .scanning.bucket_scan import expand_remote_folder, expand_remote_glob, is_remote_folder
 from .scanning.folder_scan import expand_path
+
+log = logging.getLogger(__name__)
 
 BRACE_RANGE = re.compile(r"\{(\d+)\.\.(\d+)\}")
 MAX_BRACE_RANGE = 1_000_000
@@ -45,27 +50,42 @@ VideoInputs = Source | Frames | Video | Iterable[Source | Frames | Video | Segme
 
 
 def collect_videos(
-    paths: VideoInputs, pattern: str | None = None, output_path: Location | None = None, *, recursive: bool = False
+    paths: VideoInputs,
+    pattern: str | None = None,
+    output_path: Location | None = None,
+    *,
+    recursive: bool = False,
+    warns: bool = True,
 ) -> list[Video]:
     """Return the videos of `iter_videos` without duplicates."""
+    expanded = iter_videos(paths, pattern, output_path, recursive=recursive, warns=warns)
     if isinstance(paths, (str, os.PathLike)) or (isinstance(paths, (list, tuple)) and len(paths) == 1):
         # A single input cannot produce duplicates.
-        return list(iter_videos(paths, pattern, output_path, recursive=recursive))
+        return list(expanded)
     videos: dict[tuple[object, ...], Video] = {}
-    for video in iter_videos(paths, pattern, output_path, recursive=recursive):
+    for video in expanded:
         videos.setdefault(video.key(), video)
     return list(videos.values())
 
 
 def iter_videos(
-    paths: VideoInputs, pattern: str | None = None, output_path: Location | None = None, *, recursive: bool = False
+    paths: VideoInputs,
+    pattern: str | None = None,
+    output_path: Location | None = None,
+    *,
+    recursive: bool = False,
+    warns: bool = True,
 ) -> Iterator[Video]:
     """Lazily expand the `paths` of `extract` into videos. See `expand_path` for the other arguments.
+
+    Args:
+        warns: Whether to warn if `pattern` applies to no input. Pass False for videos that were already expanded.
 
     Raises:
         SettingsError: No file in a folder matches `pattern`, or a URL glob matches nothing.
     """
     inputs = as_source(paths)
+    is_pattern_unused = warns and pattern is not None
     if isinstance(inputs, Mapping):
         yield from (Video(source, id=name) for name, source in inputs.items())
     elif isinstance(inputs, np.ndarray | MemoryVideo):
@@ -77,7 +97,23 @@ def iter_videos(
         later_parts = set[str]()  # the parts after the first of each split archive, which are not separate inputs
         for index, item in enumerate(items):
             videos = _expand_input(item, index, pattern, output_path, recursive)
+            if is_pattern_unused and _takes_pattern(item, videos, recursive):
+                is_pattern_unused = False
             yield from _expand_archives(_drop_later_parts(videos, later_parts), pattern)
+    if is_pattern_unused:
+        cause = Message("{pattern} has no effect, because no input is a folder or an archive", pattern=pattern)
+        log.warning(to_message(cause, hints=["remove it, or pass the folder in place of its files"]))
+
+
+def _takes_pattern(item: object, videos: list[Video], recursive: bool) -> bool:
+    """Return whether `pattern` selects within an input. `videos` is the result of `_expand_input`."""
+    if isinstance(item, (str, os.PathLike)):
+        location = os.fspath(item)
+        if _is_brace_range(location):
+            location = _expand_brace_range(location)[0]
+        if list_given_folders(location, recursive=recursive):
+            return True
+    return any(map(is_archive_or_folder_in_one, videos))
 
 
 def _drop_later_parts(videos: list[Video], later_parts: set[str]) -> list[Video]:
@@ -129,8 +165,7 @@ def _expand_input(
     if isinstance(item, str) and not item.strip():
         raise SettingsError(EMPTY_PATH_MESSAGE)
     location = os.fspath(item)
-    # A range such as `shard-{000..009}.tar`, unless a file has exactly this name.
-    if "{" in location and BRACE_RANGE.search(location) and not source_or_member_exists(location):
+    if _is_brace_range(location):
         paths = _expand_brace_range(location)
         return [video for path in paths for video in _expand_input(path, index, pattern, output_path, recursive)]
     # `scanned` lists the files of a folder or a glob, and is None for a single video.
@@ -149,6 +184,11 @@ def _scan_location(
     if URL_PREFIX.match(location):
         return None
     return expand_path(Path(location), pattern, output_path, recursive=recursive)
+
+
+def _is_brace_range(location: str) -> bool:
+    """Return True for a range such as `shard-{000..009}.tar`, unless a file has exactly this name."""
+    return "{" in location and BRACE_RANGE.search(location) is not None and not source_or_member_exists(location)
 
 
 def _expand_brace_range(location: str) -> list[str]:

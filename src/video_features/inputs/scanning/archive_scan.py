@@ -76,6 +76,14 @@ def is_whole_archive(video: Video) -> bool:
     return member_path is not None and not member_path.name and video.id is None and not video.is_part
 
 
+def is_archive_or_folder_in_one(video: Video) -> bool:
+    """Return True for `data.zip` and `data.zip/val`, but not for `data.zip/a.mp4` or `data.zip/*.mp4`."""
+    member_path = split_member_path(video.path)
+    if member_path is None or video.id is not None or video.is_part:
+        return False
+    return "*" not in member_path.name and classify_file(member_path.name) == "other"
+
+
 def is_unlisted(video: Video) -> bool:
     """Return whether this is an archive whose videos are unknown until it is decompressed."""
     archive = find_sequential_archive(video.path) if is_whole_archive(video) else None

@@ -100,7 +100,7 @@ class RunVideos:
         run = self._run
         inputs = self._list_videos() if run.prune else self._request.videos
         videos: Iterable[Video] = _reject_arrays(
-            iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
+            iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive, warns=not run.prune)
         )
         if self._request.uses_columns:
             videos = check_distinct_rows(videos)
@@ -136,7 +136,7 @@ def _select_retried(given: Sequence[Video], failed: Sequence[Video], run: RunSet
     """Return the failed videos among the given videos and archives, or all failed videos if none are given."""
     # `UnknownCells` marks that the run log does not store the extra columns of a video list.
     if not given:
-        return collect_videos([replace(video, columns=UnknownCells()) for video in failed], run.pattern)
+        return collect_videos([replace(video, columns=UnknownCells()) for video in failed], run.pattern, warns=False)
     failed_keys = {video.recorded_key() for video in failed}  # (path, start, end, name)
     failed_archives = {video.recorded_key()[0] for video in failed if is_whole_archive(video)}
     files_with_failures = {get_holding_file(path) for path, *_ in failed_keys}
@@ -176,15 +176,17 @@ def collect_request_videos(request: Request, folders: Sequence[Location]) -> lis
     """
     run = request.run
     inputs = request.videos
+    warns = bool(inputs) if isinstance(inputs, list | tuple) else True  # `retry_failed` needs no inputs
     if request.uses_columns:
-        inputs = check_distinct_rows(iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive))
+        expanded = iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive, warns=warns)
+        inputs, warns = check_distinct_rows(expanded), False
     # No model reads the extra columns. `IgnoredColumnCheck.add` warns if two rows differ only in these columns.
     elif isinstance(inputs, list):
         ignored_columns = IgnoredColumnCheck()
         for video in inputs:
             if isinstance(video, Video):
                 ignored_columns.add(video, video.columns)
-    videos = collect_videos(inputs, run.pattern, run.output_path, recursive=run.recursive)
+    videos = collect_videos(inputs, run.pattern, run.output_path, recursive=run.recursive, warns=warns)
     if run.prune:
         check_folders_have_videos(folders, videos)
     return videos
