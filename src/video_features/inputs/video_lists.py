@@ -32,6 +32,7 @@ from ..errors import (
     shorten,
 )
 from ..media.containers.start_timecode import MediaRange, probe_range
+from ..media.sources.lerobot_info import is_dataset
 from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video, create_listed_video, has_empty_range, is_file_name
 from ..messages import Hint, Message
@@ -57,7 +58,6 @@ from .tables.cells import (
     TextCell,
     cell_text,
     cell_value,
-    has_media_suffix,
     looks_like_path,
     parse_cell_fps,
     parse_cell_seconds,
@@ -81,7 +81,7 @@ from .tables.columns import (
     unpack_ranges,
 )
 from .tables.label_files import CONVERT_HINT, video_stems
-from .tables.lerobot import convert_episodes
+from .tables.lerobot import EpisodeCells, EpisodeSelector, convert_episodes, read_episode_tables, to_absolute_location
 from .tables.limits import check_path_length
 from .tables.parquet_videos import read_embedded_rows
 from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
@@ -149,10 +149,11 @@ def read_list(
     """Read videos from a list of paths or a table: CSV with any common delimiter, JSON (Lines), Parquet, .xlsx or EDL.
 
     A label file (SRT, WebVTT, Audacity, PySceneDetect) provides the segments of the video with the same stem. A row
-    whose start equals its end causes a warning, and `extract` fails only that row.
+    whose start equals its end causes a warning, and `extract` fails only that row. A LeRobot dataset gives one video
+    per episode and camera, among which the `pattern` of `extract` selects.
 
     Args:
-        file: The path or URL of the list, or `-` for standard input.
+        file: The path or URL of the list or of a LeRobot dataset's folder, or `-` for standard input.
         video_root: The folder or URL that contains the videos, or a pattern with column names, such as
             `videos/{youtube_id}.mp4`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
@@ -177,33 +178,39 @@ def iter_list(
     precut: bool | None = None,
     uses_columns: bool | None = None,
     column_map: Mapping[str, str] | str | None = None,
+    pattern: str | None = None,
 ) -> Iterator[Video]:
     """Like `read_list`, but yield the videos while the file is being read.
 
     `uses_columns` says whether a model reads the table's other columns through `Video.columns`, and is None if that is
-    unknown. If it is False, the columns are dropped.
+    unknown. If it is False, the columns are dropped. `pattern` selects among the videos of a LeRobot dataset, so that
+    the other videos are not opened.
     """
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(Message("{file_with_video_paths}: {}", EMPTY_PATH_MESSAGE))
     where = "standard input" if name == "-" else display_location(name)
     reader = _ListReader(
-        name, video_root, source_fps, precut=precut, uses_columns=bool(uses_columns), column_map=column_map
+        name,
+        video_root,
+        source_fps,
+        precut=precut,
+        uses_columns=bool(uses_columns),
+        column_map=column_map,
+        pattern=pattern,
     )
-    entries = _read_entries(name, reader, where)
-    if uses_columns is False:
-        yield from _without_columns(entries)
-    else:  # also if it is unknown, because the caller may pass the videos to a model that reads the columns
-        for entry in entries:
-            yield _with_columns(entry)
-
-
-def _without_columns(entries: Iterable[_Entry]) -> Iterator[Video]:
-    """Yield the videos without their rows' other cells. Warn if two rows differ only in those cells."""
-    check = IgnoredColumnCheck()
-    for entry in entries:
-        check.add(entry.video, entry.get_other_cells())
-        yield entry.video
+    ignored_columns = IgnoredColumnCheck()
+    for entry in _read_entries(name, reader, where):
+        if uses_columns is False:
+            ignored_columns.add(entry.video, entry.get_other_cells())  # warns if two rows differ only in these cells
+            video = entry.video
+        else:  # also if it is unknown, because the caller may pass the videos to a model that reads the columns
+            video = _with_columns(entry)
+        if reader.dataset is not None:
+            cells = entry.row.cells
+            relative_path = cells.get("path", video.path).removeprefix(f"{reader.dataset}/")
+            video = replace(video, columns=EpisodeCells(video.columns or {}, relative_path, cells.get("camera", "")))
+        yield video
 
 
 def _with_columns(entry: _Entry) -> Video:
@@ -293,6 +300,9 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
 def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry]:
     """Open a list and yield its entries. Any problem becomes a SettingsError whose message starts with `where`."""
     try:
+        if reader.dataset is not None:
+            yield from reader.iter_entries(read_episode_tables(reader.dataset))
+            return
         rows = None if "path" in reader.column_map else read_embedded_rows(name, has_root=reader.has_root)
         if rows is not None:
             yield from reader.iter_entries(rows)
@@ -345,6 +355,7 @@ class _ListReader:
         needs_times: Whether the table is only used for its time ranges, as with `--segments`.
         allow_names: Whether to accept a video's name or ID in place of a path, because the file will not be opened.
         named_columns: The columns that the command's options name, in any letter case. They are not unknown.
+        pattern: Selects among the videos of a LeRobot dataset.
     """
 
     def __init__(
@@ -359,8 +370,11 @@ class _ListReader:
         uses_columns: bool = False,
         column_map: Mapping[str, str] | str | None = None,
         named_columns: Collection[str] = (),
+        pattern: str | None = None,
     ) -> None:
         self._file = file
+        self.dataset = to_absolute_location(file) if file != "-" and is_dataset(file) else None  # LeRobot's folder
+        self._episode_selector = None if self.dataset is None else EpisodeSelector(pattern)
         self.column_map = parse_column_map(column_map)
         self._uses_columns = uses_columns
         self._needs_times = needs_times
@@ -480,7 +494,10 @@ class _ListReader:
     def _parse_rows(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         """Convert rows to entries, after rewriting the tables of LeRobot, BORIS and Charades as plain segments."""
         if not self.fields and "path" not in self.column_map:
-            rows = convert_episodes(rows, self._file, None if self._root is None else self._root.text)
+            root = None if self._root is None else self._root.text
+            rows = convert_episodes(
+                rows, self.dataset or self._file, root, self._find_listed_path, self._episode_selector
+            )
         boris = BorisConverter(lambda row, column: self._find_path({"path": column}, row.cells), self._warn)
         rows = boris.convert(self._skip_repeated_headers(rows))
         if self.column_map:
@@ -536,8 +553,8 @@ class _ListReader:
             # The bare name is enough if only the table's times are used, or if a `video_root` pattern builds the path.
             if has_only_labels and (self._needs_times or self.fields):
                 return stems[-1]
-            if self._root is not None and has_media_suffix(self._root.text) and not Path(self._root.text).is_dir():
-                return self._root.text  # `video_root` is the video itself
+            if self._root is not None and self._root.is_video:
+                return self._root.text
             folder = str(Path(self._file).expanduser().parent) if self._root is None else self._root.text
             if video := find_video_by_stem(stems, folder):
                 return video
@@ -556,6 +573,9 @@ class _ListReader:
         videos, the table describes a single video, which is stored in `_labeled_video`.
         """
         columns = assign_columns(rows, self.column_map, has_root=self.has_root, fields=self.fields)
+        if self._has_row_ids(columns.get("path", ""), rows[0]):
+            self.column_map = replace(self.column_map, entries=(*self.column_map.entries, ("path", "")))
+            columns = assign_columns(rows, self.column_map, has_root=True)
         if "path" in columns:
             if not self.fields and "path" not in self.column_map:
                 _check_no_folder_column(rows[0], columns["path"])
@@ -571,6 +591,12 @@ class _ListReader:
             self._warn(Message("{video_root} names one file per segment, so each file is read in full"))
             return {role: name for role, name in columns.items() if role in ("path", "id", "label")}
         return self._complete_time_columns(rows, columns)
+
+    def _has_row_ids(self, path_column: str, cells: dict[str, Any]) -> bool:
+        """Return whether a column `id` was taken for the paths, although `video_root` is the video itself."""
+        if self._root is None or not self._root.is_video or "path" in self.column_map:
+            return False
+        return column_role(path_column) == "id" and not looks_like_path(cell_text(cells[path_column]))
 
     def _complete_time_columns(self, rows: list[dict[str, Any]], columns: dict[str, str]) -> dict[str, str]:
         """If {role: column} lacks a start or an end, look for a column that holds both times, or else warn."""
@@ -632,6 +658,9 @@ class _ListReader:
                 self._warn("files that are named after their time ranges are already cut, so each is read whole")
             start = end = None
         return create_listed_video(precut_file or path, start, end, name or None)
+
+    def _find_listed_path(self, path: str) -> str:
+        return self._find_path({"path": "path"}, {"path": path})
 
     def _find_path(self, columns: dict[str, str], cells: dict[str, Any]) -> str:
         path = self._resolve_path(columns, cells)

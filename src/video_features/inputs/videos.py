@@ -39,6 +39,8 @@ from .scanning.archive_scan import (
 )
 from .scanning.bucket_scan import expand_remote_folder, expand_remote_glob, is_remote_folder
 from .scanning.folder_scan import expand_path
+from .scanning.lerobot_notice import DatasetNotice
+from .tables.lerobot import EpisodeCells, EpisodeSelector
 
 log = logging.getLogger(__name__)
 
@@ -79,10 +81,10 @@ def iter_videos(
     """Lazily expand the `paths` of `extract` into videos. See `expand_path` for the other arguments.
 
     Args:
-        warns: Whether to warn if `pattern` applies to no input. Pass False for videos that were already expanded.
+        warns: Whether to warn if `pattern` applies to no input, or a scan meets a LeRobot dataset.
 
     Raises:
-        SettingsError: No file in a folder matches `pattern`, or a URL glob matches nothing.
+        SettingsError: No file in a folder or a LeRobot dataset matches `pattern`, or a URL glob matches nothing.
     """
     inputs = as_source(paths)
     is_pattern_unused = warns and pattern is not None
@@ -95,13 +97,24 @@ def iter_videos(
     else:
         items = [inputs] if isinstance(inputs, (str, os.PathLike, Video)) else inputs
         later_parts = set[str]()  # the parts after the first of each split archive, which are not separate inputs
+        episodes, notice = EpisodeSelector(pattern), DatasetNotice()
         for index, item in enumerate(items):
+            if isinstance(item, Video) and isinstance(item.columns, EpisodeCells):
+                is_pattern_unused = False
+                if episodes.select(item.columns.file, item.columns.camera):
+                    yield item
+                continue
             videos = _expand_input(item, index, pattern, output_path, recursive)
+            if warns and isinstance(item, (str, os.PathLike)):
+                notice.check(os.fspath(item), videos)
             if is_pattern_unused and _takes_pattern(item, videos, recursive):
                 is_pattern_unused = False
             yield from _expand_archives(_drop_later_parts(videos, later_parts), pattern)
+        episodes.check_any_selected()
     if is_pattern_unused:
-        cause = Message("{pattern} has no effect, because no input is a folder or an archive", pattern=pattern)
+        cause = Message(
+            "{pattern} has no effect, because no input is a folder, an archive or a LeRobot dataset", pattern=pattern
+        )
         log.warning(to_message(cause, hints=["remove it, or pass the folder in place of its files"]))
 
 

@@ -25,11 +25,18 @@ from .identification.identity import Identity, Source, identify
 from .identification.sample_digest import PLAYLIST_TAG
 from .parsers.tiff_pages import is_tiff
 from .source import MediaSource, SourceWarnings
+from .sources.lerobot_info import get_fps, guess_dataset, read_info
 from .sources.memory_frames import FrameIterator, as_source, check_frame_array
 from .sources.memory_sources import DecoderVideo, EncodedVideo, MemoryVideo
 from .sources.remote_files import InterruptibleFile, open_remote
 from .sources.source_paths import ArchiveMember, FrameFolder, RemoteFile, ResolvedPath, resolve_unpacked_path
 from .timeline.segments import Segment
+
+DICOM_PREAMBLE_BYTES = 128
+DICOM_HINT = (
+    "read its frames in Python with pydicom 3: `cine = pydicom.dcmread(FILE)`, and then "
+    "`video_features.extract(cine.pixel_array, FEATURE, source_fps=1000 / cine.FrameTime)`"
+)
 
 
 def open_source(
@@ -120,6 +127,9 @@ def _open_packed(packed: PackedVideo, identity: Identity, fps: float | None, seg
     if packed.is_frames:
         from .formats.stills import ImageFolder
 
+        dataset = guess_dataset(identity.address)
+        if fps is None and dataset is not None:
+            fps = get_fps(read_info(dataset))
         return ImageFolder(identity, fps=fps, segment=segment, members=files)
     return _open_file(files[0].to_av_input(), packed.name, identity, fps, segment)
 
@@ -172,6 +182,7 @@ def _open_file(
 
         with close_on_error(to_binary_file(file)) as binary:
             return TiffStack(binary, identity, fps, segment)
+    _check_not_dicom(head, identity.location)
     playable = resolve_playlist(file, head, location, identity, warnings)
     try:
         media = MediaFile(repair_wav(playable, identity, warnings), identity, segment, warnings, source_fps=fps)
@@ -197,6 +208,12 @@ def _open_file(
         hint = f"to read the video, save it with `tail -c +{video_offset + 1} PHOTO > video.mp4`"
         source.warnings.add("a motion photo: reading the image, and not its video", hints=[hint])
     return source
+
+
+def _check_not_dicom(head: bytes, location: str) -> None:
+    """Raise MediaError for DICOM, because FFmpeg takes JPEG frames in it for raw MJPEG, and misses the first ones."""
+    if head.startswith(b"DICM", DICOM_PREAMBLE_BYTES):
+        raise MediaError(f"{location}: a DICOM file, which is not supported", hints=[DICOM_HINT])
 
 
 def _check_not_archive(head: bytes, location: str) -> None:

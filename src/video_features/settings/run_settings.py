@@ -75,7 +75,7 @@ class RunSettings:
         "Read existing outputs in full, and recompute those that fail their checksum or contain NaN or infinity.",
     )
     pattern: str | None = setting(
-        None, "Select only matching files from a folder passed as PATH, such as '*.mp4'.", metavar="GLOB"
+        None, "Select only matching files from a folder, archive or LeRobot dataset, such as '*.mp4'.", metavar="GLOB"
     )
     recursive: bool = setting(
         False, "Process all videos in a folder passed as PATH and its subfolders. Outputs mirror the folder structure."

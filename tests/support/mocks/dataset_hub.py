@@ -5,12 +5,15 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+import posixpath
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from urllib.parse import unquote
+from pathlib import PurePosixPath
+from urllib.parse import parse_qs, unquote
 
 import pytest
+from huggingface_hub import HfFileSystem
 
 from support.mocks.servers import Request, serving
 
@@ -51,6 +54,8 @@ class Hub:
             request.send(401, b"{}")
         elif "/resolve/" in path:
             self._resolve(request, *path.partition("/resolve/")[2].split("/", 1))
+        elif "/tree/main" in path:
+            self._list_tree(request, path.partition("/tree/main")[2].strip("/"))
         elif path.endswith("/commit/main") and self.refusals and (status := self.refusals.pop(0)) != 200:
             request.send(status, b"{}", **({} if self.retry_after is None else {"Retry_After": self.retry_after}))
         else:
@@ -63,13 +68,38 @@ class Hub:
         about = {"X_Repo_Commit": self._id(index)}
         if content is None:
             request.send(404, X_Error_Code="EntryNotFound", **about)
+        elif "Range" in request.headers:
+            request.send_part(content)
         else:
             request.send(200, content, ETag=f'"{_blob(content)}"', **about)
+
+    def _list_entries(self) -> dict[str, dict[str, object]]:
+        """Return the files and folders by path, as the Hub describes them."""
+        entries: dict[str, dict[str, object]] = {}
+        for path, content in self.files.items():
+            for folder in map(str, PurePosixPath(path).parents[:-1]):
+                entries[folder] = {"type": "directory", "oid": _blob(folder.encode()), "size": 0, "path": folder}
+            entries[path] = {"type": "file", "oid": _blob(content), "size": len(content), "path": path}
+        return entries
+
+    def _list_tree(self, request: Request, folder: str) -> None:
+        entries = self._list_entries()
+        if "recursive=true" in request.path.lower():
+            found = [entry for path, entry in entries.items() if not folder or path.startswith(f"{folder}/")]
+        else:
+            found = [entry for path, entry in entries.items() if posixpath.dirname(path) == folder]
+        if found:
+            request.send(200, json.dumps(found).encode(), Content_Type="application/json")
+        else:
+            request.send(404, X_Error_Code="EntryNotFound")
 
     def _api(self, path: str, body: bytes) -> object:
         if path == "/api/repos/create":
             assert "private" in body.decode()
             return {"url": f"https://huggingface.co/datasets/{NAME}", "name": NAME}
+        if path.endswith("/paths-info/main"):
+            entries = self._list_entries()
+            return [entries[name] for name in parse_qs(body.decode())["paths"] if name in entries]
         if path.endswith("/preupload/main"):
             return {"files": [self._upload_mode(file["path"]) for file in json.loads(body)["files"]]}
         if path.endswith("/commit/main"):
@@ -109,4 +139,5 @@ def serve_fake_hub(monkeypatch: pytest.MonkeyPatch) -> Iterator[Hub]:
         patch.setattr("huggingface_hub.constants.HUGGINGFACE_CO_URL_TEMPLATE", template)
         patch.setattr("huggingface_hub.constants.HF_HUB_DISABLE_XET", True)
         patch.setenv("HF_TOKEN", "hf_test")
+        HfFileSystem.clear_instance_cache()  # an instance keeps its endpoint and its listings
         yield hub

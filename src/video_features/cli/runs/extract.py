@@ -167,9 +167,9 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
                 metavar="FILE",
                 multiple=True,
                 shell_complete=completion.complete_file,
-                help="Read more inputs from a text file with one path per line, or from a table (CSV, JSON or .xlsx) "
-                "with columns such as path, start_seconds, end_seconds and id. Use - for standard input. "
-                "Repeat the option to read several lists as one.",
+                help="Read more inputs from a text file with one path per line, a table (CSV, JSON or .xlsx) "
+                "with columns such as path, start_seconds, end_seconds and id, or a LeRobot dataset. Use - for "
+                "standard input. Can be repeated.",
             ),
             click.Option(
                 ["--video-root"],
@@ -367,6 +367,8 @@ def _run_extract(
 
 def _check_inputs(names: list[str], paths: tuple[str, ...], list_files: list[str]) -> None:
     """Raise SettingsError for a feature or a setting in place of a path, and for a folder in place of a list."""
+    from ...media.sources.lerobot_info import INFO_FILE, is_dataset  # keeps --help fast
+
     features = set(lookup.list_names())
     suspects = [path for path in paths if (path in features or "=" in path) and not os.path.lexists(path)]
     misplaced_features = [path for path in suspects if path in features]
@@ -384,8 +386,11 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_files: list[str
         if equals and to_option(key) in options:
             raise SettingsError(f"{key}={value}: no such file; to set {key}, use the option {preferred_option(key)}")
     for file in list_files:
-        if os.path.isdir(file):  # noqa: PTH112
-            raise SettingsError(f"--from-list {file}: is a folder; to read the videos in it, remove --from-list")
+        if os.path.isdir(file) and not is_dataset(file):  # noqa: PTH112
+            raise SettingsError(
+                f"--from-list {file}: is a folder, but no LeRobot dataset with a {INFO_FILE}",
+                hints=["to read the videos in it, remove --from-list"],
+            )
 
 
 def _strip_prefixes(names: Iterable[str]) -> set[str]:

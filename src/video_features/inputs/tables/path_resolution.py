@@ -14,7 +14,7 @@ from pathlib import Path
 from ...errors import SettingsError, escape_unprintable
 from ...media.file_kinds import AUDIO_SUFFIXES, VIDEO_SUFFIXES
 from ...messages import Hint, Message, to_message
-from ...storage.paths.locations import NOT_UTF8, URL_PREFIX, is_absolute_anywhere
+from ...storage.paths.locations import NOT_UTF8, URL_PREFIX, display_location, is_absolute_anywhere
 from ...storage.paths.member_paths import split_member_path
 from .cells import has_media_suffix, path_exists
 from .root_listing import RootListing
@@ -73,6 +73,11 @@ class VideoRoot:
         self._listing = RootListing(self._prefix or ".")
         self._found: dict[str, str | None] = {}  # {expected path: actual path, or None if no single file fits}
         self._has_reported_tie = False
+
+    @property
+    def is_video(self) -> bool:
+        """Whether the setting names the one video that a table describes."""
+        return not self.fields and has_media_suffix(display_location(self.text)) and not Path(self.text).is_dir()
 
     def fill(self, get_cell: Callable[[str], str]) -> str:
         """Fill in the pattern, using `get_cell` to look up each field."""

@@ -843,7 +843,8 @@ def _names_video(item: Any) -> bool:
     return any(column_role(name) in ("file", "video", "video_id") or has_media_suffix(cell) for name, cell in texts)
 
 
-def read_parquet_rows(content: bytes) -> Iterator[TableRow]:
+def read_parquet_rows(content: bytes, *, skipped_prefix: str | None = None) -> Iterator[TableRow]:
+    """Yield the rows of a Parquet file, without the columns whose names start with `skipped_prefix`."""
     try:
         import pyarrow as pa
         import pyarrow.parquet as pq
@@ -852,7 +853,10 @@ def read_parquet_rows(content: bytes) -> Iterator[TableRow]:
     try:
         table = pq.ParquetFile(pa.BufferReader(content))
         check_column_count(table.schema_arrow.names)
-        batches = table.iter_batches()
+        columns = None
+        if skipped_prefix is not None:
+            columns = [name for name in table.schema_arrow.names if not name.startswith(skipped_prefix)]
+        batches = table.iter_batches(columns=columns)
         for number, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches), 1):
             yield TableRow(f"row {number}", cells)
     except (pa.ArrowException, OSError) as error:

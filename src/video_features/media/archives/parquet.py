@@ -105,6 +105,16 @@ def _to_file_name(value: object) -> str:
     return re.sub(r"[/\\]", "_", str(value))
 
 
+def name_frame_folder(episode: object, column: str | None) -> str:
+    """Return the folder of an episode's frames. Pass the `column` only if the table has several columns of images."""
+    words = []
+    if episode is not None:
+        words.append(f"episode_{episode:06d}" if isinstance(episode, int) else str(episode))
+    if column is not None:
+        words.append(column)
+    return _to_file_name("_".join(words))
+
+
 class ParquetReader(ArchiveReader):
     """Reads a table's cells as members. A member's position is `column_number * num_rows + row`."""
 
@@ -178,12 +188,8 @@ class ParquetReader(ArchiveReader):
         episodes = self._read_first_of(EPISODE_COLUMNS)
         ranks = self._rank_frames(episodes)
         for row, episode in enumerate(episodes):
-            words = []
-            if episode is not None:
-                words.append(f"episode_{episode:06d}" if isinstance(episode, int) else str(episode))
-            if len(self._columns) > 1:
-                words.append(column)
-            name = f"{_to_file_name('_'.join(words))}/{ranks[row]:06d}.png"  # Pillow ignores the suffix
+            folder = name_frame_folder(episode, column if len(self._columns) > 1 else None)
+            name = f"{folder}/{ranks[row]:06d}.png"  # Pillow ignores the suffix
             yield Member(name, len(self._read_cell(column, row).content), row)
 
     def _rank_frames(self, episodes: Sequence[Any]) -> dict[int, int]:
