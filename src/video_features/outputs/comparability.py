@@ -31,6 +31,11 @@ def may_change_embedding_space(name: str) -> bool:
     return changes_embedding_space(name) or get_group(name) is None
 
 
+def selects_region(name: str) -> bool:
+    """Return whether a setting selects a region of the frames. Two regions of one video are two items."""
+    return get_group(name) is Group.REGION
+
+
 def check_same_embedding_space(outputs: Iterable[SavedOutput], folder: str) -> list[str]:
     """Raise OutputError if outputs of one model are not comparable. Return a warning for each doubtful difference."""
     kinds: dict[object, SavedOutput] = {}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from os import PathLike
 from typing import Any, Literal, Protocol, get_args, runtime_checkable
 
@@ -18,7 +18,7 @@ from ...results.vectors import has_vector_shapes
 from ...results.video_means import average_video
 from ...settings import unknown_name_message
 from ..code_versions import find_differences
-from ..comparability import may_change_embedding_space
+from ..comparability import may_change_embedding_space, selects_region
 from ..provenance import Provenance
 from .base import SavedOutput, choose_vector_key
 from .feature_set import describe_default_key, get_single_feature_set
@@ -147,7 +147,8 @@ def _list_outputs_by_id(index: OutputIndex, chosen: SavedOutput) -> list[SavedOu
         return [chosen]
     by_id = {find_given_id(chosen): chosen}
     for output in outputs:
-        if output.num_steps and not find_differences(chosen.metadata.provenance, output.metadata.provenance):
+        differences = find_differences(chosen.metadata.provenance, output.metadata.provenance)
+        if output.num_steps and all(map(selects_region, differences)):
             by_id.setdefault(find_given_id(output), output)
     return list(by_id.values())
 
@@ -207,6 +208,7 @@ class _Stacker:
         self._builder = StackBuilder(expected_rows)
         self._provenance: Provenance | None = None
         self._warned_settings = set[str]()
+        self._regions: dict[tuple[str, str], str] = {}  # by path and name
 
     def add(self, features: Features[Any], path: str) -> None:
         provenance = Provenance.from_json({"feature": "", "settings": {}, "weights": {}, **features.record})
@@ -223,6 +225,7 @@ class _Stacker:
         if self._per == "video":
             features = average_video(features, self._key)
         self._builder.add(features, self._key, path)
+        self._regions[path, features.name] = _describe_region(provenance)
 
     def _check_same_model(self, first: Provenance, other: Provenance, path: str) -> None:
         if first.model_label != other.model_label:
@@ -237,7 +240,8 @@ class _Stacker:
             if may_change_embedding_space(name) or name == "normalize":
                 hint = "extract all videos with the same model and settings, into a new folder"
                 raise OutputError(f"cannot stack {name_model(first.model_label)}: {difference}", hints=[hint])
-            if name not in self._warned_settings:
+            are_both_regions = selects_region(name) and name in first.settings and name in other.settings
+            if name not in self._warned_settings and not are_both_regions:
                 self._warned_settings.add(name)
                 log.warning("stacking features with different settings: %s", escape_unprintable(difference))
 
@@ -245,7 +249,7 @@ class _Stacker:
         videos = self._builder.videos
         if by_path:
             videos = sorted(videos, key=_get_sort_key)
-            _warn_about_repeats(videos)
+            _warn_about_repeats(videos, self._regions)
         return self._builder.finish(videos, dict(sorted(failed.items())))
 
 
@@ -254,6 +258,10 @@ def _get_sort_key(video: StackedVideo) -> tuple[str, float, list[tuple[int, str]
     if video.path.startswith("array sha256:"):  # in memory; the default names count the inputs: array_0, array_1, …
         return "", 0.0, natural_name, video.name
     return video.path, float(video.start_seconds[0]), natural_name, video.name
+
+
+def _describe_region(provenance: Provenance) -> str:
+    return str([value for name, value in provenance.settings.items() if selects_region(name)])
 
 
 def _get_label(features: Features[Any]) -> str:
@@ -269,10 +277,12 @@ def _explain_no_embeddings(feature: str | None, labels: Sequence[str], failures:
     return OutputError(cause)
 
 
-def _warn_about_repeats(videos: Sequence[StackedVideo]) -> None:
-    """Warn if the same time range of a file was saved under several names, as after a later run with IDs."""
-    counts = Counter((video.path, video.start_seconds[0], video.end_seconds[-1]) for video in videos)
-    repeated = [path for (path, _, _), count in counts.items() if count > 1]
+def _warn_about_repeats(videos: Sequence[StackedVideo], regions: Mapping[tuple[str, str], str]) -> None:
+    """Warn if the same time range and region of a file were saved under several names, as after a run with IDs."""
+    counts = Counter(
+        (video.path, video.start_seconds[0], video.end_seconds[-1], regions[video.path, video.name]) for video in videos
+    )
+    repeated = [path for (path, *_), count in counts.items() if count > 1]
     if repeated:
         cause = f"rows are repeated for {pluralize(len(repeated), 'video')} with several names, such as {repeated[0]}"
         log.warning(to_message(escape_unprintable(cause), hints=["the result's `names` distinguishes them"]))

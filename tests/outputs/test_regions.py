@@ -1,0 +1,37 @@
+"""Two regions of one recording, under two IDs, are two items."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import video_features as vf
+from support.media.media_files import write_video
+from support.running import extract_colour
+from support.warning_lists import assert_warnings, get_warnings
+
+pytestmark = pytest.mark.usefixtures("installed_families")
+
+
+@pytest.fixture(autouse=True)
+def outcomes(installed_families: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[vf.Outcome]:
+    """The left half of the video is gray 50, and the right half gray 200."""
+    monkeypatch.chdir(tmp_path)
+    frame = np.full((48, 64, 3), 50, np.uint8)
+    frame[:, 32:] = 200
+    write_video(Path("arenas.mp4"), [frame] * 2)
+    boxes = {"left": "0,0,32,48", "right": "32,0,32,48"}
+    return [extract_colour([vf.Video("arenas.mp4", id=name)], box=box)[0] for name, box in boxes.items()]
+
+
+def test_folder_is_stacked_with_both_regions() -> None:
+    stacked = vf.stack_features("out")
+    assert stacked.names.tolist() == ["left", "left", "right", "right"]
+    assert stacked.embeddings[:, 0] == pytest.approx([50, 50, 200, 200], abs=2)
+
+
+def test_regions_are_no_repeats(outcomes: list[vf.Outcome], caplog: pytest.LogCaptureFixture) -> None:
+    assert vf.stack_features(outcomes, per="video").names.tolist() == ["left", "right"]
+    assert_warnings(get_warnings(caplog))
