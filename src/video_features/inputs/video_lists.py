@@ -76,6 +76,7 @@ from .tables.columns import (
     column_unit,
     column_words,
     find_nested_column,
+    find_standard_names,
     inspect_other_columns,
     is_label_table,
     unpack_ranges,
@@ -242,7 +243,10 @@ def iter_annotated_videos(
     column_map: Mapping[str, str] | str | None = None,
     named_columns: Collection[str] = (),
 ) -> Iterator[tuple[Video, TableRow]]:
-    """Yield each row's video, and the row without the cells that hold its path and times."""
+    """Yield each row's video, and the row without the cells that hold its path and times.
+
+    A column such as `True Label` gets its standard name, unless `named_columns` or `column_map` names it as written.
+    """
     name = os.fspath(file)
     if not name.strip():
         raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
@@ -255,8 +259,13 @@ def iter_annotated_videos(
         column_map=column_map,
         named_columns=named_columns,
     )
+    kept = frozenset(column.casefold() for column in (*named_columns, *reader.column_map.names))
     for entry in _read_entries(name, reader, display_location(name)):
-        yield entry.video, entry.row._replace(cells=entry.get_other_cells())
+        cells = entry.get_other_cells()
+        standard_names = find_standard_names(tuple(cells), kept)
+        if standard_names:
+            cells = {standard_names.get(column, column): cell for column, cell in cells.items()}
+        yield entry.video, entry.row._replace(cells=cells)
 
 
 def read_segments(file: str, source_fps: float | None, column_map: ColumnMap | None) -> tuple[list[Video], bool]:

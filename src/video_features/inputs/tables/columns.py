@@ -98,6 +98,8 @@ DESCRIPTION_COLUMN = re.compile(
     r"(?i)^(unnamed.*|index|)$|label|class|categor|text|caption|sentence|word|title|descri|note|comment|annotat|"
     r"action|event|type|speaker|score|conf|prob|scene|shot|chapter"
 )
+# The columns besides paths and times that commands look for by name, in any letter case.
+NAMED_COLUMNS = ("label", "true_label", "text", "split", "subset")
 PACKED_COLUMN_WORDS = _words("action actions activities annotations events labels segments")
 
 PACKED_RANGE = re.compile(r"(\S.*?)\s+(-?\d+(?:\.\d+)?)\s+(-?\d+(?:\.\d+)?)")  # label, start, end: c092 0.0 1.5
@@ -123,6 +125,23 @@ def column_words(column: str) -> frozenset[str]:
     spaced = TIME_FORMAT_HINT.sub("", spaced.lower().replace("ss.msec", "sec"))
     without_punctuation = " ".join(re.findall(r"[^\W_]+", spaced))
     return _words(COMPOUND_WORD.sub(r"\1 ", without_punctuation))
+
+
+@functools.cache
+def find_standard_names(columns: tuple[str, ...], kept: frozenset[str]) -> dict[str, str]:
+    """Return {column: standard name} for columns with the words of one of `NAMED_COLUMNS`, such as `True Label`.
+
+    Nothing is renamed if the table has the standard name already, in any letter case.
+
+    Args:
+        kept: The columns that the user's options name, in lowercase. They keep their names.
+    """
+    standard_names = {}
+    for standard in NAMED_COLUMNS:
+        spellings = [name for name in columns if column_words(name) == column_words(standard)]
+        if spellings and all(name.casefold() != standard for name in spellings) and spellings[0].casefold() not in kept:
+            standard_names[spellings[0]] = standard
+    return standard_names
 
 
 @functools.cache
