@@ -24,6 +24,7 @@ import PIL.Image
 import pytest
 
 from plugins import dictation
+from support.media.lerobot import write_v3
 from support.media.media_files import gray_frames, tones, write_audio
 from support.outputs.viewer_run import fetch, serving
 from video_features import Outcome
@@ -255,6 +256,7 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "footage").mkdir()
     shutil.copy(packaged_video("carphone_pristine"), folder / "footage")  # `quality` needs real motion
     PIL.Image.new("RGB", (160, 128)).save(folder / "photo.jpg")
+    write_v3(folder / "robot", [[2, 3], [4]])
     (folder / "videos.txt").write_text("a.mp4\nvideo.mp4\n")
     (folder / "prompts.csv").write_text("video,text\na,a dog\nb,a cat\n")
     (folder / "parts.csv").write_text("path,start_seconds,end_seconds\na.mp4,1,3\n")

@@ -147,7 +147,7 @@ def save_hub_models(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("page", WITH_EXAMPLES, ids=get_page_id)
 def test_examples_run(page: Path, workdir: Path, fake_models: None, monkeypatch: pytest.MonkeyPatch) -> None:
     text = page.read_text(encoding="utf-8")
-    if "extract siglip" in text:
+    if "extract siglip" in text or page.name == "inputs.md":
         save_hub_models(monkeypatch)
     if page.name == "troubleshooting.md":  # starts after a video has failed, and has been copied again
         Path("d.mp4").write_text("damaged")

@@ -73,6 +73,12 @@ def test_rerun_keeps_right_outputs_and_names_wrong_ones() -> None:
     assert read_frames()[1] == [0, 1, 2]
 
 
+def test_frame_step_counts_from_the_start_of_each_episode() -> None:
+    write_v3(ROBOT, [[3, 5]])
+    check_line(f"{EXTRACT} --frame-step 2")
+    assert read_frames() == {0: [0, 2], 1: [3, 5, 7]}
+
+
 def test_late_end_at_the_end_of_the_file_is_kept() -> None:
     write_v3(ROBOT, [[2, 3]], end_error=1)
     assert [video.end_seconds for video in vf.read_list(ROBOT)] == [0.2, 0.2, 0.6, 0.6]
