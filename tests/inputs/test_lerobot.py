@@ -71,6 +71,7 @@ def test_rerun_keeps_right_outputs_and_names_wrong_ones() -> None:
     outcomes = extract_colour(vf.read_list(ROBOT), overwrite=True)
     assert [outcome.status for outcome in outcomes] == ["skipped", "done", "skipped"]
     assert read_frames()[1] == [0, 1, 2]
+    assert [(status.done, status.videos) for status in vf.status("out")] == [(3, 3)]
 
 
 def test_frame_step_counts_from_the_start_of_each_episode() -> None:

@@ -35,3 +35,14 @@ def test_folder_is_stacked_with_both_regions() -> None:
 def test_regions_are_no_repeats(outcomes: list[vf.Outcome], caplog: pytest.LogCaptureFixture) -> None:
     assert vf.stack_features(outcomes, per="video").names.tolist() == ["left", "right"]
     assert_warnings(get_warnings(caplog))
+
+
+def test_readers_see_two_videos(caplog: pytest.LogCaptureFixture) -> None:
+    assert [features.name for features in vf.iter_features("out")] == ["left", "right"]
+    assert vf.stack_features("out", per="video").names.tolist() == ["left", "right"]
+    index = vf.open_index("out")
+    assert [video.name for video in index.videos] == ["left", "right"]
+    assert index.load("right").embeddings[:, 0] == pytest.approx([200, 200], abs=2)
+    with pytest.raises(vf.SettingsError, match="may be left or right"):
+        index.match_paths(["arenas.mp4"])
+    assert_warnings(get_warnings(caplog))

@@ -22,6 +22,7 @@ from ...settings import unknown_name_message
 from ...settings.validation import find_close_names
 from ...storage.paths.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
 from ..code_versions import get_linked_settings
+from ..comparability import selects_region
 from .base import SavedOutput
 from .index import NO_OUTPUTS_HINT, OutputIndex, open_index, prefer_entire_videos, warn_if_changed
 from .layouts.discovery import (
@@ -336,7 +337,8 @@ def _list_differing_settings(output: SavedOutput, other: SavedOutput) -> list[st
         return []
     settings = get_linked_settings(output.metadata_json)
     other_settings = get_linked_settings(other.metadata_json)
-    return [name for name in settings | other_settings if settings.get(name) != other_settings.get(name)]
+    differing = [name for name in settings | other_settings if settings.get(name) != other_settings.get(name)]
+    return [name for name in differing if not (selects_region(name) and name in settings and name in other_settings)]
 
 
 def _load_as(output: SavedOutput, to: str) -> Features:

@@ -116,11 +116,14 @@ class RunGroup:
         A run that streamed its input list did not save the list, so only its videos with a logged outcome are known.
         """
         seen = set[Video]()
+        latest_runs: dict[tuple[str, str], RunMetadata] = {}  # by path and ID
         for run in self.runs:
             videos = self.run_log.list_logged_videos(self.provenance) if run.videos is None else run.videos
             addresses = LocalAddresses(run.folders)
             for video in self._follow_archives(videos, run):
-                if video not in seen:
+                # An ID names one output, so a later run's time range replaces an earlier run's.
+                is_replaced = video.id is not None and latest_runs.setdefault((video.path, video.id), run) is not run
+                if video not in seen and not is_replaced:
                     seen.add(video)
                     yield video, run, addresses
 

@@ -30,6 +30,8 @@ from ....storage.paths.locations import is_http_url, is_remote
 from ....storage.paths.member_paths import split_member_path
 from ....storage.paths.spellings import StoredSpellings, fold_name
 from ....weights.digests import get_file_digests
+from ...code_versions import find_differences
+from ...comparability import selects_region
 from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import OWN_CODE_RUNTIME, Provenance, SourceMetadata
@@ -128,7 +130,7 @@ class SavedSource:
     path: str = ""
     is_missing: bool = False
     is_former: bool = False  # the video was moved, and other outputs have its current path
-    # The ID of the input table's row, if the table lists this file in several rows and a `VideoModel` ran on each.
+    # The ID, if the file is several items: regions of its frames, or rows of a table that a `VideoModel` has read.
     row_name: str = ""
 
     @cached_property
@@ -149,8 +151,13 @@ class SavedSource:
 def get_file_key(output: SavedOutput) -> Hashable:
     """Return a value that is equal for all outputs of one file in an `OutputIndex`, whatever their time ranges."""
     metadata = output.stored_metadata.source if output.stored_metadata else None
-    has_own_name = metadata is None or (metadata.segment is None and _is_named_by_id(metadata))
+    has_own_name = metadata is None or (metadata.segment is None and (_is_named_by_id(metadata) or _is_region(output)))
     return (output.source, output.name.rpartition("/")[2]) if has_own_name else output.source
+
+
+def _is_region(output: SavedOutput) -> bool:
+    """Return whether an output holds a region of a video's frames, under an ID."""
+    return any(map(selects_region, output.metadata.provenance.settings)) and find_given_id(output) is not None
 
 
 def get_fingerprint(path: str) -> Fingerprint | None:
@@ -224,7 +231,7 @@ def group_by_video(positions: dict[SavedOutput, int], fingerprints: LegacyFinger
     # A source is one version of a video file, as its outputs recorded it. A moved video has several sources.
     sources: dict[Hashable, SavedSource] = {}
     without_metadata: dict[str, SavedVideo] = {}
-    videos_with_several_rows = _find_videos_with_several_rows(positions)
+    videos_with_several_rows = _find_videos_with_several_rows(positions) | _find_videos_with_several_regions(positions)
     for output in positions:
         if output.stored_metadata is None:
             video = without_metadata.setdefault(output.name, SavedVideo(output.name, None, is_missing=False))
@@ -264,6 +271,22 @@ def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[
             first_row = first_rows.setdefault((video, output.model_label), row)
             if first_row != row:
                 found.add(video)
+    return found
+
+
+def _find_videos_with_several_regions(outputs: Iterable[SavedOutput]) -> set[tuple[str, Segment | None]]:
+    """Return the (path, time range) of each video of which a model has seen different regions under different IDs."""
+    first_outputs: dict[Hashable, SavedOutput] = {}
+    found = set()
+    for output in outputs:
+        metadata = output.stored_metadata
+        if metadata is not None:
+            video = metadata.source.path, metadata.source.segment
+            first = first_outputs.setdefault((video, output.model_label), output)
+            if first.entry.stem != output.entry.stem:
+                differences = find_differences(first.metadata.provenance, metadata.provenance)
+                if any(map(selects_region, differences)):
+                    found.add(video)
     return found
 
 
