@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,7 +15,11 @@ from support.waiting import wait_until
 playwright = pytest.importorskip("playwright.sync_api")
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")
-SIZES = {"desktop": {"width": 1280, "height": 800}, "phone": {"width": 390, "height": 800}}
+SIZES = {
+    "laptop": {"width": 1440, "height": 900},
+    "desktop": {"width": 1280, "height": 800},
+    "phone": {"width": 390, "height": 800},
+}
 HERE = ("http://127.0.0.1", "blob:", "file:", "data:")
 TIMEOUT_SECONDS = 120
 playwright.expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
@@ -23,6 +28,17 @@ playwright.expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
 def wait_for(page: Any, holds: Callable[[], object]) -> None:
     """Wait for what Playwright has no event for; its `wait_for_function` needs `eval`, which the page forbids."""
     wait_until(holds, lambda: page.wait_for_timeout(20))
+
+
+def check_accessibility(page: Any) -> None:
+    """Check a page with axe, and that it fits the window's width. The page must be opened with `bypass_csp`."""
+    if page.evaluate("typeof axe") == "undefined":
+        script = Path(pytest.importorskip("axe_core_python").__file__).with_name("axe.min.js")
+        page.evaluate(script.read_text(encoding="utf-8"))
+    found = page.evaluate("() => axe.run(document, { rules: { 'video-caption': { enabled: false } } })")
+    violations = [(rule["id"], rule["nodes"][0]["html"]) for rule in found["violations"]]
+    assert not violations, violations
+    assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "nothing is cut off"
 
 
 @pytest.fixture(scope="module")

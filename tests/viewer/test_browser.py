@@ -16,6 +16,7 @@ from plugins.dictation import MARKUP, SILENCE, dictate
 from support.chromium import (
     SIZES,
     browser,
+    check_accessibility,
     needs_chromium,
     open_page,
     playwright,
@@ -30,7 +31,6 @@ from video_features.viewer.static_export import export_viewer
 
 __all__ = ["address", "browser", "dictation", "open_page", "run", "text_encoder"]
 pytestmark = [pytest.mark.slow, needs_chromium]
-AXE = Path(pytest.importorskip("axe_core_python").__file__).parent / "axe.min.js"
 POSITIONS = "() => [...document.querySelectorAll('video')].map(video => video.currentTime)"
 READ_CUES = """text => new Promise((resolve, reject) => {
     const element = document.querySelector("video").appendChild(document.createElement("track"));
@@ -412,7 +412,6 @@ def test_static_export_has_a_preview_of_av1(open_page: Any, tmp_path: Path) -> N
 def test_contrast_labels_and_width(size: str, scheme: str, open_page: Any) -> None:
     page = open_page(size=size, scheme=scheme, bypass_csp=True)
     page.locator("#text:enabled").wait_for()
-    page.evaluate(AXE.read_text(encoding="utf-8"))
     landmarks = {
         "#/": ".videos li",
         "#/videos/a.mp4": ".lane canvas",
@@ -422,9 +421,7 @@ def test_contrast_labels_and_width(size: str, scheme: str, open_page: Any) -> No
     for path, landmark in landmarks.items():
         page.evaluate("path => { location.hash = path }", path)
         page.locator(landmark).first.wait_for()
-        found = page.evaluate("() => axe.run(document, { rules: { 'video-caption': { enabled: false } } })")
-        assert [(rule["id"], rule["nodes"][0]["html"]) for rule in found["violations"]] == []
-        assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "nothing is cut off"
+        check_accessibility(page)
 
 
 @pytest.mark.sweep
@@ -621,10 +618,7 @@ def test_page_with_a_transcript_is_accessible_on_a_phone(open_page: Any, talk: P
         page = open_page(f"{address}#/videos/talk.mkv", size="phone", scheme="dark", bypass_csp=True)
         page.locator(".spoken [aria-current]").wait_for()
         page.locator(".lane canvas").first.wait_for()
-        page.evaluate(AXE.read_text(encoding="utf-8"))
-        found = page.evaluate("() => axe.run(document, { rules: { 'video-caption': { enabled: false } } })")
-        assert [(rule["id"], rule["nodes"][0]["html"]) for rule in found["violations"]] == []
-        assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+        check_accessibility(page)
         page.close()
 
 

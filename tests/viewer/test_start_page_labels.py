@@ -106,12 +106,12 @@ def test_two_clicks_open_a_mistake(size: str, open_page: Any, run: Path, evaluat
         page = open_page(url, size=size)
         playwright.expect(page.locator(".confusions a")).to_have_text([f"{MARKUP} → run: 2", "run → swim: 1"])
         page.locator(".confusions a").first.click()
-        page.locator(".spans a").nth(1).click()
+        page.locator(".spans a").click()
         video = page.locator("video[src]")
         wait_for(page, lambda: video.evaluate("video => video.readyState"))
-        assert video.evaluate("video => video.currentTime") == pytest.approx(2, abs=0.01)
+        assert video.evaluate("video => video.currentTime") == pytest.approx(1, abs=0.01)
         page.get_by_text("Back to the results").click()
-        playwright.expect(page.locator(".spans li")).to_have_count(2)
+        playwright.expect(page.locator(".spans li")).to_contain_text("0:01.0–0:03.0")
         page.close()
 
 

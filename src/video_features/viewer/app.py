@@ -63,6 +63,10 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         params = request.query_params
         return api.get_table(id).list_mistakes(api.contents, params.get("true_label"), params.get("label"))
 
+    def scenes(request: Request, id: int) -> object:
+        params = request.query_params
+        return api.get_table(id).list_scenes(api.contents, params.get("true_label"), params.get("label"))
+
     def duplicates(request: Request, id: int) -> object:
         return api.duplicates(id, refresh="anew" in request.query_params)
 
@@ -80,7 +84,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         return {"share": job.progress, "is_ready": job.is_ready, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
-        table = SegmentTable(parse_rows(api, request.state.body))
+        table = SegmentTable(parse_rows(api, request.state.body, splits_scenes=format != "edl"))
         media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
         return Response(render_segments(table, format, table.columns), media_type=media_type)
 
@@ -129,6 +133,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/api/run", lambda request: api.run(request.query_params.get("known", ""))),
         _route("/api/tables", lambda request: api.tables()),
         _route("/api/tables/{id:int}/mistakes", mistakes),
+        _route("/api/tables/{id:int}/scenes", scenes),
         _route("/api/silent", lambda request: api.silent_videos()),
         _route("/api/texts", lambda request: api.search.list_text_searchable()),
         _route("/api/said", lambda request: api.search.find_spoken(request.query_params["text"])),

@@ -23,18 +23,34 @@ HIT_COLUMNS |= {name: name for name in ("probability", "sentence", "label", "ste
 FAILURES_FILE = "failed.txt"
 
 
-def parse_rows(api: ViewerApi, content: bytes) -> list[SegmentRow]:
-    """Parse a JSON list of {video, start, end}. Videos are given by id, so a request cannot access arbitrary files."""
+def parse_rows(api: ViewerApi, content: bytes, *, splits_scenes: bool = False) -> list[SegmentRow]:
+    """Parse a JSON list of {video, start, end}. Videos are given by id, so a request cannot access arbitrary files.
+
+    An item with a `table` keeps the columns of its `row` in that table. A scene has several `rows` instead, and keeps
+    the columns in which they agree. With `splits_scenes`, it is replaced by these rows.
+    """
     rows = []
     for span in json.loads(content):
         video = api.contents.get_video(span["video"])
         columns = {column: span[key] for key, column in HIT_COLUMNS.items() if span.get(key, "") != ""}
         row = SegmentRow(video.key, span["start"], span["end"], columns, video.fps)
-        if "table" in span:  # a row of the user's table keeps its columns
-            listed = api.get_table(span["table"]).rows[span["row"]]
-            row = replace(row, columns=listed.columns, written_as=listed.written_as, is_named_by_id=False)
-        rows.append(row)
+        if "table" not in span:
+            rows.append(row)
+            continue
+        table = api.get_table(span["table"])
+        listed = [table.rows[number] for number in span.get("rows") or [span["row"]]]
+        if splits_scenes and "rows" in span:
+            rows += [replace(original, path=video.key, is_named_by_id=False) for original in listed]
+        else:
+            shared = _find_shared_columns(listed)
+            rows.append(replace(row, columns=shared, written_as=listed[0].written_as, is_named_by_id=False))
     return rows
+
+
+def _find_shared_columns(rows: Sequence[SegmentRow]) -> dict[str, object]:
+    first, *others = rows
+    cells = first.columns.items()
+    return {name: value for name, value in cells if all(other.columns.get(name) == value for other in others)}
 
 
 def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:

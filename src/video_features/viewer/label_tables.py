@@ -8,8 +8,10 @@ import os
 import re
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import groupby
+from operator import attrgetter
 from pathlib import Path, PurePath
 from typing import Any, NamedTuple
 
@@ -31,6 +33,8 @@ from .thumbnails import get_video_seconds
 log = logging.getLogger(__name__)
 
 LABEL_COLUMNS = ("label", "text")  # a range is labeled with the first of these columns that its table has
+CONFIDENCE_COLUMNS = ("confidence", "probability", "score")  # likewise, the first of these orders the mistakes
+MAX_GAP_SECONDS = 0.002  # between adjacent rows, whose times may have been rounded to milliseconds
 MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
 MAX_EAGER_BYTES = 100_000  # about 2,000 rows; reading more would delay the first page
 WHOLE_FLOAT = re.compile(r"(-?\d+)\.0+")
@@ -47,6 +51,15 @@ class LabelPair(NamedTuple):
         return bool(self.true_label and self.label) and self.true_label != self.label
 
 
+@dataclass
+class Scene:
+    """Adjacent rows of one video, by their numbers, and the time range that they cover together."""
+
+    start: float
+    end: float
+    rows: list[int]
+
+
 class LabelTable:
     """A segment table in the viewer. Raises SettingsError if it cannot be read, or if a path matches several videos.
 
@@ -54,7 +67,8 @@ class LabelTable:
     `match_videos`, whose errors are shown in the viewer.
 
     Args:
-        colors: The color index of each label, which all tables share and extend.
+        colors: The labels of all tables, numbered in order of appearance. Responses have this number as `color`, for
+            backward compatibility. The viewer colors a label by its `rank` instead; see `rank_labels`.
     """
 
     def __init__(
@@ -65,6 +79,7 @@ class LabelTable:
         self._lock = threading.Lock()
         self._matched_videos: list[tuple[int, str, int]] = []
         self._by_video: dict[int, list[int]] = {}  # row numbers, by video id
+        self.label_counts = Counter[str]()  # in both label columns of those rows
         self._problem = ""
         self._is_checked = False
         # Detecting precut clips opens every video. In a large folder, the saved durations show later if it is needed.
@@ -84,6 +99,7 @@ class LabelTable:
         label_column = next((names[name] for name in candidates if name in names), "")
         has_captions = label_column.casefold() == "text"  # they are no predictions, so they cannot be mistakes
         self._columns = LabelPair("" if has_captions else names.get("true_label", ""), label_column)
+        self._confidence_column = next((names[name] for name in CONFIDENCE_COLUMNS if name in names), "")
         cells = [[self._format_cell(row, column) for column in self._columns] for row in self.rows.values()]
         spellings = {label: label for pair in cells for label in reversed(pair)}
         for label in spellings:
@@ -133,12 +149,14 @@ class LabelTable:
                 (video_id,) = ids[row.path]
                 by_video[video_id].append(number)
         self._by_video = by_video
+        pairs = (self._pairs[row] for rows in by_video.values() for row in rows)
+        self.label_counts = Counter(label for pair in pairs for label in pair if label)
 
     def _may_have_precut_clips(self, contents: FolderContents) -> bool:
         firsts = ((self.rows[rows[0]], contents.videos[id]) for id, rows in self._by_video.items())
         return any(may_be_precut(row.to_video().segment, video.seconds) for row, video in firsts if row.start_seconds)
 
-    def summarize(self, video_id: int | None = None) -> JsonObject:
+    def summarize(self, ranks: Mapping[str, int], video_id: int | None = None) -> JsonObject:
         """Return the number of rows per label and per confusion, most frequent first, and each video's labels."""
         pairs = {
             id: [self._pairs[row] for row in rows] for id, rows in self._by_video.items() if video_id in (None, id)
@@ -147,7 +165,8 @@ class LabelTable:
         columns = defaultdict[str, list[JsonObject]](list)
         for position, column in enumerate(LabelPair._fields):
             for label, count in Counter(pair[position] for pair in totals.elements() if pair[position]).most_common():
-                columns[column].append({"label": label, "count": count, "color": self._colors[label]})
+                color, rank = self._colors[label], ranks.get(label)
+                columns[column].append({"label": label, "count": count, "color": color, "rank": rank})
         num_hidden = len(self.rows) - totals.total() if video_id is None else 0
         hidden = f"Not counted: {pluralize(num_hidden, 'row')} of videos without saved features." if num_hidden else ""
         return {
@@ -165,15 +184,66 @@ class LabelTable:
         """Return the wrongly labeled rows in the form of search hits. None matches any label."""
         spans = []
         for video in contents.videos.values():
-            for row in self._by_video.get(video.id, []):
-                pair = self._pairs[row]
-                if pair.is_mistake and true_label in (None, pair.true_label) and label in (None, pair.label):
-                    start, end = self._get_range(row, get_video_seconds(video))
-                    middle = round((start + video.limit_end(start, end)) / 2, 3)
-                    sentence = ", ".join([" → ".join(pair), *self._list_details(row, self._columns)])
-                    span = {"video": video.id, "name": escape_unprintable(video.name), "row": row, "alike": []}
-                    spans.append({**span, "start": start, "end": end, "best": middle, "sentence": sentence})
+            for row in self._find_mistakes(video, true_label, label):
+                span = self._describe_mistake(video, row)
+                sentence = ", ".join([" → ".join(self._pairs[row]), *self._list_details(row, self._columns)])
+                spans.append({**span, "row": row, "sentence": sentence})
         return spans
+
+    def list_scenes(self, contents: FolderContents, true_label: str | None, label: str | None) -> JsonObject:
+        """Like `list_mistakes`, but with one hit for adjacent rows with the same confusion.
+
+        A scene has the confidence, the frame and the details of its most confident row. The most confident scenes come
+        first, and `sorted_by` names the column that says so.
+        """
+        scored = []
+        for video in contents.videos.values():
+            mistakes = self._find_mistakes(video, true_label, label)
+            for scene in self._merge_adjacent(video, mistakes, key=lambda pair: pair):
+                best = max(scene.rows, key=self._get_confidence)
+                span = self._describe_mistake(video, best)
+                span |= {"start": scene.start, "end": scene.end, "rows": scene.rows, "pair": self._pairs[best]}
+                span["details"] = ", ".join(self._list_details(best, self._columns))
+                scored.append((self._get_confidence(best), span))
+        scored.sort(key=lambda item: -item[0])
+        is_sorted = any(math.isfinite(confidence) for confidence, _ in scored)
+        return {"spans": [span for _, span in scored], "sorted_by": self._confidence_column if is_sorted else None}
+
+    def _find_mistakes(self, video: VideoItem, true_label: str | None = None, label: str | None = None) -> list[int]:
+        rows = []
+        for row in self._by_video.get(video.id, []):
+            pair = self._pairs[row]
+            if pair.is_mistake and true_label in (None, pair.true_label) and label in (None, pair.label):
+                rows.append(row)
+        return rows
+
+    def _describe_mistake(self, video: VideoItem, row: int) -> JsonObject:
+        start, end = self._get_range(row, get_video_seconds(video))
+        middle = round((start + video.limit_end(start, end)) / 2, 3)
+        name = escape_unprintable(video.name)
+        return {"video": video.id, "name": name, "start": start, "end": end, "best": middle, "alike": []}
+
+    def _get_confidence(self, row: int) -> float:
+        """Return a row's confidence, or −inf if it has none."""
+        value = self.rows[row].columns.get(self._confidence_column)
+        return value if isinstance(value, int | float) and math.isfinite(value) else -math.inf
+
+    def _merge_adjacent(self, video: VideoItem, rows: list[int], key: Callable[[LabelPair], Hashable]) -> list[Scene]:
+        """Merge the rows that touch or overlap and have the same key, in order of time. A blank key merges nothing."""
+        video_seconds = get_video_seconds(video) if rows else 0  # may open the video
+        scenes = []
+        latest: dict[Hashable, Scene] = {}
+        for row in self._sort_by_time(rows):
+            start, end = self._get_range(row, video_seconds)
+            row_key = key(self._pairs[row])
+            scene = latest.get(row_key) if row_key else None
+            if scene is not None and start <= scene.end + MAX_GAP_SECONDS:
+                scene.end = max(scene.end, end)
+                scene.rows.append(row)
+            else:
+                latest[row_key] = Scene(start, end, [row])
+                scenes.append(latest[row_key])
+        return scenes
 
     def label_points(self, points: Sequence[Sequence[Any]], column: str) -> list[str]:
         """Return the label at each (video id, seconds, …), or "". Of overlapping rows, the tightest one counts."""
@@ -188,22 +258,42 @@ class LabelTable:
                 labels.append(self._pairs[rows[covering[reach.argmin()]]][position] if len(covering) else "")
         return labels
 
-    def build_lane(self, video: VideoItem) -> JsonObject:
-        """Return a video's rows as a feature with one lane. Each row goes into the first free layer, or the last."""
+    def build_lane(self, video: VideoItem, ranks: Mapping[str, int]) -> JsonObject:
+        """Return a video's rows as a feature with one lane. `ranges` has each row, and the other keys what is drawn."""
         header = {"id": None, "title": self.title, "is_searchable": False, "sees_pictures": False}
-        video_seconds = get_video_seconds(video)
-        layer_ends: list[float] = [0.0] * MAX_LAYERS
-        ranges = []
-        for row in sorted(self._by_video.get(video.id, []), key=lambda row: self.rows[row].start_seconds or 0):
-            start, end = self._get_range(row, video_seconds)
-            layer = next((layer for layer, last in enumerate(layer_ends) if last <= start), MAX_LAYERS - 1)
-            layer_ends[layer] = end
-            label = self._pairs[row].label
-            bar = {"start": start, "end": end, "label": label, "color": self._colors.get(label, len(self._colors))}
-            ranges.append({**bar, "layer": layer, "details": ", ".join(self._list_details(row, [self._columns.label]))})
-        if not ranges:
+        rows = self._sort_by_time(self._by_video.get(video.id, []))
+        if not rows:
             return {**header, "lanes": [], "problem": self._problem or "The table has no rows for this video."}
-        return {**header, "lanes": [{"ranges": ranges}]}
+        video_seconds = get_video_seconds(video)
+        ranges = []
+        for row in rows:
+            start, end = self._get_range(row, video_seconds)
+            true_label, label = self._pairs[row]
+            bar = {"start": start, "end": end, "label": label, "color": self._colors.get(label, len(self._colors))}
+            bar["details"] = ", ".join(self._list_details(row, [self._columns.label]))
+            if true_label:
+                bar |= {"true_label": true_label, "other_details": ", ".join(self._list_details(row, self._columns))}
+            ranges.append(bar)
+        rows_with_truth = [row for row in rows if self._pairs[row].true_label]
+        mistakes = self._merge_adjacent(video, self._find_mistakes(video), key=lambda pair: pair.is_mistake)
+        lane = {
+            "ranges": _assign_layers(ranges),
+            "bars": self._build_bars(video, rows, "label", ranks),
+            "true_bars": self._build_bars(video, rows_with_truth, "true_label", ranks),
+            "mistakes": [[scene.start, scene.end] for scene in mistakes],
+        }
+        return {**header, "lanes": [lane]}
+
+    def _build_bars(self, video: VideoItem, rows: list[int], column: str, ranks: Mapping[str, int]) -> list[JsonObject]:
+        get_label = attrgetter(column)
+        bars = []
+        for scene in self._merge_adjacent(video, rows, key=get_label):
+            label = get_label(self._pairs[scene.rows[0]])
+            bars.append({"start": scene.start, "end": scene.end, "label": label, "rank": ranks.get(label)})
+        return _assign_layers(bars)
+
+    def _sort_by_time(self, rows: Iterable[int]) -> list[int]:
+        return sorted(rows, key=lambda row: self.rows[row].start_seconds or 0)
 
     def _get_range(self, number: int, video_seconds: float) -> tuple[float, float]:
         row = self.rows[number]
@@ -225,3 +315,20 @@ class LabelTable:
         if column in self._columns or column in LABEL_COLUMNS:
             return row.written_as.get(column, str(value))
         return str(round(value, 3) if isinstance(value, float) else value)
+
+
+def rank_labels(tables: Iterable[LabelTable]) -> dict[str, int]:
+    """Number the labels of all tables from 0, the most frequent first."""
+    totals = sum((table.label_counts for table in tables), Counter[str]())
+    return {label: rank for rank, (label, _) in enumerate(totals.most_common())}
+
+
+def _assign_layers(bars: Iterable[JsonObject]) -> list[JsonObject]:
+    """Put each of the bars, which are sorted by time, into the first free layer, or else the last."""
+    layer_ends = [0.0] * MAX_LAYERS
+    layered = []
+    for bar in bars:
+        layer = next((layer for layer, end in enumerate(layer_ends) if end <= bar["start"]), MAX_LAYERS - 1)
+        layer_ends[layer] = bar["end"]
+        layered.append({**bar, "layer": layer})
+    return layered

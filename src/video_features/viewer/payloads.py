@@ -30,7 +30,7 @@ from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import display_location, is_remote
 from .detections import Detections, find_first_detection
 from .folder_contents import FolderContents, FolderWatcher
-from .label_tables import LabelTable
+from .label_tables import LabelTable, rank_labels
 from .overview import DuplicateSampler, class_totals, find_video_neighbors, map_points, spans_in_region
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
 from .thumbnails import get_video_seconds, video_has_audio
@@ -108,7 +108,12 @@ class ViewerApi:
 
     def tables(self, video_id: int | None = None) -> list[JsonObject]:
         """Return the labels and confusions of each table, for all videos or for one."""
-        return [self.get_table(number).summarize(video_id) for number in range(len(self._tables))]
+        ranks = self._rank_labels()
+        return [table.summarize(ranks, video_id) for table in self._tables]
+
+    def _rank_labels(self) -> dict[str, int]:
+        """Match all tables to the videos, and return the rank of each label."""
+        return rank_labels(self.get_table(number) for number in range(len(self._tables)))
 
     def overview(self, feature_id: int, table: int = 0, column: str | None = None) -> JsonObject:
         """Return the indexing progress and, once there is an index, the overview. A `column` labels the points."""
@@ -152,7 +157,8 @@ class ViewerApi:
     def table_lanes(self, video_id: int) -> list[JsonObject]:
         """Return a timeline lane for each of the user's segment tables, in the same JSON format as a feature."""
         video = self.contents.get_video(video_id)
-        return [self.get_table(number).build_lane(video) for number in range(len(self._tables))]
+        ranks = self._rank_labels()
+        return [table.build_lane(video, ranks) for table in self._tables]
 
     def transcript(self, feature_id: int) -> JsonObject:
         """Return a transcript's sentences, each as a list of [start, end, word with its leading space].

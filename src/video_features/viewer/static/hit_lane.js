@@ -9,11 +9,11 @@ class HitLane {
   legend = h("p", { class: "legend" });
   value = h("b");
 
-  /** `query` is a SearchQuery, and `range` is [start, end]. One of them may be null. */
-  constructor(query, range, onselect) {
+  /** `query` is a SearchQuery, and `range` is [start, end]. One of them may be null. `noun` says what the range is. */
+  constructor(query, range, noun, onselect) {
     Object.assign(this, { query, range });
-    const hit = range && h("span", { class: "actions" }, `Hit ${formatRange(...range)}`,
-      !exported && h("button", { type: "button", onclick: () => onselect(range) }, "Select the hit"));
+    const hit = range && h("span", { class: "actions" }, `${noun} ${formatRange(...range)}`,
+      !exported && h("button", { type: "button", onclick: () => onselect(range) }, `Select the ${noun.toLowerCase()}`));
     const heading = h("div", { class: "heading" }, query && h("h2", {}, `Search: ${query.title}`), hit);
     this.element = h("div", { class: "feature hit-lane" }, heading, this.legend, this.canvas);
   }
@@ -23,7 +23,7 @@ class HitLane {
     const showStatus = (text) => this.legend.replaceChildren(h("small", { role: "status" }, text));
     showStatus("Searching…");
     try {
-      let found = visited.get(this.query.url)?.finalResults;
+      let found = finalResults.get(this.query.string);
       if (!found) {
         for await (const latest of this.query.search(showStatus, isWanted)) found = latest;
       }

@@ -2,17 +2,45 @@
 
 const MAX_CARD_LABELS = 4;
 const LABEL_COLUMNS = ["true_label", "label"]; // a `pair` has a row's labels in this order; a blank label is ""
-const UNLABELED_COLOR = "#9a9a9a";
+const EXPANDED_CHIPS = 1000; // rendered at once, so that the browser can find any class of a dataset; scrolling adds more
 
 const compareLabels = new Intl.Collator("en", { numeric: true }).compare;
 const isMistake = ([truth, label]) => truth !== "" && label !== "" && truth !== label;
 const mistakesUrl = (params) => `#/mistakes?${new URLSearchParams(params)}`;
+const filterUrl = (choice) => (choice ? `#/?${new URLSearchParams({ table: choice.table, [choice.column]: choice.label })}` : "#/");
 
-/** A list of small items that takes a few lines, and scrolls if there are more. */
+/** The inverse of `filterUrl`, given the URL's parameters. */
+function parseFilter(params) {
+  const column = LABEL_COLUMNS.find((name) => params.has(name));
+  return column ? { table: Number(params.get("table")) || 0, column, label: params.get(column) } : null;
+}
+
+/** A list of small items. style.css limits it to a few whole rows, and a button shows the rest. */
 function chipList(name, items, render) {
   const chips = new LazyList(h("ul"), (item) => h("li", {}, render(item)));
-  chips.show(items);
-  return h("div", { class: "chips", role: "group", "aria-label": name, tabindex: 0 }, chips.list, chips.end);
+  const toggle = h("button", { type: "button", class: "toggle", hidden: true, onclick: () => expand(!isExpanded) });
+  let isExpanded;
+
+  function expand(isWanted) {
+    isExpanded = isWanted;
+    toggle.setAttribute("aria-expanded", isExpanded);
+    toggle.textContent = isExpanded ? "Show fewer" : `Show all ${items.length.toLocaleString("en")}`;
+    chips.end.hidden = !isExpanded;
+    chips.count = isExpanded ? EXPANDED_CHIPS : PAGE_SIZE;
+    chips.show(items);
+  }
+
+  /** Keep the keyboard's focus out of the rows that are cut off. */
+  function hideOverflow() {
+    const rendered = [...chips.list.children];
+    const fitting = rendered.filter((chip) => chip.offsetTop < chips.list.clientHeight).length;
+    rendered.forEach((chip, index) => chip.classList.toggle("clipped", index >= fitting));
+    toggle.hidden = !isExpanded && fitting === items.length;
+  }
+
+  expand(false);
+  new ResizeObserver(() => chips.list.isConnected && requestAnimationFrame(hideOverflow)).observe(chips.list);
+  return h("div", { class: "chips", role: "group", "aria-label": name }, toggle, h("div", {}, chips.list, chips.end));
 }
 
 /** The tables of `--segments` on the start page. See `LabelTable.summarize` in label_tables.py. */
@@ -35,7 +63,7 @@ class LabelPanel {
     if (JSON.stringify(tables) === JSON.stringify(this.tables)) return; // keeps the focus and the scroll positions
     this.tables = tables;
     const columns = tables.flatMap(({ title, columns }, table) => Object.entries(columns).map(([column, counts]) => ({ title, column, counts, value: `?table=${table}&column=${column}` })));
-    this.colors = new Map(columns.flatMap(({ counts }) => counts.map(({ label, color }) => [label, labelColor(color)])));
+    this.colors = new Map(columns.flatMap(({ counts }) => counts.map(({ label, rank }) => [label, labelColor(rank)])));
     const options = columns.map(({ title, column, value }) => h("option", { value, selected: value === this.coloring.value }, `Color by ${column} of ${title}`));
     this.coloring.replaceChildren(h("option", { value: "" }, "Color by embedding"), ...options);
     this.coloring.hidden = !options.length;
@@ -56,14 +84,20 @@ class LabelPanel {
   }
 
   createFilter(choice, count) {
-    const isPressed = () => JSON.stringify(choice) === JSON.stringify(this.chosen);
-    const onclick = (event) => (isPressed() ? this.choose(null) : this.choose(choice, event.currentTarget));
-    return h("button", { type: "button", "aria-pressed": String(isPressed()), onclick }, this.createLabel(choice.label), " ", h("b", {}, count.toLocaleString("en")));
+    const isPressed = () => filterUrl(choice) === filterUrl(this.chosen);
+    const onclick = () => this.choose(isPressed() ? null : choice);
+    return h("button", { type: "button", value: filterUrl(choice), "aria-pressed": String(isPressed()), onclick }, this.createLabel(choice.label), " ", h("b", {}, count.toLocaleString("en")));
   }
 
-  choose(choice, button) {
-    this.chosen = choice;
-    for (const other of this.element.querySelectorAll("button")) other.setAttribute("aria-pressed", other === button);
+  choose(choice) {
+    history.pushState(null, "", filterUrl(choice)); // unlike setting the hash, this does not load the page's data again
+    this.setFilter(choice);
+  }
+
+  setFilter(chosen) {
+    if (filterUrl(chosen) === filterUrl(this.chosen)) return; // keeps the focus and the expanded lists
+    this.chosen = chosen;
+    for (const button of this.element.querySelectorAll("[aria-pressed]")) button.setAttribute("aria-pressed", button.value === filterUrl(chosen));
     this.update();
   }
 
@@ -83,7 +117,7 @@ class LabelPanel {
   isChosen(video) {
     if (!this.chosen) return true;
     const { table, column, label } = this.chosen;
-    return this.tables[table].videos[video.id]?.some((pair) => pair[LABEL_COLUMNS.indexOf(column)] === label);
+    return this.tables[table]?.videos[video.id]?.some((pair) => pair[LABEL_COLUMNS.indexOf(column)] === label);
   }
 
   getPairs = (video) => this.tables.flatMap((table) => table.videos[video.id] ?? []);
@@ -109,7 +143,16 @@ class LabelPanel {
   }
 }
 
-/** The mistakes of a `table`, listed as search hits: all of them, or those with one `true_label` and `label`. */
+/** The scenes for the parameters of a `mistakesUrl`. See `list_scenes` in label_tables.py. */
+async function fetchScenes(params) {
+  await waitForRun(() => run.is_whole);
+  const table = Number(params.get("table")) || 0;
+  return { table, ...(await fetchJson(`api/tables/${table}/scenes?${params}`)) };
+}
+
+const describeScene = ({ pair, rows }) => `${pair.join(" → ")}, ${pluralize(rows.length, "row")}`;
+
+/** The mistakes of a `table`, with a card per scene: all of them, or those with one `true_label` and `label`. */
 class MistakesPage {
   title = "video_features";
   element = h("div");
@@ -119,14 +162,17 @@ class MistakesPage {
   }
 
   async load() {
-    const table = Number(this.params.get("table")) || 0;
-    const heading = this.params.has("label") ? LABEL_COLUMNS.map((column) => this.params.get(column)).join(" → ") : "Mistakes";
-    setTitle(this, heading);
-    this.element.append(h("a", { class: "faint", href: "#/" }, "← All videos"), h("h1", {}, heading));
-    await waitForRun(() => run.is_whole);
-    const chooser = new SpanChooser(`mistakes ${this.params}`, "mistakes", ({ row }) => ({ table, row }));
-    chooser.setSpans(await fetchJson(`api/tables/${table}/mistakes?${this.params}`));
-    const status = h("p", { class: "faint", role: "status" }, `${pluralize(chooser.spans.length, "row")} of ${run.tables[table]}, as true label → predicted label.`);
+    const isFiltered = LABEL_COLUMNS.some((column) => this.params.has(column));
+    const name = isFiltered ? LABEL_COLUMNS.map((column) => this.params.get(column) ?? "any label").join(" → ") : "Mistakes";
+    setTitle(this, name);
+    const heading = h("h1", {}, name);
+    this.element.append(h("a", { class: "faint", href: "#/" }, "← All videos"), heading);
+    const { table, spans, sorted_by: sortedBy } = await fetchScenes(this.params);
+    heading.append(`: ${pluralize(sum(spans.map(({ rows }) => rows.length)), "row")} in ${pluralize(spans.length, "scene")}`);
+    const chooser = new SpanChooser(`mistakes ${this.params}`, "mistakes", ({ rows }) => ({ table, rows }));
+    chooser.setSpans(spans);
+    const order = sortedBy ? `, highest ${sortedBy} first` : "";
+    const status = h("p", { class: "faint", role: "status" }, `True label → predicted label in ${run.tables[table]}${order}.`, spans.length > 0 && [" Press ", h("kbd", {}, "N"), " to start."]);
     this.element.append(h("div", { class: "heading" }, status, chooser.element), ...spanList(chooser, { mistakes: String(this.params) }));
   }
 }

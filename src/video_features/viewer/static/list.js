@@ -66,6 +66,7 @@ class VideoList {
   }
 
   fill(order = this.order) {
+    if (!run) return; // the URL's filter is set before the videos arrive
     this.order = order;
     const { neighbours: neighbors, labels } = this.overview;
     const [shortest, longest] = this.lengths.map((input) => input.valueAsNumber);
@@ -79,7 +80,9 @@ class VideoList {
       .filter((video) => !(video.seconds < shortest || video.seconds > longest) && (!order.needs || order.needs(video)))
       .sort((a, b) => order.by(b) - order.by(a));
     this.items.show(this.listed.map((video) => ({ ...video, note: order.note?.(video), pairs: this.tables.getPairs(video) })));
-    const isWaiting = this.silentRequest || (order.needs && !this.overview.points && run.searchable.length);
+    shownLists.set(listKey({ list: "videos" }), this.listed);
+    const needsTables = this.tables.chosen && this.tables.tables.length < run.tables?.length;
+    const isWaiting = this.silentRequest || needsTables || (order.needs && !this.overview.points && run.searchable.length);
     this.items.end.textContent = this.listed.length ? "" : isWaiting ? "Checking the videos…" : "No videos match.";
     this.heading.textContent = this.listed.length === run.videos.length ? "Videos" : `${this.listed.length.toLocaleString("en")} of ${pluralize(run.videos.length, "video")}`;
     this.about.textContent = order.about ?? "";
@@ -92,7 +95,7 @@ const foldText = (text) => text.normalize().toLowerCase().replaceAll("\\", "/");
 function videoItem(video, tables) {
   const folder = video.path?.slice(0, video.path.lastIndexOf("/") + 1);
   const facts = [video.is_missing && "missing", folder, video.label && `mostly “${shortLabel(video.label)}”`, ...video.titles];
-  return h("li", {}, h("a", { href: videoUrl(video.name) },
+  return h("li", {}, h("a", { href: exported ? videoUrl(video.name) : withOrigin(videoUrl(video.name), { list: "videos" }) },
     exported ? thumbnail(video, fileUrl(`strips/${video.id}.jpg`)) : new Scrubber(video).element,
     h("span", {},
       h("span", { class: "name" }, video.name, h("small", {}, video.seconds ? formatTime(video.seconds, 0) : "")),

@@ -34,7 +34,7 @@ class EmbeddingMap {
     this.canvas.parentElement.hidden = false;
     this.points = points.map(([video, seconds, x, y, color]) => ({ video, seconds, place: [x, y], color }));
     labels?.forEach((label, index) => Object.assign(this.points[index], { label, color: this.tables.getColor(label) }));
-    this.legend.replaceChildren(labels ? chipList("Legend", [...new Set(labels)].sort(compareLabels), (label) => this.tables.createLabel(label)) : "");
+    this.legend.replaceChildren(labels ? chipList("Legend", sortByFrequency(labels), (label) => this.tables.createLabel(label)) : "");
     this.ranges = [0, 1].map((axis) => {
       const values = this.points.map((point) => point.place[axis]);
       const [low, high] = [Math.min(...values), Math.max(...values)];
@@ -130,6 +130,13 @@ class EmbeddingMap {
     this.draw();
     this.onselect(pixels && [Math.min, Math.max].flatMap((extreme) => [0, 1].map((axis) => extreme(this.box[0][axis], this.box[1][axis]))));
   }
+}
+
+/** The distinct labels, the most frequent first. */
+function sortByFrequency(labels) {
+  const counts = new Map();
+  for (const label of labels) counts.set(label, (counts.get(label) ?? 0) + 1);
+  return [...counts.keys()].sort((a, b) => counts.get(b) - counts.get(a) || compareLabels(a, b));
 }
 
 const distance = (a, b) => Math.hypot(a[0] - b[0], a[1] - b[1]);

@@ -70,7 +70,7 @@ class OverviewPage {
     const chooser = new SpanChooser(`region ${this.feature} ${corners}`, "parts");
     chooser.setSpans(spans);
     this.region.replaceChildren(h("div", { class: "heading" }, h("h2", {}, title), h("div", { class: "tools" }, spans.length > 0 && chooser.element, clear)),
-      h("div", { class: "scrolled" }, spanList(chooser)));
+      h("div", { class: "scrolled" }, spanList(chooser, { list: "region" })));
     this.region.scrollIntoView({ block: "nearest" }); // the map stays in view while the grid scrolls
   }
 
