@@ -71,6 +71,7 @@ def classify() -> None:
     run("video-features classify probe --labels labels.csv --predict evaluated -o evaluated.csv")
     with serving(Path("probe"), segments=["evaluated.csv"]) as address:
         save_screenshot("mistakes.png", address, height=720)
+        save_screenshot("review.png", f"{address}#/mistakes?table=0", height=810, opens_first=True)
     run("video-features extract clip *.mp4 --fps 4 -o probe --quiet")
     run("video-features classify probe --labels labels.csv")
     shutil.copy("confusion.png", IMAGES)

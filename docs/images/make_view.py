@@ -45,9 +45,18 @@ def main() -> None:
 
 
 def save_screenshot(
-    name: str, address: str, *, seconds: float = SECONDS, height: int = HEIGHT, element: str | None = None
+    name: str,
+    address: str,
+    *,
+    seconds: float = SECONDS,
+    height: int = HEIGHT,
+    element: str | None = None,
+    opens_first: bool = False,
 ) -> None:
-    """Save a screenshot of a page of the viewer, or of the first element that matches a CSS selector."""
+    """Save a screenshot of a page of the viewer, or of the first element that matches a CSS selector.
+
+    With `opens_first`, the page is a list, and the screenshot shows its first item, at that item's time.
+    """
     path = Path(__file__).with_name(name)
     is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
     with sync_playwright() as playwright:
@@ -56,13 +65,16 @@ def save_screenshot(
         )
         page = browser.new_page(viewport={"width": WIDTH, "height": height}, device_scale_factor=1.5)
         page.goto(address)
+        if opens_first:
+            page.locator(".spans a").first.click()
         page.locator(".lane canvas, .classes td, .duplicates video, .confusions").first.wait_for()
         if page.get_by_label("Color by").is_visible():
             page.get_by_label("Color by").select_option(index=1)
         page.wait_for_timeout(12_000)  # for the thumbnails
-        page.locator("video").evaluate_all(
-            "(all, at) => all.map(video => { video.pause(); video.currentTime = at })", seconds
-        )
+        if not opens_first:
+            page.locator("video").evaluate_all(
+                "(all, at) => all.map(video => { video.pause(); video.currentTime = at })", seconds
+            )
         page.wait_for_timeout(1000)
         if element is not None:
             page.locator(element).first.screenshot(path=path)
