@@ -202,6 +202,8 @@ def test_find_similar_starts_from_a_clicked_box(open_page: Any, tmp_path: Path) 
         page.locator(".spans > li > a").nth(1).click()
         playwright.expect(page.locator(".detections .chosen text")).to_have_text("moved")
         playwright.expect(page.locator(".hit-lane .legend")).to_have_text("cosine similarity 0.60")
+        page.keyboard.press("p")
+        playwright.expect(page.locator(".detections .chosen text")).to_have_text(MARKUP)
         page.close()
 
 

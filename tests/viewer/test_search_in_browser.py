@@ -348,6 +348,8 @@ def test_spoken_words_are_found_and_escaped(has_embeddings: bool, open_page: Any
         wait_for(page, lambda: page.locator("video").evaluate("video => video.played.length"))
         playwright.expect(page.locator(".hit-lane")).to_contain_text("Hit 0:02.0–0:03.0")
         playwright.expect(page.locator(".hit-lane canvas")).to_be_hidden()
+        page.reload()
+        playwright.expect(page.locator(".stepper")).to_contain_text("1 of 1")
         search_for(page, "4")
         page.get_by_text("Not said in any transcript.").wait_for()
         assert page.locator("main .said:last-child").count() == 1
