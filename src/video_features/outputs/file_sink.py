@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -27,6 +27,7 @@ from ..storage.paths.spellings import fold_name
 from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import Array, NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
+from .edited_files import is_edited, set_aside_edited, set_aside_if_extended
 from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, is_foreign_bundle, list_array_endings
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format
 from .integrity import check_reference_output, check_sidecar_output
@@ -47,9 +48,11 @@ class FileSink:
     """A `Sink` that writes `{root}/{feature}/{model}/{name}_{key}.npy`, the layout of v-iashin/video_features.
 
     Args:
-        overwrite: When writing an output, also remove its arrays in other formats.
+        overwrite: When writing an output, also replace edited files, and remove its arrays in other formats.
         verify: Read existing outputs in full when they are opened.
         cache_listings: List object storage once, instead of requesting each file.
+        writes_copies: Whether the same output always gives the same bytes, as in `convert`. An edit can then be
+            recognized even if no sidecar lists the file.
     """
 
     def __init__(
@@ -60,12 +63,14 @@ class FileSink:
         overwrite: bool = False,
         verify: bool = False,
         cache_listings: bool = False,
+        writes_copies: bool = False,
     ) -> None:
         self.root = root
         self.storage = open_storage(root, cache_listings=cache_listings)
         self._format = format
         self._overwrite = overwrite
         self._verify = verify
+        self._writes_copies = writes_copies
         self._limits = NameLimits.for_location(root)
         self._last_folders: dict[str, tuple[str, CachedFolder]] = {}  # {model label: (subfolder, folder)}
         self._fresh_sidecars = set[str]()
@@ -129,6 +134,9 @@ class FileSink:
         metadata = _with_sizes_and_checksums(metadata, staged, paths)
         staged[paths.sidecar] = staging.write_text(metadata.as_text())
 
+        if not self._overwrite:
+            self._set_aside_edits(paths, staged, metadata, previous)
+
         # Publish first the arrays that v-iashin/video_features never writes. If this write is interrupted, the next run
         # can then tell the partial output from a finished output of that tool, which has no sidecar either.
         native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
@@ -140,6 +148,19 @@ class FileSink:
             values = arrays | self._open_streamed_arrays(paths, metadata)
             features = replace(features, values=LazyArrays({key: values[key] for key in features.values}))
         return SinkResult(replace(features, record=metadata.as_json()), tuple(map(self.storage.location, staged)))
+
+    def _set_aside_edits(
+        self, paths: OutputPaths, names: Iterable[str], metadata: OutputMetadata, previous: OutputMetadata | None
+    ) -> None:
+        """Rename the edited files that publishing `names` would replace or remove."""
+        versions = [metadata] if self._writes_copies else []
+        if previous is not None:
+            versions.append(previous)
+        for name in sorted({*names, paths.predictions}):
+            if is_edited(self.storage, name, *versions):
+                set_aside_edited(self.storage, name)
+        if previous is not None:
+            set_aside_if_extended(self.storage, paths.sidecar, previous)
 
     def _reuse_stored_paths(self, paths: OutputPaths, previous: OutputMetadata, source: SourceMetadata) -> OutputPaths:
         """Return the paths in the letter case of the previous output.
@@ -246,6 +267,8 @@ class FileSink:
             raise DamagedError.at(display_location(self.storage.location(paths.sidecar)), "the metadata cannot be read")
         paths = self._keep_spelling(paths, metadata)
         source = source.with_relative_path(self.storage.local_path(paths.folder))
+        if not self._overwrite:
+            set_aside_if_extended(self.storage, paths.sidecar, metadata)
         self.storage.write(paths.sidecar, metadata.updated(source, provenance).as_text().encode())
 
     def stored(self, name: str, features: Features) -> Features:

@@ -15,8 +15,8 @@ from .formats import DatasetFormat, find_format
 DEFAULT_FORMAT = "save_numpy"
 
 
-def create_sink(run: RunSettings, *, cache_listings: bool = False) -> Sink:
-    """Create the output folder and its sink. Set `cache_listings` when many videos will be looked up.
+def create_sink(run: RunSettings, *, cache_listings: bool = False, writes_copies: bool = False) -> Sink:
+    """Create the output folder and its sink. See `FileSink` for the keyword arguments.
 
     Raises SettingsError if `output_path` is missing, and OutputError if it is not writable.
     """
@@ -38,4 +38,11 @@ def create_sink(run: RunSettings, *, cache_listings: bool = False) -> Sink:
             ) from error
     if isinstance(format, DatasetFormat):
         return DatasetSink(run.output_path, format, verify=run.verify, cache_listings=cache_listings)
-    return FileSink(run.output_path, format, overwrite=run.overwrite, verify=run.verify, cache_listings=cache_listings)
+    return FileSink(
+        run.output_path,
+        format,
+        overwrite=run.overwrite,
+        verify=run.verify,
+        cache_listings=cache_listings,
+        writes_copies=writes_copies,
+    )

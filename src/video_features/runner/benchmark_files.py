@@ -2,29 +2,28 @@
 
 from __future__ import annotations
 
-import filecmp
 import importlib.util
+import io
 import json
 import logging
-import zipfile
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property, partial
 from itertools import product
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import IO, Any
 
 import numpy as np
 import numpy.typing as npt
 
-from ..errors import DamagedError, OutputError, SettingsError, WriteError, describe_os_error, missing_extra_message
+from ..errors import OutputError, SettingsError, missing_extra_message
 from ..extraction import Extractor
 from ..messages import Hint, Message
 from ..models.registry import names
 from ..outputs.code_versions import get_linked_settings
+from ..outputs.edited_files import can_open
 from ..outputs.formats import Format, list_array_formats, pt
-from ..outputs.integrity import check_array_file
 from ..outputs.provenance import Provenance
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.layouts.discovery import iter_outputs
@@ -33,19 +32,15 @@ from ..results import Features
 from ..settings import RunSettings
 from ..settings.recipes import BenchmarkArray, BenchmarkFile, Recipe
 from ..settings.recipes.benchmark_spec import TORCH_SUFFIXES
-from ..storage import open_storage
 from ..storage.atomic_write import short_hash
-from ..storage.caches.disk_cache import read_cache_entry, write_cache_entry
-from ..storage.locks.claims import hold_claim
-from ..storage.write_guard import WriteGuard
+from ..storage.paths.locations import display_location, parse_location
+from .recipe_folder import RecipeFolder
 from .request import Request
 
 log = logging.getLogger(__name__)
 
 Array = npt.NDArray[Any]
-# Records which files were written: {relative path: [digest of the inputs, size in bytes, ...]}. If each crop has its
-# own file, the key is the first crop's path, and there is one size per crop.
-BenchmarkIndex = dict[str, list[str | int | None]]
+OutputsByVideo = Mapping[str, Mapping[str, SavedOutput]]  # {video: {feature: output}}
 STEP_TOLERANCE_SECONDS = 0.002  # some containers round timestamps to milliseconds
 
 
@@ -55,11 +50,12 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
     if recipe is None or run.on_extraction == "print":
         return None
     _check_recipe_name(recipe, run)
+    _warn_if_output_is_ignored(recipe, run)
     _check_one_model_per_feature(recipe, request)
     needs_hdf5 = any(file.is_shared for file in recipe.files)
     if needs_hdf5 and importlib.util.find_spec("h5py") is None:
         raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets", library="h5py"))
-    needed_keys = _list_needed_keys(recipe)
+    needed_keys = [key for _feature, key in _list_needed_outputs(recipe)]
     recipe.check({extractor.feature: extractor.vf_output_spec.count_crops(needed_keys) for extractor in extractors})
     if isinstance(run.output_path, str):  # a URL; a local folder is a Path
         log.warning(
@@ -81,6 +77,20 @@ def _check_recipe_name(recipe: Recipe, run: RunSettings) -> None:
         raise SettingsError(f"recipe {run.recipe}: OUTPUT/{recipe.name} is reserved for other files; rename the recipe")
 
 
+def _warn_if_output_is_ignored(recipe: Recipe, run: RunSettings) -> None:
+    """Warn if the run does not use the recipe's `output_path`. The command always has an output folder of its own."""
+    wanted = recipe.settings.get("output_path")
+    if wanted and parse_location(str(wanted)) != run.output_path:
+        log.warning(
+            Message(
+                "recipe {}: its output_path has no effect, and the outputs go to {}",
+                run.recipe,
+                display_location(run.output_path or ""),
+                hints=[Hint("remove it from the recipe, and choose the folder with {output_path}")],
+            )
+        )
+
+
 def _check_one_model_per_feature(recipe: Recipe, request: Request) -> None:
     """Raise SettingsError unless each feature in the recipe's files runs under its own name, with a single model."""
     features = [request.get_feature(name) for name in request.features]
@@ -93,85 +103,106 @@ def _check_one_model_per_feature(recipe: Recipe, request: Request) -> None:
             )
 
 
-def _list_needed_keys(recipe: Recipe) -> list[str]:
-    """Return the keys of the outputs from which the recipe's files are assembled."""
-    keys = []
+def _list_needed_outputs(recipe: Recipe) -> list[tuple[str, str]]:
+    """Return the outputs from which the recipe's files are assembled, as (feature, key) pairs."""
+    outputs = []
     for file in recipe.files:
         for array in file.arrays.values():
-            keys += [key for _feature, key in array.outputs]
-    return keys
+            outputs += array.outputs
+    return outputs
 
 
 def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance], run: RunSettings) -> int:
     """Write the files of all finished videos to `root / recipe.name`, and return how many were written.
 
     Up-to-date files are kept. A video's files are removed if its features no longer have the needed crops or shapes.
-    The files have no checksums to verify, so `run.verify` rewrites all of them from the features.
+    `run.verify` rewrites all files from the features. See `RecipeFolder` for files that the user has edited.
 
     Args:
         provenances: The run's features. Outputs with other settings are ignored.
     """
     provenances = list(provenances)
-    files = _list_files(recipe, root, provenances)
-    index_path = _get_index_path(recipe, root)
-    written = _read_index(recipe, root)  # the files written so far; `update` adds to this index
-    outdated = [file for file in files if run.verify or not file.is_complete(written)]
-    if not outdated:
-        return 0
-    with hold_claim(root, index_path, run.claim_seconds):  # locks the index against other processes
-        written = _read_index(recipe, root)  # another process may have written the same files
-        # List the outputs again: a file with all videos must include the videos that other processes have finished.
-        if any(file.is_shared for file in recipe.files):
-            outdated = _list_files(recipe, root, provenances)
-        try:
-            pending = (file for file in outdated if run.verify or not file.is_complete(written))
-            return sum(file.update(written, overwrite=run.overwrite) for file in pending)
-        finally:
-            write_cache_entry(index_path, recipe.name, json.dumps(written))
+    outputs_by_video = _group_outputs(root, provenances)
+    _check_arrays_exist(recipe, outputs_by_video)
+    folder = RecipeFolder(recipe, root, run)
+    outdated = [file for file in _list_files(recipe, folder, outputs_by_video) if run.verify or not file.is_complete()]
+    num_written = 0
+    if outdated:
+        with folder.lock():
+            # List the outputs again: a file with all videos must include the videos that other processes have finished.
+            if any(file.is_shared for file in recipe.files):
+                outdated = _list_files(recipe, folder, _group_outputs(root, provenances))
+            num_written = sum(file.update() for file in outdated if run.verify or not file.is_complete())
+    folder.finish()
+    return num_written
 
 
-def remove_benchmark_files(recipe: Recipe, root: Path, videos: Iterable[str], run: RunSettings) -> None:
-    """Remove the recipe's files for the videos with these output names."""
-    index_path = _get_index_path(recipe, root)
-    with hold_claim(root, index_path, run.claim_seconds):
-        written = _read_index(recipe, root)  # the files written so far; each removal updates this index
-        videos = list(videos)
+def remove_benchmark_files(
+    recipe: Recipe, root: Path, videos: Collection[str], provenances: Iterable[Provenance], run: RunSettings
+) -> None:
+    """Remove the recipe's files for the videos with these output names. Call this while their outputs still exist."""
+    if not videos:
+        return
+    folder = RecipeFolder(recipe, root, run)
+    with folder.lock():
+        outputs_by_video = _group_outputs(root, provenances)
         for file in recipe.files:
+            files_by_video = _list_video_files(file, folder, outputs_by_video)
             if file.is_shared:  # one HDF5 file holds all videos
-                _SharedFile(file, root / recipe.name, {}).remove_videos(videos, written)
+                _SharedFile(file, folder, files_by_video).remove_videos(videos)
             else:
                 for video in videos:
-                    _VideoFile(file, root / recipe.name, video, {}).remove(written)
-        write_cache_entry(index_path, recipe.name, json.dumps(written))
+                    files_by_video.get(video, _VideoFile(file, folder, video, {})).remove()
 
 
-def _list_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance]) -> list[_VideoFile | _SharedFile]:
-    """List the recipe's files for all videos that have the features that the files need."""
+def _group_outputs(root: Path, provenances: Iterable[Provenance]) -> OutputsByVideo:
     outputs_by_video: defaultdict[str, dict[str, SavedOutput]] = defaultdict(dict)
     for provenance in provenances:
         for output in _find_outputs(root, provenance):
             outputs_by_video[output.name][output.feature] = output
+    return outputs_by_video
+
+
+def _check_arrays_exist(recipe: Recipe, outputs_by_video: OutputsByVideo) -> None:
+    """Raise SettingsError if the recipe names an array that no video has. A `VideoModel` does not declare its keys."""
+    saved_keys: defaultdict[str, set[str]] = defaultdict(set)  # by feature
+    for outputs in outputs_by_video.values():
+        for feature, output in outputs.items():
+            shapes = output.metadata_json["shapes"]
+            if any(shape[0] for shape in shapes.values()):  # an empty output says nothing about the model's keys
+                saved_keys[feature].update(shapes)
+    for feature, key in _list_needed_outputs(recipe):
+        if feature in saved_keys and key not in saved_keys[feature]:
+            available = ", ".join(sorted(saved_keys[feature]))
+            raise SettingsError(
+                f"the recipe {recipe.name} needs {key} of {feature}, but the saved features have only {available}",
+                hints=["correct the recipe's files and run the command again; the features are not computed again"],
+            )
+
+
+def _list_files(
+    recipe: Recipe, folder: RecipeFolder, outputs_by_video: OutputsByVideo
+) -> list[_VideoFile | _SharedFile]:
     files: list[_VideoFile | _SharedFile] = []
     for file in recipe.files:
-        files_by_video = {}
-        for video, outputs in sorted(outputs_by_video.items()):
-            has_needed_features = file.features <= outputs.keys()
-            if has_needed_features:
-                inputs = {name: outputs[name] for name in sorted(file.features)}
-                files_by_video[video] = _VideoFile(file, root / recipe.name, video, inputs)
+        files_by_video = _list_video_files(file, folder, outputs_by_video)
         if file.is_shared and files_by_video:  # one HDF5 file holds all videos
-            files.append(_SharedFile(file, root / recipe.name, files_by_video))
+            files.append(_SharedFile(file, folder, files_by_video))
         else:
             files += files_by_video.values()
     return files
 
 
-def _get_index_path(recipe: Recipe, root: Path) -> Path:
-    return root / ".video_features" / "recipes" / f"{recipe.name}.json"
-
-
-def _read_index(recipe: Recipe, root: Path) -> BenchmarkIndex:
-    return json.loads(read_cache_entry(_get_index_path(recipe, root), recipe.name) or "{}")
+def _list_video_files(
+    file: BenchmarkFile, folder: RecipeFolder, outputs_by_video: OutputsByVideo
+) -> dict[str, _VideoFile]:
+    """Return the file of each video that has the features that the file needs."""
+    files_by_video = {}
+    for video, outputs in sorted(outputs_by_video.items()):
+        if file.features <= outputs.keys():
+            inputs = {name: outputs[name] for name in sorted(file.features)}
+            files_by_video[video] = _VideoFile(file, folder, video, inputs)
+    return files_by_video
 
 
 def _find_outputs(root: Path, provenance: Provenance) -> Iterator[SavedOutput]:
@@ -188,17 +219,17 @@ class _VideoFile:
     """One of a recipe's files for one video. If each spatial crop is saved separately, this covers all crops."""
 
     file: BenchmarkFile
-    folder: Path
+    folder: RecipeFolder
     video: str
     outputs: Mapping[str, SavedOutput]  # by feature
 
     @property
     def name(self) -> str:
-        return self.file.path.format(video=self.video, crop=0)
+        return self._get_crop_name(0)
 
     @cached_property
-    def paths(self) -> list[Path]:
-        """The video's file paths, one per spatial crop if each crop has its own file.
+    def crop_names(self) -> list[str]:
+        """The video's file names, one per spatial crop if each crop has its own file.
 
         Empty, with a warning, if the features have the wrong shapes for the recipe.
         """
@@ -210,19 +241,15 @@ class _VideoFile:
             # Computing each array's shape validates it. The first shape, (N, crops, …), gives the number of crops.
             shape, *_ = [array.shape(shapes) for array in self.file.arrays.values()]
         except ValueError as error:
-            where = self.folder / self.file.path.format(video=self.video, crop="N")
+            where = self.folder.path / self.file.path.format(video=self.video, crop="N")
             result = f"{self.video} is left out" if self.file.is_shared else "no file is written"
             log.warning("%s: %s; %s", where, error, result)
             return []
         num_crops = shape[1] if self.file.has_crops else 1
-        return self._crop_paths(num_crops)
+        return [self._get_crop_name(crop) for crop in range(num_crops)]
 
-    def _written_paths(self, written: BenchmarkIndex) -> list[Path]:
-        _digest, *sizes = written.get(self.name, [""])
-        return self._crop_paths(len(sizes))
-
-    def _crop_paths(self, count: int) -> list[Path]:
-        return [self.folder / self.file.path.format(video=self.video, crop=crop) for crop in range(count)]
+    def _get_crop_name(self, crop: int) -> str:
+        return self.file.path.format(video=self.video, crop=crop)
 
     @cached_property
     def input_digest(self) -> str:
@@ -239,43 +266,47 @@ class _VideoFile:
         features = {name: output.load() for name, output in self.outputs.items()}
         return {name: _build_array(array, features) for name, array in self.file.arrays.items()}
 
-    def is_complete(self, written: BenchmarkIndex) -> bool:
+    def is_complete(self) -> bool:
         """Return True if there is nothing to write and nothing to remove."""
-        expected = [self.input_digest, *map(_file_size, self.paths)] if self.paths else None
-        return written.get(self.name) == expected and all(map(_is_readable, self.paths))
+        return self.folder.is_up_to_date(self.input_digest, self.name, self.crop_names)
 
-    def remove(self, written: BenchmarkIndex, keep: int = 0) -> None:
+    def remove(self, keep: int = 0) -> None:
         """Remove the files that were written, but keep the files of the first `keep` crops."""
-        for path in self._written_paths(written)[keep:]:
-            try:
-                path.unlink(missing_ok=True)
-            except OSError as error:
-                raise WriteError(f"{path}: cannot be removed ({describe_os_error(error)})") from error
+        sizes = self.folder.get_sizes(self.name)
+        for crop in range(keep, len(sizes)):
+            self.folder.set_aside_if_edited(self._get_crop_name(crop), sizes[crop], partial(self._compare, crop))
+            self.folder.remove(self._get_crop_name(crop))
         if not keep:
-            written.pop(self.name, None)
+            self.folder.index.pop(self.name, None)
 
-    def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
-        """Write the video's file, or one file per spatial crop, and return how many files were written.
-
-        `written` is the index of the files that we wrote, and is updated in place. Raises OutputError if another file
-        is in the way, such as the benchmark's published file, unless `overwrite`.
-        """
-        previously_written = self._written_paths(written)
-        self.remove(written, keep=len(self.paths))  # a previous run may have had more crops
-        if not self.paths:  # the features have the wrong shapes for this file
+    def update(self) -> int:
+        """Write the video's file, or one file per spatial crop, and return how many files were written."""
+        old_sizes = dict(enumerate(self.folder.get_sizes(self.name)))
+        self.remove(keep=len(self.crop_names))  # a previous run may have had more crops
+        if not self.crop_names:  # the features have the wrong shapes for this file
             return 0
         arrays = self.build_arrays()
-        for crop, path in enumerate(self.paths):
-            contents = {name: array[:, crop] for name, array in arrays.items()} if self.file.has_crops else arrays
-            with WriteGuard().write(path) as temporary:
-                with temporary.open("xb") as file:
-                    _dump(path.suffix, self.video, contents, file)
-                # A run that was killed may have written the same file without updating the index.
-                is_same = partial(filecmp.cmp, temporary, path, shallow=False)
-                if not overwrite and path not in previously_written:
-                    WriteGuard().check_replaceable(path, "extract", is_same)
-        written[self.name] = [self.input_digest, *map(_file_size, self.paths)]
-        return len(self.paths)
+        for crop, name in enumerate(self.crop_names):
+            with (
+                self.folder.write(name, old_sizes.get(crop), partial(self._compare, crop)) as temporary,
+                temporary.open("xb") as file,
+            ):
+                self._dump_crop(arrays, crop, file)
+        self.folder.add_to_index(self.input_digest, self.name, self.crop_names)
+        return len(self.crop_names)
+
+    def _dump_crop(self, arrays: Mapping[str, Array], crop: int, file: IO[bytes]) -> None:
+        contents = {name: array[:, crop] for name, array in arrays.items()} if self.file.has_crops else arrays
+        _dump(PurePath(self.name).suffix, self.video, contents, file)
+
+    def _compare(self, crop: int, path: Path) -> bool | None:
+        """See `Comparison`. A rebuilt file of another size comes from another recipe or library version."""
+        if not self.outputs or crop >= len(self.crop_names):
+            return None
+        rebuilt = io.BytesIO()
+        self._dump_crop(self.build_arrays(), crop, rebuilt)
+        content = path.read_bytes()
+        return content == rebuilt.getvalue() if len(content) == len(rebuilt.getvalue()) else None
 
 
 @dataclass(frozen=True)
@@ -283,80 +314,83 @@ class _SharedFile:
     """An HDF5 file with all videos. It is always rewritten in full, as an interrupted edit would corrupt it."""
 
     file: BenchmarkFile
-    folder: Path
+    folder: RecipeFolder
     videos: Mapping[str, _VideoFile]
 
     @property
     def path(self) -> Path:
-        return self.folder / self.file.path
+        return self.folder.path / self.file.path
 
     @cached_property
     def input_digest(self) -> str:
         return short_hash(json.dumps({video: part.input_digest for video, part in self.videos.items()}))
 
-    def is_complete(self, written: BenchmarkIndex) -> bool:
+    @property
+    def _old_size(self) -> int | None:
+        return next(iter(self.folder.get_sizes(self.file.path)), None)
+
+    def is_complete(self) -> bool:
+        return self.folder.is_up_to_date(self.input_digest, self.file.path, [self.file.path])
+
+    def update(self) -> int:
+        """Write the HDF5 file with all videos, and return the number of files written, which is always 1."""
         import h5py
 
-        return written.get(self.file.path) == [self.input_digest, _file_size(self.path)] and h5py.is_hdf5(self.path)
-
-    def update(self, written: BenchmarkIndex, *, overwrite: bool) -> int:
-        """Write the HDF5 file with all videos, and return the number of files written, which is always 1.
-
-        `written` is the index of the files that we wrote, and is updated in place. Raises OutputError if a file that we
-        did not write is in the way, unless `overwrite`.
-        """
-        import h5py
-
-        # A video has no `paths` if its features have the wrong shapes for the recipe.
-        valid_videos = [entry for entry in self.videos.values() if entry.paths]
-        with WriteGuard().write(self.path) as temporary:
-            with h5py.File(temporary, "w-", locking=False) as file:
-                for entry in valid_videos:
-                    for name, array in entry.build_arrays().items():
-                        file[name.format(video=entry.video)] = array
-            if not overwrite and self.file.path not in written:
-                # A run that was killed may have written the same file without updating the index.
-                is_same = partial(filecmp.cmp, temporary, self.path, shallow=False)
-                WriteGuard().check_replaceable(self.path, "extract", is_same)
-        written[self.file.path] = [self.input_digest, _file_size(self.path)]
+        with (
+            self.folder.write(self.file.path, self._old_size, self._compare) as temporary,
+            h5py.File(temporary, "w-", locking=False) as file,
+        ):
+            for name, array in self._iter_arrays():
+                file[name] = array
+        self.folder.add_to_index(self.input_digest, self.file.path, [self.file.path])
         return 1
 
-    def remove_videos(self, videos: Iterable[str], written: BenchmarkIndex) -> None:
+    def _iter_arrays(self) -> Iterator[tuple[str, Array]]:
+        for entry in self.videos.values():
+            if entry.crop_names:  # empty if the video's features have the wrong shapes for the recipe
+                for name, array in entry.build_arrays().items():
+                    yield name.format(video=entry.video), array
+
+    def remove_videos(self, videos: Iterable[str]) -> None:
         """Rewrite the HDF5 file without the datasets of these videos, and mark it as outdated in the index."""
         import h5py
 
-        removed_datasets = {name.format(video=video) for video, name in product(videos, self.file.arrays)}
-        # Leave the file alone if there is nothing to remove, if we did not write it, or if it is missing or damaged.
-        if not removed_datasets or self.file.path not in written or not h5py.is_hdf5(self.path):
+        if self._old_size is None:  # we did not write the file
             return
+        self.folder.set_aside_if_edited(self.file.path, self._old_size, self._compare)
+        if not can_open(self.folder.storage, self.file.path):  # the end of the run writes it again
+            return
+        removed_datasets = {name.format(video=video) for video, name in product(videos, self.file.arrays)}
         with (
-            WriteGuard().write(self.path) as temporary,
+            self.folder.write(self.file.path, self._old_size, self._compare) as temporary,
             h5py.File(self.path, "r", locking=False) as old,
             h5py.File(temporary, "w-", locking=False) as new,
         ):
-            paths: list[str] = []
-            old.visit(paths.append)
-            for name in paths:
-                if name not in removed_datasets and isinstance(old[name], h5py.Dataset):
-                    new[name] = old[name][()]
-        written[self.file.path] = ["", _file_size(self.path)]  # an empty input digest never matches
+            for name, item in _list_hdf5_items(old).items():
+                if name not in removed_datasets and isinstance(item, h5py.Dataset):
+                    new[name] = item[()]
+        self.folder.add_to_index("", self.file.path, [self.file.path])  # an empty input digest never matches
+
+    def _compare(self, path: Path) -> bool | None:
+        """See `Comparison`. The file may lack the latest videos."""
+        import h5py
+
+        with h5py.File(path, "r", locking=False) as file:
+            items = _list_hdf5_items(file)
+            if file.attrs or any(item.attrs for item in items.values()):
+                return False
+            datasets = {name: item for name, item in items.items() if isinstance(item, h5py.Dataset)}
+            for name, array in self._iter_arrays():
+                if name in datasets and np.array_equal(datasets[name], array, equal_nan=True):
+                    del datasets[name]
+        return None if datasets else True
 
 
-def _file_size(path: Path) -> int | None:
-    try:
-        return path.stat().st_size
-    except OSError:
-        return None
-
-
-def _is_readable(path: Path) -> bool:
-    if path.suffix in (".npz", *TORCH_SUFFIXES):
-        return zipfile.is_zipfile(path)
-    try:
-        check_array_file(open_storage(path.parent), path.name, _get_format(path.suffix), _file_size(path) or 0)
-    except DamagedError:
-        return False
-    return True
+def _list_hdf5_items(file: Any) -> dict[str, Any]:
+    """Return all groups and datasets by their paths."""
+    items: dict[str, Any] = {}
+    file.visititems(items.__setitem__)
+    return items
 
 
 def _get_format(suffix: str) -> Format:

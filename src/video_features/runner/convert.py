@@ -70,7 +70,7 @@ def convert(
             ("edl", "otio"). An existing table or timeline is rewritten only if `convert` wrote it.
         output: The folder or URL to write to.
         overwrite: Replace outputs in `output` that come from other settings or another video, and subtitle files with
-            different content.
+            different content. Without it, an edited copy is renamed to `NAME.edited` before it is converted again.
         verify: Read the outputs in `output` in full, and convert damaged ones again.
         per: Export one row or cue per "shot", "sentence" or "word". With `per`, "parquet" writes a segment table.
 
@@ -103,7 +103,7 @@ def convert(
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     warn_if_named_like_a_file(target)
     outputs = [*index.outputs, *index.former_outputs]
-    return _as_run(_convert_all(outputs, create_sink(run, cache_listings=True), run), target)
+    return _as_run(_convert_all(outputs, create_sink(run, cache_listings=True, writes_copies=True), run), target)
 
 
 def _as_run(outcomes: Iterator[Outcome], target: Location) -> Run:

@@ -42,7 +42,8 @@ def remove_outdated_outputs(prepared: PreparedRun) -> None:
 def _remove(prepared: PreparedRun, removals: list[Removal], is_gone: Callable[[SavedSource], bool]) -> list[Removal]:
     if prepared.recipe is not None and isinstance(prepared.root, Path):
         names = {output.name for removal in removals for output in removal.outputs}
-        remove_benchmark_files(prepared.recipe, prepared.root, names, prepared.run)
+        provenances = prepared.context.provenance.values()
+        remove_benchmark_files(prepared.recipe, prepared.root, names, provenances, prepared.run)
     return remove_outputs(removals, is_gone, prepared.run)
 
 

@@ -13,6 +13,7 @@ from ..media.video_spec import Video
 from ..messages import Message
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import Packer
+from ..outputs.edited_files import is_edited, set_aside_edited, set_aside_if_extended
 from ..outputs.file_names import is_foreign_bundle
 from ..outputs.formats import DatasetFormat
 from ..outputs.readers.caching.cached_folder import CachedFolder
@@ -70,7 +71,7 @@ def remove_outputs(
                 if isinstance(output, DatasetOutput):
                     by_dataset[output.dataset.format, output.model_label].append((removal, output))
                 elif isinstance(output, SidecarOutput):
-                    _remove_files(output, storage, claims)
+                    _remove_files(output, storage, claims, overwrite=run.overwrite)
     # Outputs in sharded datasets share their files, so they are removed together, once per dataset.
     for (format, _), entries in by_dataset.items():
         _remove_from_dataset(DatasetSink(run.output_path, format), entries, is_gone, run.claim_seconds)
@@ -93,8 +94,8 @@ def _has_intact_replacements(removal: Removal) -> bool:
     return True
 
 
-def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager | None) -> None:
-    """Claim an output, so that no other job writes it, and remove its files.
+def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager | None, *, overwrite: bool) -> None:
+    """Claim an output, so that no other job writes it, and remove its files, except for edited files.
 
     The sidecar file is removed last, so that the next run can find the output and complete an interrupted removal.
     """
@@ -110,14 +111,23 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
         if current is None or current.to_metadata().source != output.stored_metadata.source:
             return
         data_files = folder.files & list_possible_files(output.entry)
-        for names in (data_files, [output.sidecar_name]):
-            paths = [path for path in map(folder.path, names) if not is_foreign_bundle(storage, path)]
-            storage.remove(paths)
-            # Where it is cheap to do so, confirm that the files are gone.
-            if storage.has_fast_size:
-                kept = [path for path in paths if storage.size(path) is not None]
-                if kept:
-                    raise WriteError(f"{storage.location(kept[0])}: cannot be removed", hints=["check its permissions"])
+        paths = [path for path in map(folder.path, sorted(data_files)) if not is_foreign_bundle(storage, path)]
+        metadata = current.to_metadata()
+        for path in paths:
+            if not overwrite and is_edited(storage, path, metadata):
+                set_aside_edited(storage, path)
+        _remove_and_confirm(storage, paths)
+        if not overwrite:
+            set_aside_if_extended(storage, sidecar, metadata)
+        _remove_and_confirm(storage, [sidecar])
+
+
+def _remove_and_confirm(storage: Storage, paths: Sequence[str]) -> None:
+    storage.remove(paths)
+    if storage.has_fast_size:  # elsewhere, each check would be a request
+        kept = [path for path in paths if storage.size(path) is not None]
+        if kept:
+            raise WriteError(f"{storage.location(kept[0])}: cannot be removed", hints=["check its permissions"])
 
 
 def _remove_from_dataset(

@@ -158,7 +158,9 @@ class ObjectStorage(Storage):
         path = self._address(name)
         with self._translate_errors(name, "renamed", WriteError), suppress(FileNotFoundError):
             self._fs.cp_file(path, f"{path}{suffix}")
+            self._update_listing(name + suffix, self.size(name))
             self._fs.rm_file(path)
+            self._update_listing(name, None)
 
     def remove(self, names: Iterable[str]) -> None:
         def remove(path: str) -> None:

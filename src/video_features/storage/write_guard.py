@@ -226,10 +226,14 @@ class Journal(Generic[Entry]):
         status = finished.stat()
         digest = hash_files([finished])
         entry = replace(entry, size_bytes=status.st_size, modified_ns=status.st_mtime_ns, sha256=digest)
-        with self.path.open("ab") as file:
-            file.write(b"\n" + entry.to_line())  # a crash may have left the previous line unfinished
-        fsync_path(self.path)
+        self.append([entry])
         return entry
+
+    def append(self, entries: Iterable[Entry]) -> None:
+        lines = b"".join(entry.to_line() for entry in entries)
+        with self.path.open("ab") as file:
+            file.write(b"\n" + lines)  # a crash may have left the previous line unfinished
+        fsync_path(self.path)
 
 
 class GuardedFolder:

@@ -17,8 +17,11 @@ from click.testing import CliRunner
 
 from support.media.media_files import gray_frames, write_video
 from support.platforms import portable, require
+from support.running import check_line
+from support.warning_lists import assert_warnings, get_warnings
 from video_features import OutputError, SettingsError, extract, load_features, plan
 from video_features.cli.main import cli
+from video_features.models.base import VideoModel
 from video_features.runner.request import Request
 from video_features.settings.recipes import find_recipe, list_recipes
 
@@ -333,6 +336,48 @@ def test_recipes_on_the_command_line(recipe: Path, video: Path) -> None:
     assert "i3d.stack_size: 16" in explained and "{video}.npy  i3d.rgb ‖ i3d.flow" in explained
     planned = CliRunner().invoke(cli, ["extract", "--recipe", str(recipe), str(video), "--dry-run"]).output
     assert "→ output/mine/more/a.npz: features (2, 5, 2560), vectors (15, 1280)" in portable(planned)
+
+
+class Counter(VideoModel):
+    """Returns `long` only for a video of more than three frames, as a model may return a key only if there is audio."""
+
+    name = "counter"
+
+    def read(self, video: Any) -> int:
+        return len(video)
+
+    def compute(self, model: None, count: int) -> dict[str, Any]:
+        return {"count": [count], "long": [1]} if count > 3 else {"count": [count]}
+
+
+@pytest.mark.parametrize(
+    "file", ["{path: '{video}.npy', array: counter.long}", "{path: all.h5, arrays: {'{video}': counter.long}}"]
+)
+def test_array_that_no_video_has_is_an_error(file: str, recipe: Path, video: Path, tmp_path: Path) -> None:
+    recipe.write_text(f"feature: counter\nfiles: [{file}]")
+    with pytest.raises(SettingsError, match="needs long of counter, but the saved features have only count"):
+        list(extract(video, Counter, recipe=recipe, output=tmp_path / "out"))
+    assert not (tmp_path / "out" / "mine").exists()
+    longer = write_video(tmp_path / "b.mp4", gray_frames(4))
+    outcomes = extract([video, longer], Counter, recipe=recipe, output=tmp_path / "out")
+    assert [outcome.status for outcome in outcomes] == ["skipped", "done"]
+    assert len(list((tmp_path / "out" / "mine").iterdir())) == 1
+
+
+@pytest.mark.usefixtures("installed_families")
+def test_unused_output_path_of_a_recipe_is_reported(
+    recipe: Path, video: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.chdir(recipe.parent)
+    recipe.write_text("feature: colour\noutput_path: features")
+    list(extract(video, recipe=recipe))  # the function has no default folder, so it takes the recipe's
+    assert Path("features/colour/a_colour.npy").exists()
+    check_line("extract --recipe mine.yaml a.mp4 -o features")
+    assert_warnings(get_warnings(caplog))
+    for options in ("", "--dry-run"):
+        caplog.clear()
+        check_line(f"extract --recipe mine.yaml a.mp4 {options}")
+        assert_warnings(get_warnings(caplog), "its output_path has no effect, and the outputs go to output")
 
 
 SMALL_MODEL = "feature: timm\ntimm: {model_name: tf_efficientnet_lite0, resize: 32, crop_size: 32, runtime: torch}\n"

@@ -25,13 +25,14 @@ from ...results import Features
 from ...storage import FileStat, Storage
 from ...storage.paths.locations import Location, display_location
 from ..checksums import checksum_features, checksum_texts
+from ..edited_files import choose_free_suffix, set_aside_edited
 from ..formats import UNPACKED_FORMAT, DatasetFormat, ShardReader
 from ..integrity import check_finite
 from ..provenance import OutputMetadata
 from ..readers.caching.cached_folder import CachedFolder
 from ..readers.caching.catalog import Catalog, ShardHeader, make_key, open_catalog
 from ..readers.caching.catalog_entry import CatalogEntry
-from ..readers.layouts.array_files import REPLACED_MESSAGE
+from ..readers.layouts.array_files import REPLACED_MESSAGE, translate_read_errors
 from . import shard_index
 from .shard_index import NewerIndexError, ShardEntry, ShardIndex
 
@@ -417,13 +418,37 @@ class ShardFiles:
         return reader
 
     def remove(self, file: str) -> None:
+        """Remove a shard that is no longer needed, or set it aside if it has been edited."""
         self._close_in_all_instances(file)
-        self._storage.remove([file])
+        try:
+            with translate_read_errors(self._storage, file):
+                self._check_unedited(file)
+        except DamagedError as error:  # the shard did open when it was listed
+            log.debug("%s", error.problem)
+            if self._storage.size(file) is not None:
+                set_aside_edited(self._storage, file)
+        else:
+            self._storage.remove([file])
+
+    def _check_unedited(self, file: str) -> None:
+        """Read a shard in full, and raise an error unless it holds exactly what its index describes."""
+        with closing(open_shard(self._storage, file, self._format)) as reader:
+            index = ShardIndex.from_text(reader.index)
+            for start, entry in index.iter_with_offsets():
+                arrays = reader.read_video(entry.key, start, entry.metadata.num_steps)
+                features = entry.to_features(arrays)
+                _verify_checksums(features, entry, file)
+                if len(arrays) > len(entry.to_video_arrays(features).as_dict()) + entry.has_texts:
+                    raise ValueError(f"{entry.key} has added arrays")
+            num_rows = sum(entry.metadata.num_steps for entry in index.entries)
+            has_additions = getattr(reader, "has_additions", None)  # a plug-in's reader may lack this method
+            if has_additions is not None and has_additions(len(index.entries), num_rows):
+                raise ValueError("the shard has additions")
 
     def set_aside(self, file: str) -> None:
         """Rename a damaged shard, so that it is ignored."""
         self._close_in_all_instances(file)
-        self._storage.add_suffix(file, DAMAGED_SUFFIX)
+        self._storage.add_suffix(file, choose_free_suffix(self._storage, file, DAMAGED_SUFFIX))
 
     @classmethod
     def _close_in_all_instances(cls, file: str) -> None:

@@ -27,6 +27,7 @@ from ...storage import FileStat
 from ...storage.locks.folder_lock import folder_lock
 from ...storage.paths.locations import display_location
 from ..base import Sink
+from ..edited_files import EDITED_SUFFIX, choose_free_suffix, warn_about_set_aside
 from ..formats import UNPACKED_FORMAT, ShardReader, VideoArrays
 from ..provenance import Provenance
 from ..readers.layouts.array_files import translate_read_errors
@@ -321,6 +322,8 @@ class Packer:
         if self._dataset.format.commit is None:  # the format has no manifest
             return
         files = [self._storage.location(file) for file in self._shards.get_current() if file != without]
+        if without or files:
+            self._set_aside_edited_rows(without)
         if without and not files:  # a manifest cannot be empty, so delete the manifest along with the last shard
             root = posixpath.dirname(posixpath.dirname(without))
             data_prefix = f"{posixpath.dirname(without)}/"
@@ -335,6 +338,24 @@ class Packer:
                 reason = error_message(error)
                 cause = f"{location}: cannot be added to its dataset ({reason.cause})"
                 raise WriteError(cause, hints=reason.hints) from error
+
+    def _set_aside_edited_rows(self, without: str) -> None:
+        """Keep the user's edits of the rows that are about to leave the manifest, as a dataset of their own."""
+        copy_edits = self._dataset.format.copy_edits
+        if copy_edits is None:
+            return
+        shards = list(self._shards.get_current())
+        root = posixpath.dirname(posixpath.dirname(without or shards[0]))
+        kept = [posixpath.basename(file) for file in shards if file != without]
+        suffix = choose_free_suffix(self._storage, root, EDITED_SUFFIX)
+        location = self._storage.location(root)
+        try:
+            is_edited = copy_edits(str(location), kept, f"{location}{suffix}")
+        except Exception as error:  # each library raises its own types
+            cause = f"{display_location(location)}: cannot be checked for edits ({format_exception(error)})"
+            raise WriteError(cause) from error
+        if is_edited:
+            warn_about_set_aside(self._storage, root, suffix)
 
     def _iter_arrays(self, videos: Sequence[ShardVideo], schema: TableSchema | None) -> Iterator[VideoArrays]:
         for video in videos:

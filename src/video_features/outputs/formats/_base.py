@@ -96,6 +96,13 @@ class ShardReader(Protocol):
         The video occupies `count` rows from row `start`. There may be none.
         """
 
+    def has_additions(self, num_videos: int, num_rows: int) -> bool:
+        """Return whether the shard holds anything that `write` does not write and `read_video` does not return.
+
+        The arguments are the totals of the shard's index.
+        """
+        return False
+
     def close(self) -> None: ...
 
 
@@ -114,6 +121,8 @@ class DatasetFormat:
         data: The subfolder of the shards, if the dataset is a folder of its own such as `clip.lance`.
         commit: Updates the dataset's manifest, given the paths or URLs of all shards. None if the format has no
             manifest. With a manifest, all shards must share one schema.
+        copy_edits: Takes the dataset's path or URL, the file names of the shards that stay in it, and a new path or
+            URL. If the user has edited the other rows through the manifest, copies them there and returns True.
     """
 
     name: str
@@ -124,6 +133,7 @@ class DatasetFormat:
     has_schema: bool = False
     data: str = ""
     commit: Callable[[Sequence[str]], object] | None = None
+    copy_edits: Callable[[str, Sequence[str], str], bool] | None = None
 
 
 @dataclass(frozen=True)

@@ -21,6 +21,7 @@ from ._base import DatasetFormat, ShardReader, VideoArrays
 
 VIDEOS_GROUP = "videos"
 INDEX_DATASET = "video_features"  # not an attribute, because attributes are limited to 64 kB
+VIDEO_ATTRIBUTES = ("feature", "model", "fingerprint", "source")
 STRING_TYPE = h5t.py_create(h5py.string_dtype(), logical=True)
 SCALAR_SPACE = h5s.create(h5s.SCALAR)
 LINK_PROPS = h5p.create(h5p.LINK_CREATE)
@@ -44,7 +45,7 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
                 _add_dataset(group, key, array)
             if video.texts is not None:
                 h5py.Group(group).create_dataset(TEXTS_KEY, data=np.array(video.texts, h5py.string_dtype()))
-            for key in ("feature", "model", "fingerprint", "source"):
+            for key in VIDEO_ATTRIBUTES:
                 _add_attribute(group, key, getattr(video, key))
 
 
@@ -96,6 +97,18 @@ class Hdf5Reader(ShardReader):
         with _reading(self._file):
             group = self._hdf5[f"{VIDEOS_GROUP}/{_escape_group_name(name)}"]
             return {key: (array.asstr() if array.dtype.hasobject else array)[()] for key, array in group.items()}
+
+    def has_additions(self, num_videos: int, num_rows: int) -> bool:
+        with _reading(self._file):
+            root, videos = self._hdf5, self._hdf5[VIDEOS_GROUP]
+            if set(root) != {INDEX_DATASET, VIDEOS_GROUP} or set(root.attrs) != {"creator"}:
+                return True
+            if len(videos) != num_videos or videos.attrs:
+                return True
+            return any(
+                set(group.attrs) != set(VIDEO_ATTRIBUTES) or any(array.attrs for array in group.values())
+                for group in videos.values()
+            )
 
     def close(self) -> None:
         self._hdf5.close()

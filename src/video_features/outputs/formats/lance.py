@@ -105,6 +105,30 @@ def commit(files: Sequence[str]) -> None:
         dataset.tags.update(VERSION_TAG, dataset.version)
 
 
+def copy_edits(root: str, kept_shards: Sequence[str], destination: str) -> bool:
+    """Copy the rows that the next commit drops to a new dataset, if the user has edited them.
+
+    Lance never modifies a shard. It saves added columns, added rows and deletions in further files.
+    """
+    try:
+        dataset = lance.dataset(root, storage_options=STORAGE_OPTIONS)
+        ours = dataset.checkout_version(dataset.tags.get_version(VERSION_TAG))
+    except ValueError:  # nothing has been committed yet
+        return False
+    dropped = [fragment for fragment in dataset.get_fragments() if fragment.metadata.files[0].path not in kept_shards]
+    if not dropped:
+        return False
+    # Compaction also replaces our fragments, but keeps their columns and rows, and is no edit.
+    our_fields = {field for fragment in ours.get_fragments()[:1] for field in fragment.data_files()[0].fields}
+    has_added_columns = any(set(file.fields) - our_fields for fragment in dropped for file in fragment.data_files())
+    has_deletions = any(fragment.deletion_file() for fragment in dropped)
+    has_other_rows = dataset.count_rows() != ours.count_rows()
+    if not (has_added_columns or has_deletions or has_other_rows):
+        return False
+    lance.write_dataset(dataset.scanner(fragments=dropped).to_reader(), destination, storage_options=STORAGE_OPTIONS)
+    return True
+
+
 def _get_file_version(fragment: FragmentMetadata) -> str:
     file = fragment.files[0]
     return f"{file.file_major_version}.{file.file_minor_version}"
@@ -157,5 +181,13 @@ class LanceReader(ShardReader):
 
 
 FORMAT = DatasetFormat(
-    "save_lance", ".lance", write, LanceReader, check_fixed_shapes, has_schema=True, data=DATA_FOLDER, commit=commit
+    "save_lance",
+    ".lance",
+    write,
+    LanceReader,
+    check_fixed_shapes,
+    has_schema=True,
+    data=DATA_FOLDER,
+    commit=commit,
+    copy_edits=copy_edits,
 )

@@ -85,6 +85,11 @@ class ParquetReader(ShardReader):
         table = self._cached_group[1].slice(start - self._group_starts[group], count)
         return table_to_arrays(table, name)
 
+    def has_additions(self, num_videos: int, num_rows: int) -> bool:
+        metadata = self._parquet.metadata
+        other_keys = metadata.metadata.keys() - {FOOTER_INDEX_KEY, FOOTER_POSITION_KEY, b"ARROW:schema"}
+        return bool(other_keys) or metadata.num_rows != num_rows
+
     def close(self) -> None:
         self._parquet.close()
         self._file.close()

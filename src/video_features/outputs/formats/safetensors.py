@@ -84,6 +84,7 @@ class SafetensorsReader(ShardReader):
         file.seek(LENGTH_BYTES)
         self._arrays: dict[str, Any] = json.loads(file.read(header_bytes))
         metadata = self._arrays.pop("__metadata__", {})
+        self._has_other_metadata = bool(metadata.keys() - {INDEX_KEY})
         data_bytes = max(array["data_offsets"][1] for array in self._arrays.values())
         if size != self._data_offset + data_bytes:
             raise ValueError("the file is truncated")
@@ -99,6 +100,9 @@ class SafetensorsReader(ShardReader):
         if TEXTS_KEY in arrays and arrays[TEXTS_KEY].dtype == np.uint8:  # a model's output may have this name
             arrays[TEXTS_KEY] = np.array(json.loads(arrays[TEXTS_KEY].tobytes()), object)
         return arrays
+
+    def has_additions(self, num_videos: int, num_rows: int) -> bool:
+        return self._has_other_metadata or len(self._videos) != num_videos
 
     @cached_property
     def _videos(self) -> dict[str, dict[str, Any]]:

@@ -27,6 +27,7 @@ from ._base import DatasetFormat, ShardReader, VideoArrays
 INDEX_MEMBER, END_MEMBER = "__index__", "__end__"  # WebDataset readers skip such names
 HIDDEN_PREFIX = re.compile("(^|/)_(?=_)")  # some readers skip every name that starts with `__`
 TAIL_BYTES = 2 * tarfile.RECORDSIZE  # END_MEMBER lies within this many bytes of the end of a complete file
+VIDEO_FIELDS = ("feature", "model", "fingerprint", "source")
 # All other lists in a sample's JSON are int8 quantization scales.
 NON_SCALE_ARRAYS = ("start_seconds", "end_seconds", "padded_frames")
 
@@ -44,7 +45,7 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
             arrays = video.as_dict()
             sample = {
                 "video": video.name,
-                **{name: getattr(video, name) for name in ("feature", "model", "fingerprint", "source")},
+                **{name: getattr(video, name) for name in VIDEO_FIELDS},
                 **{name: array.tolist() for name, array in arrays.items() if name not in video.values},
             }
             _add_bytes(tar, f"{key}.json", json.dumps(sample).encode())
@@ -106,6 +107,17 @@ class WebDatasetReader(ShardReader):
         lists = {name: np.array(numbers) for name, numbers in sample.items() if isinstance(numbers, list)}
         scales = {name: array.astype(np.float32) for name, array in lists.items() if name not in NON_SCALE_ARRAYS}
         return {**values, **lists, **scales}
+
+    def has_additions(self, num_videos: int, num_rows: int) -> bool:
+        members = [member for member in self._tar.getmembers() if member.name not in (INDEX_MEMBER, END_MEMBER)]
+        num_arrays = sum(map(len, self._arrays.values()))
+        if len(self._arrays) != num_videos or len(members) != num_videos + num_arrays:  # one KEY.json per video
+            return True
+        for key in self._arrays:
+            sample = json.loads(self._read(self._tar.getmember(f"{key}.json")))
+            if {name for name, value in sample.items() if not isinstance(value, list)} != {"video", *VIDEO_FIELDS}:
+                return True
+        return False
 
     @cached_property
     def _arrays(self) -> dict[str, list[tarfile.TarInfo]]:

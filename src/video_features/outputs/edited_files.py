@@ -1,0 +1,115 @@
+"""The rule for files that users have edited: a file that still opens, and is not what we wrote, is never destroyed.
+
+Before a command replaces or removes such a file, it renames the file to `NAME.edited`, with a warning.
+
+    kind of file                   what shows that we wrote it
+    the files of a recipe          the size, time and SHA-256 in the recipe's journal
+    a video's files and copies     the size and checksum in the sidecar
+    shards                         the videos, arrays and checksums in the shard's own index
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import zipfile
+from pathlib import PurePosixPath
+from posixpath import basename
+
+from ..errors import DamagedError, WriteError
+from ..storage import Storage
+from ..storage.paths.locations import display_location
+from .checksums import checksum_file
+from .formats import list_array_formats, pt
+from .integrity import check_array_file
+from .provenance import OutputMetadata
+from .readers.layouts.array_files import open_stored_file, translate_read_errors
+
+log = logging.getLogger(__name__)
+
+EDITED_SUFFIX = ".edited"
+
+
+def set_aside_edited(storage: Storage, name: str) -> None:
+    """Rename an edited file that is about to be replaced or removed, and warn. Raises WriteError."""
+    suffix = choose_free_suffix(storage, name, EDITED_SUFFIX)
+    storage.add_suffix(name, suffix)
+    if storage.size(name) is not None:
+        location = display_location(storage.location(name))
+        raise WriteError(
+            f"{location}: has changed since it was written, and cannot be renamed",
+            hints=["close programs that use it, or move it"],
+        )
+    warn_about_set_aside(storage, name, suffix)
+
+
+def warn_about_set_aside(storage: Storage, name: str, suffix: str) -> None:
+    log.warning(
+        "%s has changed since it was written, so it is kept as %s; copy your changes from there, or delete it",
+        display_location(storage.location(name)),
+        basename(name) + suffix,
+    )
+
+
+def choose_free_suffix(storage: Storage, name: str, suffix: str) -> str:
+    """Return `suffix`, with a number if an earlier version of the file or folder already has that suffix."""
+    candidate, number = suffix, 1
+    while storage.size(name + candidate) is not None or storage.stat_files(name + candidate):
+        number += 1
+        candidate = f"{suffix}-{number}"
+    return candidate
+
+
+def can_open(storage: Storage, name: str) -> bool:
+    """Return whether a file exists and is well-formed, whatever it holds. Raises OutputError if it is inaccessible."""
+    try:
+        with translate_read_errors(storage, name):
+            _check_opens(storage, name)
+    except DamagedError:
+        return False
+    return True
+
+
+def _check_opens(storage: Storage, name: str) -> None:
+    suffix = PurePosixPath(name).suffix
+    formats = {format.suffix: format for format in list_array_formats()}
+    if suffix in formats and suffix not in (".npz", ".pt"):
+        check_array_file(storage, name, formats[suffix], storage.size(name) or 0)
+        return
+    with open_stored_file(storage, name) as file:
+        if suffix in (".pt", ".pth"):
+            pt.probe(file)
+        elif suffix == ".npz":
+            zipfile.ZipFile(file).close()
+        elif suffix == ".jsonl":
+            json.loads(file.readline())
+        elif suffix in (".h5", ".hdf5"):
+            import h5py
+
+            h5py.File(file, "r").close()
+        else:
+            raise ValueError("not a file of features")
+
+
+def is_edited(storage: Storage, name: str, *versions: OutputMetadata) -> bool:
+    """Return whether a video's file opens, and differs from all `versions` of the sidecar that list it."""
+    file_name = basename(name)
+    listing = [metadata for metadata in versions if file_name in (metadata.bytes or {})]
+    if not listing or storage.size(name) is None or not can_open(storage, name):
+        return False
+    with translate_read_errors(storage, name), storage.open(name) as file:
+        checksum = checksum_file(file)
+        size = file.tell()
+    for metadata in listing:
+        has_size = (metadata.bytes or {})[file_name] == size
+        if has_size and (metadata.checksums is None or metadata.checksums.get(file_name) == checksum):
+            return False  # legacy metadata has only the size
+    return True
+
+
+def set_aside_if_extended(storage: Storage, sidecar: str, metadata: OutputMetadata) -> None:
+    """Set a sidecar aside if it has keys that its parsed `metadata` lacks, such as a label."""
+    with translate_read_errors(storage, sidecar):
+        keys = json.loads(storage.read(sidecar)).keys()
+    if keys - json.loads(metadata.as_text()).keys():
+        set_aside_edited(storage, sidecar)
