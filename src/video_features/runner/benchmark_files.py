@@ -372,7 +372,7 @@ class _SharedFile:
         self.folder.add_to_index("", self.file.path, [self.file.path])  # an empty input digest never matches
 
     def _compare(self, path: Path) -> bool | None:
-        """See `Comparison`. The file may lack the latest videos."""
+        """See `Comparison`. The file may lack the latest videos. Other names or shapes come from another recipe."""
         import h5py
 
         with h5py.File(path, "r", locking=False) as file:
@@ -381,7 +381,10 @@ class _SharedFile:
                 return False
             datasets = {name: item for name, item in items.items() if isinstance(item, h5py.Dataset)}
             for name, array in self._iter_arrays():
-                if name in datasets and np.array_equal(datasets[name], array, equal_nan=True):
+                saved = datasets.get(name)
+                if saved is not None and (saved.shape, saved.dtype) == (array.shape, array.dtype):
+                    if not np.array_equal(saved, array, equal_nan=True):
+                        return False
                     del datasets[name]
         return None if datasets else True
 

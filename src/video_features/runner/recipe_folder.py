@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.logs import log_and_ignore
-from ..errors import WriteError, describe_os_error, pluralize
+from ..errors import DamagedError, WriteError, describe_os_error, pluralize
 from ..messages import Hint, Message
 from ..outputs.edited_files import can_open, set_aside_edited
 from ..outputs.readers.layouts.array_files import translate_read_errors
@@ -126,7 +126,9 @@ class RecipeFolder:
         status = path.stat()
         if status.st_size != old_size:
             return False
-        has_our_content = compare(path)
+        has_our_content = None
+        with log_and_ignore(DamagedError, log, "%s cannot be compared with its features", path):
+            has_our_content = compare(path)
         if has_our_content is None:
             return bool(status.st_mtime_ns <= self.index[LEGACY_TIME_KEY][0])  # the index was written last
         return has_our_content

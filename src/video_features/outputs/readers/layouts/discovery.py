@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice, repeat, takewhile
 from pathlib import Path
+from stat import S_ISDIR
 
 from ....errors import DamagedError, OutputError
 from ....storage import open_storage
@@ -364,11 +365,11 @@ def is_folder(location: Location) -> bool:
     """Return whether a location is a folder rather than a file. Raises OutputError if it does not exist."""
     if isinstance(location, Path):
         try:
-            location.stat()
+            status = location.stat()
         except (OSError, ValueError) as error:
             cause = describe_stat_error(location, error, "file or folder")
             raise OutputError(f"{location}: {cause}") from None
-        return location.is_dir()
+        return S_ISDIR(status.st_mode)
     parent, name = split_location(location)
     is_bucket = str(parent).endswith("/")  # the parent of `s3://bucket` is `s3:/`
     if not is_bucket and name in CachedFolder(open_storage(parent)).files:
