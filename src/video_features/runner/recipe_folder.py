@@ -170,7 +170,7 @@ class RecipeFolder:
         names = ", ".join(sorted(self._edited)[:MAX_NAMED_FILES])
         if len(self._edited) > MAX_NAMED_FILES:
             names += f" and {pluralize(len(self._edited) - MAX_NAMED_FILES, 'other file')}"
-        hints = ["save your changes under another name", Hint("{overwrite} discards them", overwrite=True)]
+        hints = [Hint("save your changes under another name"), Hint("{overwrite} discards them", overwrite=True)]
         template = (
             "{}: keeping your changes to {}, but a run that has to update a changed file renames it to NAME.edited"
         )
