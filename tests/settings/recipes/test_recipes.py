@@ -21,6 +21,7 @@ from support.running import check_line
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import OutputError, SettingsError, extract, load_features, plan
 from video_features.cli.main import cli
+from video_features.cli.runs.config import CLI_DEFAULTS
 from video_features.models.base import VideoModel
 from video_features.runner.request import Request
 from video_features.settings.recipes import find_recipe, list_recipes
@@ -378,6 +379,17 @@ def test_unused_output_path_of_a_recipe_is_reported(
         caplog.clear()
         check_line(f"extract --recipe mine.yaml a.mp4 {options}")
         assert_warnings(get_warnings(caplog), "its output_path has no effect, and the outputs go to output")
+
+
+@pytest.mark.usefixtures("installed_families", "video")
+@pytest.mark.parametrize(("value", "options"), [("no", ""), ("no", "--no-isolate"), ("yes", "")])
+def test_recipe_value_that_a_default_replaces_is_reported(recipe, value, options, monkeypatch, caplog):
+    monkeypatch.chdir(recipe.parent)
+    monkeypatch.setitem(CLI_DEFAULTS, "isolate", True)  # as outside the tests
+    recipe.write_text(f"feature: colour\nisolate: {value}")
+    check_line(f"extract --recipe mine.yaml a.mp4 --dry-run {options}")
+    is_ignored = (value, options) == ("no", "")
+    assert_warnings(get_warnings(caplog), *["its isolate has no effect"] * is_ignored)
 
 
 SMALL_MODEL = "feature: timm\ntimm: {model_name: tf_efficientnet_lite0, resize: 32, crop_size: 32, runtime: torch}\n"

@@ -19,7 +19,7 @@ import click
 
 from ..._utils.hints import render
 from ...errors import OutputError, SettingsError, VideoFeaturesError
-from ...messages import Hint, Message, shell_quote, to_message
+from ...messages import Hint, Message, Setting, shell_quote, to_message
 from ...models import registry
 from ...models.custom.arguments import open_features
 from ...models.custom.model_file import check_not_a_model_file, is_model_file
@@ -152,6 +152,7 @@ class ParsedConfig:
         if precut is not None and not self.list_files:
             raise SettingsError(Message("{precut} needs {file_with_video_paths}", file_with_video_paths="FILE"))
         request = Request.from_settings(features, settings, self.paths)
+        _warn_if_defaults_override_recipe(request, {key: defaults[key] for key in defaults.keys() - self.settings})
         request, column_map = request.share_column_map(len(self.list_files))
         if not self.list_files:
             return request
@@ -200,6 +201,16 @@ def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
             name, setting_names_by_prefix, where, also=other_keys, see=help_command, written_keys=parsed.written_keys
         )
     return parsed
+
+
+def _warn_if_defaults_override_recipe(request: Request, defaults: Mapping[str, Any]) -> None:
+    """Warn where the command's own default replaces a recipe's value. The run itself reports `output_path`."""
+    in_recipe = {} if request.recipe is None else request.recipe.settings
+    for name in sorted(defaults.keys() & in_recipe.keys() - {"output_path"}):
+        value = coerce(name, in_recipe[name], type(defaults[name]))
+        if value != defaults[name]:
+            hint = Hint("add {} to the command", Setting(name, value))
+            log.warning(Message("recipe {}: its {} has no effect", request.run.recipe, name, hints=[hint]))
 
 
 def read_config_values(file: str, where: str, features: Sequence[str] = ()) -> dict[str, Any]:
