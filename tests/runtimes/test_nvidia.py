@@ -18,7 +18,7 @@ import torch
 
 from support.running import check_line
 from video_features import SettingsError
-from video_features.runtimes import devices, gpu_allocator
+from video_features.runtimes import devices, gpu_allocator, gpu_lock
 from video_features.runtimes.devices import (
     assign_gpu_processes,
     available_devices,
@@ -402,7 +402,12 @@ def test_workers_of_a_command(options, expected, list_workers, caplog):
     assert sum("cuda:1 idle" in message for message in caplog.messages) == ("cuda" in options.split())
 
 
-def test_only_one_command_fills_a_named_gpu(list_workers):
+def test_only_one_command_fills_a_named_gpu(list_workers, monkeypatch):
     second = []
-    assert list_workers("--device cuda", lambda: second.append(list_workers("--device cuda"))) == "0000"
+
+    def run_second_command():
+        monkeypatch.setattr(gpu_lock, "_held", set())  # as in a process of its own
+        second.append(list_workers("--device cuda"))
+
+    assert list_workers("--device cuda", run_second_command) == "0000"
     assert second == ["0"] and list_workers("--device cuda") == "0000"

@@ -8,12 +8,12 @@ from typing import get_type_hints
 from video_features.settings import AudioSettings, FrameSettings, setting
 from video_features.settings.feature_settings import LibrarySettings
 from video_features.settings.views import SharedSettings, read_raw, read_shared
-from video_features.settings.visual_settings import AddedSizes, FirstClipSettings
+from video_features.settings.visual_settings import AddedSizes, CropRoundingSettings, FirstClipSettings
 
 
 def test_shared_view_has_the_declared_types() -> None:
     declared = get_type_hints(FrameSettings) | get_type_hints(FirstClipSettings) | get_type_hints(AudioSettings)
-    declared |= get_type_hints(LibrarySettings) | get_type_hints(AddedSizes)
+    declared |= get_type_hints(LibrarySettings) | get_type_hints(AddedSizes) | get_type_hints(CropRoundingSettings)
     viewed = get_type_hints(SharedSettings)
     assert viewed == {name: declared[name] for name in viewed}
 

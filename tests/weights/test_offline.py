@@ -105,9 +105,10 @@ def test_offline_error_names_the_file_and_the_next_step(tmp_path: Path, command:
     looked_for, folder = MODELS[feature, model]
     expected = [
         *(f"{model}: ", "could not be downloaded (no network: the proxy 127.0.0.1:"),
-        *("cannot be reached (Connection refused)); on another machine, ", looked_for, str(tmp_path / folder)),
+        *("cannot be reached (Connection refused))", "; on another machine, ", looked_for, str(tmp_path / folder)),
     ]
     assert all(words in line for words in expected), line
+    assert ("nor could their copy in timm/" in line) == (feature == "resnet")
     assert ("give --weights PATH" in line) == (command == "extract")
     assert [path for path in files(tmp_path) if path not in (video, tmp_path / "torch")] == []
 
