@@ -38,6 +38,7 @@ from ..settings.sampling_choices import explain_missing_setting
 from ..settings.shared import SAMPLING_GROUPS, Group, get_group
 from ..settings.usual_names import TIME_RANGE_NAMES, Advice, find_advice
 from ..weights.adapters import suggest_saved_models
+from .repeated_options import warn_about_repeated_options
 
 log = logging.getLogger(__name__)
 
@@ -154,6 +155,7 @@ class RootGroup(click.Group):
         # options.
         if name in self.commands and not ctx.resilient_parsing:
             ctx.with_resource(running_command(get_command_options(self.commands[name], args)))
+            warn_about_repeated_options(self.commands[name], args[1:], ctx)
         if name in self.commands or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
         # No command name has a digit, a dot or a slash, so such a word is a model or a path, which `extract` handles.
@@ -269,7 +271,7 @@ def _explain_unknown_extract_option(option: str, context: click.Context) -> str 
     feature = str(context.command.name)  # a subcommand of `extract` is named after its features
     param_names = [str(param.name) for param in context.command.params]
     word = _to_name(option)
-    advice = find_advice(word, param_names, COMMAND_ADVICE)
+    advice = find_advice(feature, word, param_names, COMMAND_ADVICE)
     if advice is not None:
         return Message("unknown option {!r}: {}", option, advice)
 

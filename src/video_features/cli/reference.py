@@ -35,6 +35,7 @@ from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..settings.yaml_values import QuotedString
 from ..storage.paths.locations import absolute_path
 from .error_handling import EXIT_OK, VERBOSE_FLAGS, enable_verbose_logging, handle_errors
+from .repeated_options import warn_if_repeated
 from .runs.config import (
     CLI_DEFAULTS,
     FEATURE_TYPE_KEY,
@@ -113,11 +114,13 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     option = next((word for word in words if word.startswith("-")), None)
     if option is not None:
         raise _explain_options(option, words)
-    values: dict[str, Any] = {}
+    given: dict[str, list[str]] = {}
     for key, value in map(_split_pair, words):
-        if key in values:
-            log.warning("%s is given more than once; %s=%s is used", key, key, value)
-        values[key] = _parse_value(value)
+        given.setdefault(key, []).append(value)
+    values: dict[str, Any] = {}
+    for key, texts in given.items():
+        warn_if_repeated(key, texts)
+        values[key] = _parse_value(texts[-1])
     values = drop_empty_values(values)
     # Loading a model file runs its code, so do it before merging: only the command line may name such a file.
     if values.get(FEATURE_TYPE_KEY):

@@ -40,15 +40,23 @@ PYTHON_ADVICE: Advice = {
     "from_list file_with_video_paths": either("pass read_list(file) in place of the videos"),
     "dry_run": either("call video_features.plan with the same arguments"),
 }
+# {feature: advice that precedes the above}. SlowFast's `stack_size` is not the number of frames that its model takes.
+FEATURE_ADVICE: Mapping[str, Advice] = {
+    "slowfast": {
+        "num_frames n_frames nframes frames clip_len clip_length": either(
+            Hint("the model's number of frames is fixed; use {every} with {window} to choose the frames", window="32f")
+        )
+    }
+}
 
 
-def find_advice(name: str, settings: Collection[str], further: Advice) -> Message | None:
+def find_advice(owner: str, name: str, settings: Collection[str], further: Advice) -> Message | None:
     """Return what to write instead of the unknown setting `name`, or None if there is no advice.
 
-    The advice comes from `USUAL_NAMES` and `further`. A hint is left out if it suggests a setting that is not among the
-    available `settings`.
+    The advice comes from the `FEATURE_ADVICE` of `owner`, `USUAL_NAMES` and `further`. A hint is left out if it
+    suggests a setting that is not among the available `settings`.
     """
-    for names, hints in {**USUAL_NAMES, **further}.items():
+    for names, hints in {**FEATURE_ADVICE.get(owner, {}), **USUAL_NAMES, **further}.items():
         usable = [hint for hint in hints if Message("{}", hint).setting_names <= set(settings)]
         if name in names.split() and usable:
             return join_messages(", or ", usable)
@@ -65,7 +73,7 @@ def unknown_setting_message(owner: str, name: str, known: Collection[str], furth
         cause = Message("unknown setting of {} '{}'", owner, Setting(name))
     else:
         cause = Message("unknown setting of {} {}", owner, short_repr(name))
-    advice = find_advice(name, known, further)
+    advice = find_advice(owner, name, known, further)
     if advice is not None:
         return Message("{}: {}", cause, advice)
     if name in ALIASES:  # a valid setting of other features, so do not look for a typo

@@ -7,11 +7,13 @@ from functools import cache
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from ...settings.column_map import COLUMN_MAP_HELP
 from ...settings.model_kwargs import ENTRY_START
 from ...settings.shared import Group, list_settings
 from ..hidden_aliases import AliasedOption
+from ..repeated_options import warn_about_repeated_options
 
 COMMON_GROUP = "Common options"
 MODEL_GROUP = "Model"  # this group also gets all settings that `GROUPS` does not list
@@ -55,6 +57,13 @@ PRECUT_HELP = (
 column_map_option = click.option("--column-map", metavar="KEY=COLUMN,…", help=COLUMN_MAP_HELP)
 
 
+def drop_defaults(options: dict[str, Any], *names: str) -> dict[str, Any]:
+    """Omit the named options unless the user gave them, so that a function can warn if they have no effect."""
+    get_source = click.get_current_context().get_parameter_source
+    omitted = [name for name in names if get_source(name) == ParameterSource.DEFAULT]
+    return {name: value for name, value in options.items() if name not in omitted}
+
+
 class KeyValueOption(AliasedOption):
     """An option of a `KeyValueCommand` that may be repeated. Its value is all of its words, joined by spaces."""
 
@@ -94,6 +103,11 @@ class GroupedCommand(KeyValueCommand):
             self.params.append(
                 click.Option([flag], is_flag=True, is_eager=True, expose_value=False, callback=_show_help, help=help)
             )
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not ctx.resilient_parsing:  # `RootGroup` cannot check a command that is built on demand
+            warn_about_repeated_options(self, args, ctx)
+        return super().parse_args(ctx, args)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         groups: dict[str, list[tuple[str, str]]] = {title: [] for title in GROUPS}
