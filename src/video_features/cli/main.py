@@ -13,6 +13,7 @@ import click
 from .. import __version__
 from .._utils.signals import exit_on_interrupt
 from .._utils.text_tables import format_full_table
+from ..analysis.unused_options import warn_about_unused
 from ..errors import SettingsError
 from ..messages import Message, Setting
 from ..settings.parsing import check_not_empty
@@ -160,6 +161,7 @@ def view(
         check_not_empty(Setting("output"), output)
         if feature is not None:
             raise SettingsError(Message("{feature} does not apply to {output}, because an exported page has no search"))
+        warn_about_unused(Message("with {output}, which starts no server"), port=port, open=open_browser or None)
         target = parse_location(output)
         if not isinstance(target, Path):
             raise SettingsError(Message("{output}: expected a local folder; upload the page afterward", output=target))
@@ -167,6 +169,8 @@ def view(
         click.echo(f"{page}: open this file in a browser")
         return
     from ..viewer.serve import serve
+
+    warn_about_unused(Message("without {output}"), video=video)
 
     def announce(address: str) -> None:
         click.echo(f"{address}\nPress Ctrl-C to stop.")

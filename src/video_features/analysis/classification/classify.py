@@ -27,6 +27,7 @@ from ...settings.validation import check_number
 from ...storage.paths.locations import display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
+from ..unused_options import DefaultNumber, warn_about_unused
 from .base import Method
 from .classification import (
     Classification,
@@ -47,6 +48,9 @@ from .nearest_neighbors import NearestNeighbors
 from .path_pattern import PathPattern, has_name
 
 log = logging.getLogger(__name__)
+
+DEFAULT_NEIGHBORS = DefaultNumber(5)
+DEFAULT_FOLDS = DefaultNumber(5)
 
 Predict = Literal["unlabeled", "all", "evaluated"]
 
@@ -82,10 +86,10 @@ def classify(
     key: str | None = None,
     method: Literal["linear", "knn"] = "linear",
     balance: bool = False,
-    neighbors: int = 5,
+    neighbors: int = DEFAULT_NEIGHBORS,
     label_column: str = "label",
     group: str | None = None,
-    folds: int = 5,
+    folds: int = DEFAULT_FOLDS,
     background: str | int | None = None,
     overlap: Overlap = "refuse",
     per: Per | None = None,
@@ -169,6 +173,11 @@ def classify(
     check_number("smooth_seconds", smooth_seconds or 0, minimum=0)
     if balance and method != "linear":
         raise SettingsError(Message("{balance} needs {method}", method="linear"))
+    if classifier is not None:
+        training = {"method": None if method == "linear" else method, "balance": balance or None, "per": per}
+        warn_about_unused(Message("with a saved {classifier}"), neighbors=neighbors, folds=folds, **training)
+    elif method != "knn":
+        warn_about_unused(Message("without {method}", method="knn"), neighbors=neighbors)
     _require_scikit_learn()
     index = load_index(folder)
     feature_sets = index.select_embeddings(feature, key)
@@ -189,13 +198,16 @@ def classify(
             split_column=split_column,
             pattern=pattern,
         )
+    else:
+        reading = {"video_root": video_root, "precut": precut, "column_map": column_map, "source_fps": source_fps}
+        warn_about_unused(Message("without {labels}"), **reading)
     known_labels.warnings += index.describe_unfinished(feature_sets)
 
     if classifier is None:
         chosen = _train(
             feature_sets,
             known_labels,
-            LinearProbe(balance) if method == "linear" else NearestNeighbors(neighbors),
+            LinearProbe(balance) if method == "linear" else NearestNeighbors(int(neighbors)),
             key=key,
             group=group,
             folds=folds,
@@ -338,6 +350,7 @@ def _train(
     test_samples: dict[str, Samples] = {}
     group_folds: dict[str, int] = {}
     if held_out.ranges:
+        warn_about_unused("with a held-out split, which replaces cross-validation", folds=folds)
         test_samples = {
             name: collect(name, samples.feature_set, samples.key, held_out) for name, samples in usable.items()
         }

@@ -22,6 +22,7 @@ from ...results.time_ranges import has_uneven_steps
 from ...settings import unknown_name_message
 from ...settings.validation import check_number
 from ...storage.write_guard import WriteGuard
+from ..unused_options import DefaultNumber, warn_about_unused
 from .base import MIN_GROUPS, Metric, MetricContext, MetricValues, PerVideoMetric, bootstrap_margins
 from .baseline import BaselineEstimator
 from .comparability import check_comparable, find_confounders, match_common_standard
@@ -37,6 +38,8 @@ from .precision_recall import Prdc
 from .text_alignment import ClapScore, ClipScore, match_texts, read_texts
 
 log = logging.getLogger(__name__)
+
+DEFAULT_SAMPLE_ROWS = DefaultNumber(10_000)
 
 DISTANCES = (FrechetDistance, CubicKernelDistance, Jedi, KernelAudioDistance, Prdc, FadInfinity, PerVideoFrechet)
 SINGLE_SET_METRICS = (ClipScore, ClapScore, TemporalConsistency, InceptionScore)
@@ -57,7 +60,7 @@ def compare(
     key: str | None = None,
     texts: str | PathLike[str] | Mapping[str, str] | None = None,
     output: str | PathLike[str] | None = None,
-    sample_rows: int = 10_000,
+    sample_rows: int = DEFAULT_SAMPLE_ROWS,
     ddof: int | None = None,
     force: bool = False,
     progress: bool = False,
@@ -115,6 +118,7 @@ def compare(
     scorers = [cls(context) for cls in metric_classes]
     # Only some metrics need a random sample of the embeddings.
     sample_size = sample_rows if any(metric.sampled_sets for metric in scorers) else 0
+    _warn_about_unused_arguments(scorers, sample_rows=sample_rows, ddof=ddof, texts=texts)
     if real is not None:
         context.reference = real.read([metric for metric in scorers if not metric.is_distance], sample_size, progress)
         context.reference_videos = real.videos
@@ -133,6 +137,16 @@ def _check_arguments(ddof: int | None, sample_rows: int, output: str | PathLike[
         check_number("sample_rows", sample_rows, minimum=2)
     if output is not None and not fspath(output).endswith(SUMMARY_SUFFIX):
         raise SettingsError(Message("{output} must end with {}, got {!r}", SUMMARY_SUFFIX, fspath(output)))
+
+
+def _warn_about_unused_arguments(metrics: list[Metric], *, sample_rows: int, ddof: int | None, texts: object) -> None:
+    reason = Message("with these {metrics}")
+    if not any(metric.sampled_sets for metric in metrics):
+        warn_about_unused(reason, sample_rows=sample_rows)
+    if not any(isinstance(metric, FrechetDistance) for metric in metrics):
+        warn_about_unused(reason, ddof=ddof)
+    if not any(isinstance(metric, ClapScore) for metric in metrics):  # or its subclass for CLIP
+        warn_about_unused(reason, texts=texts)
 
 
 def _select_metrics(

@@ -27,6 +27,7 @@ from ...settings.parsing import check_not_empty
 from ...storage.paths.locations import parse_location
 from ...storage.write_guard import WriteGuard
 from ..search.query_model import FeatureInput, open_query_model
+from ..unused_options import warn_about_unused
 from .columns import list_pairs_files
 from .condition import list_names
 from .row_store import RowStore
@@ -144,6 +145,9 @@ def open_table(
         guard.check(output)
     texts = [text] if isinstance(text, str) else list(text)
     _check_arguments(folder, per, segments, texts, where)
+    if not isinstance(segments, str | os.PathLike):
+        reason = Message("without a file as {segments}")
+        warn_about_unused(reason, source_fps=source_fps, video_root=video_root, precut=precut)
     if isinstance(segments, str | os.PathLike):
         named = list_names(where or "")
         entries = iter_annotated_videos(

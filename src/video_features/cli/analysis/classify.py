@@ -13,7 +13,7 @@ from ...errors import escape_unprintable
 from ...storage.paths.locations import display_location
 from .. import completion
 from ..hidden_aliases import AliasedOption
-from ..runs.option_groups import PRECUT_HELP, column_map_option
+from ..runs.option_groups import PRECUT_HELP, column_map_option, drop_defaults
 
 log = logging.getLogger(__name__)
 
@@ -184,6 +184,7 @@ def classify(labels: tuple[str, ...], test_labels: tuple[str, ...], as_json: boo
     extra = click.get_current_context().args  # a shell expands `--labels DIR/*` into several arguments
     if extra and not labels:
         raise click.UsageError(f"unexpected argument {extra[0]}; give labels with --labels")
+    options = drop_defaults(options, "neighbors", "folds")
     result = run(labels=[*labels, *extra] or None, test_labels=test_labels or None, **options, progress=True)
     if as_json:
         click.echo(dump_json(result.as_json(), indent=2))

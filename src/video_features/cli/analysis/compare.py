@@ -11,6 +11,7 @@ from ..._utils.strict_json import dump_json
 from ...analysis.metrics.comparison import format_comparison
 from .. import completion
 from ..hidden_aliases import AliasedOption
+from ..runs.option_groups import drop_defaults
 
 log = logging.getLogger(__name__)
 
@@ -82,7 +83,7 @@ def compare(as_json: bool, **options: Any) -> None:
     """
     from ...analysis.metrics.compare import compare as compute_metrics
 
-    comparison = compute_metrics(**options, progress=True)
+    comparison = compute_metrics(**drop_defaults(options, "sample_rows"), progress=True)
     if as_json:
         click.echo(dump_json(comparison.as_json(), indent=2))
     elif comparison.scores:
