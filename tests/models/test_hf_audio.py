@@ -20,7 +20,8 @@ from support.media.media_files import gray_frames, tones, write_audio
 from support.models.pooling import check_pooled_norm
 from support.models.random_checkpoints import SMALL, WAVEFORM, save_random, save_tokenizer, small_vjepa2
 from support.models.tiny_hf_audio import IGNORE_EMPTY_MEL_FILTER, MODELS, checkpoint, clap
-from video_features import SettingsError, WeightsError, embed_text, extract, load
+from support.warning_lists import assert_warnings, get_warnings
+from video_features import SettingsError, WeightsError, embed_text, extract, load, plan
 from video_features.media.containers.media_file import MediaFile
 from video_features.models._transformers.processors import build_audio_transform, describe_audio_processor
 
@@ -276,3 +277,11 @@ def test_w2v_bert_matches_library(runtime: str, seconds: float, layer: int | Non
     np.testing.assert_allclose(features.embeddings, expected, atol=1e-4 * np.abs(expected).max())
     assert np.allclose(features.start_seconds, np.arange(len(expected)) / 50)
     assert features.record["runtime"]["hf_audio"].startswith(runtime)
+
+
+@pytest.mark.parametrize(("name", "count"), [("clap", 1), ("ast", 0), ("whisper", 0), ("wav2vec2", 0)])
+def test_short_windows_are_reported_unless_the_model_expects_them(
+    name: str, count: int, checkpoint: Callable[[str], Path], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    list(plan(write_audio(tmp_path / "a.wav", tones(2)), str(checkpoint(name)), every="0.1s"))
+    assert_warnings(get_warnings(caplog), *["only 0.1 s of audio"] * count)

@@ -46,6 +46,7 @@ from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
 from .color_notice import ColorNotice
+from .filler_notice import warn_if_mostly_filler
 from .inference.batching import Batcher
 from .inference.fast_mode import FastChoices
 from .inference.model_host import ModelHost, WeightsInMemory, get_model_host
@@ -647,7 +648,9 @@ class Extractor:
             options=options,
             read_frame_times=partial(read_frame_times, options),
         )
-        return factory.create(segment, has_own_grid=has_own_grid)
+        sampler = factory.create(segment, has_own_grid=has_own_grid)
+        warn_if_mostly_filler(self.streams, sampler, source.location)
+        return sampler
 
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint is not a file. Custom models also accept a folder."""

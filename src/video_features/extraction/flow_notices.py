@@ -19,6 +19,7 @@ log = logging.getLogger(__name__)
 
 LARGE_FRAME_PIXELS = 10**6  # more than 720p, and over twice the size of Sintel's and KITTI's frames
 SMALLER_FRAMES_HINT = Hint("to use less memory, reduce the frames with {side_size}")
+REPEATED_FRAMES = "repeated frames"  # a topic of `warn_once`
 
 _logged_topics: WeakKeyDictionary[ModelSlot, set[str]] = WeakKeyDictionary()
 
@@ -45,7 +46,7 @@ class FlowNotices:
             video = escape_unprintable(self.location)
             cause = f"{self.name}: flow is computed between repeated frames of {video}, and shows no motion there"
             hint = Hint("to avoid that, sample no more frames than the video has, as with a lower {extraction_fps}")
-            _warn_once(stream, "repeated frames", to_message(cause, hints=[hint]))
+            warn_once(stream, REPEATED_FRAMES, to_message(cause, hints=[hint]))
 
     def _estimate_pairs(self) -> int | None:
         if self.sampler is None or self.sampler.has_uneven_steps or self.sampler.end_seconds is None:
@@ -66,10 +67,10 @@ def warn_if_flow_is_large(stream: Stream, location: str, height: int, width: int
     if num_pairs:
         cause += f", about {format_gigabytes(num_pairs * pair_bytes)} for {escape_unprintable(location)}"
     hint = Hint("{side_size} makes it smaller and faster, and is closer to the model's training size", side_size=480)
-    _warn_once(stream, "large flow", to_message(cause, hints=[hint]))
+    warn_once(stream, "large flow", to_message(cause, hints=[hint]))
 
 
-def _warn_once(stream: Stream, topic: str, message: str) -> None:
+def warn_once(stream: Stream, topic: str, message: str) -> None:
     topics = _logged_topics.setdefault(stream.vf_model_slot, set())
     if topic not in topics:
         topics.add(topic)

@@ -103,6 +103,9 @@ class ModelSlot:
             another `build_model`, such as a user's or the one for `layers`, is not tuned.
         prefers_cpu_batches: Whether OpenVINO gets batches in fp32 too. Set by `enable_cpu_batches`.
         estimate_untiled_bytes: See `ModelSpec`.
+        clip_positions: The frames of a full clip that the model takes, unless it takes all. In a shorter clip, the
+            last frame fills the positions beyond the end.
+        needs_full_audio: Whether short audio is unusual for a model whose own preprocessing pads it.
     """
 
     host: object = None
@@ -112,6 +115,8 @@ class ModelSlot:
     tunable_builder: Callable[[Path], nn.Module] | None = None
     prefers_cpu_batches: bool = False
     estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None = None
+    clip_positions: Sequence[int] = ()
+    needs_full_audio: bool = False
 
 
 class _Inferred(int):

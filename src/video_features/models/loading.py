@@ -19,6 +19,7 @@ from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
 from ..extraction.color_notice import ColorNotice
 from ..extraction.extractor import Extractor, Loader
+from ..extraction.filler_notice import FillerNotice
 from ..extraction.layers.selected_streams import select_outputs
 from ..extraction.normalization import apply_normalization
 from ..extraction.probing.shape_inference import infer_shapes
@@ -36,7 +37,9 @@ from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import ColumnMap, parse_column_map
 from ..settings.feature_settings import AddedNormalize, get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
+from ..settings.recipes import find_recipe, list_recipes
 from ..settings.recipes.recipe import to_absolute_recipe
+from ..settings.sampling_choices import SamplingChoices
 from ..settings.shared import (
     Group,
     get_shared,
@@ -47,7 +50,7 @@ from ..settings.shared import (
     list_settings,
 )
 from ..settings.validation import check_declarations
-from ..settings.views import read_raw
+from ..settings.views import read_raw, read_shared
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
@@ -141,7 +144,7 @@ def build_run_extractors(
     is_dry_run: bool = False,
 ) -> list[Extractor]:
     """Build the extractors of a run, in its main process or in a worker. `device` defaults to its first device."""
-    return build_extractors(
+    extractors = build_extractors(
         features,
         predict=run.show_pred,
         source_fps=run.source_fps,
@@ -150,6 +153,29 @@ def build_run_extractors(
         device=device or run.device_names[0],
         is_dry_run=is_dry_run,
     )
+    watch_for_filler(extractors, run.recipe)
+    return extractors
+
+
+def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> None:
+    """Make the extractors of one run warn if the user's settings fill their inputs with repeated frames or silence."""
+    presets = find_recipe(recipe).settings if recipe is not None and recipe in list_recipes() else {}
+    for extractor in extractors:
+        if not extractor.streams:
+            continue
+        requested = extractor.requested_settings or extractor.settings
+        recipe_fps = presets.get(f"{extractor.feature}.extraction_fps", presets.get("extraction_fps"))
+        fps = read_shared(requested).extraction_fps
+        is_default = fps == getattr(type(requested), "extraction_fps", None)
+        FillerNotice(
+            name=extractor.name,
+            prefix=f"{extractor.name}." if len(extractors) > 1 else "",
+            choices=SamplingChoices.from_settings(extractor.settings),
+            stack_size=read_shared(extractor.settings).stack_size,
+            has_chosen_fps=not is_default and (recipe_fps is None or fps != float(recipe_fps)),
+            audio=extractor.audio,
+            audio_rate=extractor.audio_rate,
+        ).attach(extractor.streams[0])
 
 
 def enable_cpu_batches(extractors: Iterable[Extractor]) -> None:
@@ -419,6 +445,7 @@ def _rebuild(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
         features, predict=show_pred, column_map=column_map, feature_by_name=feature_by_name, device=device
     )
     extractor = extractors[0].changed(name=extractor_name, vf_color_notice=color_notice)
+    watch_for_filler([extractor], loaded_with.recipe)
     # `restore` is what the extractor is pickled as, and `load` runs on its first use.
     restore = partial(restore_extractor, feature, pickled_settings, *extras)
     load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))

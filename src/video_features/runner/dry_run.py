@@ -25,7 +25,7 @@ from ..extraction.output_spec import FirstFrames, SamplingEstimate
 from ..inputs.tasks import Task, flatten_tasks
 from ..media import MediaSource
 from ..messages import Message, to_message
-from ..models.loading import has_several_videos, match_labels_by_stem
+from ..models.loading import has_several_videos, match_labels_by_stem, watch_for_filler
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.load_features import load_features
 from ..results import Change, Features
@@ -184,6 +184,7 @@ class DryRun:
         check_distinct_folders(request, self._extractors)
         warn_about_unused_prompts(request)
         warn_about_stride_gaps(request, self._extractors)
+        watch_for_filler(self._extractors, self._run.recipe)  # they were built one by one
         self._names = list(request.features)
         self._features = list(map(request.get_feature, self._names))
         self._recipe = get_recipe_to_write(request, self._extractors)

@@ -10,6 +10,7 @@ from .._utils.logs import PACKAGE
 from ..errors import escape_unprintable, pluralize
 from ..extraction import Extractor
 from ..extraction.color_notice import ColorNotice
+from ..extraction.filler_notice import is_mostly_padding
 from ..messages import Hint, Message, Setting, either, to_message
 from ..outputs.file_names import get_model_folder
 from ..results import Outcome
@@ -163,6 +164,8 @@ def _has_stride_gaps(extractor: Extractor) -> bool:
     if size is None or step is None or step <= size:
         return False
     if shared.first_clip or "step_size" in list_unused_settings(settings):
+        return False
+    if any(is_mostly_padding(stream) for stream in extractor.streams):  # the clips need a fix, not the stride
         return False
     total = shared.extraction_total
     is_single_clip = total is not None and all(total <= stream.frames_per_embedding for stream in extractor.streams)

@@ -85,7 +85,7 @@ def check_given_settings(settings: FeatureSettings, given: Collection[str], owne
             raise SettingsError(cause, hints=["give only one of them"])
     for name in _list_unused_rates(settings):
         if name in given:  # only warn, because the rate may be meant for another model of the run
-            hint = Hint("{stack_size} sets the number of frames")
+            hint = Hint("a shorter {window} samples frames more densely")
             log.warning(
                 Message("{} ignores {}, as it spreads its frames over each window", owner, Setting(name), hints=[hint])
             )

@@ -508,7 +508,7 @@ class ClipSettings(VisualSettings, OutputSettings):
         None,
         Message(
             "Number of frames to sample, evenly spaced over the video or segment, instead of using a frame rate. Set "
-            "it equal to {stack_size} to get exactly one clip (I3D with flow needs one more)."
+            "it to the clip length to get exactly one clip (64 for slowfast; I3D with flow needs one more)."
         ),
         group=Group.RATE,
         metavar="N",

@@ -190,6 +190,10 @@ class VisualSampler(Sampler):
 
     def _expected_without_limit(self) -> int:
         """Return how many frames the header implies will be selected."""
+        return self.count_source_frames()
+
+    def count_source_frames(self) -> int:
+        """Return how many frames the segment has, according to the header."""
         count = self.track.frame_count()
         coverage = self._get_coverage(count)
         inside = self._find_declared_frames(count)

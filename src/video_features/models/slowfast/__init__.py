@@ -153,9 +153,12 @@ class SlowFastFamily(ClipModel):
         )
         stack_size: int | None = setting(
             None,
-            "Frames per clip. The default is also the maximum, and shorter clips are padded with their last frame. "
-            "The model uses every second frame of a clip; slow_r50 uses every eighth.  [default: 64, or 128 for the "
-            "16x8 model]",
+            Message(
+                "Frames per clip, of which the model uses every second (slow_r50: every eighth). Keep the default, "
+                "since shorter clips are padded with their last frame. For 32 consecutive frames, use {every} with "
+                "{window}.  [default: 64, or 128 for the 16x8 model]",
+                window="32f",
+            ),
             metavar="N",
         )
         step_size: int | None = setting(
@@ -221,6 +224,11 @@ class SlowFastFamily(ClipModel):
         hero_fields: HeroStreamFields = {**fields, "frames": self.frames, "pad": pad_like_hero}
         return hero_fields
 
+    def get_streams(self) -> list[Stream]:
+        streams = super().get_streams()
+        streams[0].vf_model_slot.clip_positions = _choose_positions(self.frames, self.sampling_rate)
+        return streams
+
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()
 
@@ -235,14 +243,15 @@ class SlowFastFamily(ClipModel):
 def sample_clip(
     window: Sequence[Any], *, frames: int, sampling_rate: int = SAMPLING_RATE, rate_ratio: Fraction = Fraction(1)
 ) -> npt.NDArray[Any]:
-    """Sample a window of frames (C, H, W) → clip (C, frames, H, W).
+    """Sample a window of frames (C, H, W) → clip (C, frames, H, W). Its last frame fills any later position."""
+    positions = _choose_positions(frames, sampling_rate, rate_ratio)
+    return as_clip([window[min(position, len(window) - 1)] for position in positions])
 
-    The indices are evenly spaced from 0 to frames · sampling_rate · rate_ratio − 1, rounded down, and clamped to the
-    window.
-    """
+
+def _choose_positions(frames: int, sampling_rate: int, rate_ratio: Fraction = Fraction(1)) -> list[int]:
+    """Return `frames` evenly spaced positions from 0 to frames · sampling_rate · rate_ratio − 1, rounded down."""
     last = max(Fraction(0), frames * sampling_rate * rate_ratio - 1)
-    indices = [int(k * last / (frames - 1)) for k in range(frames)]
-    return as_clip([window[min(index, len(window) - 1)] for index in indices])
+    return [int(k * last / (frames - 1)) for k in range(frames)]
 
 
 def pad_like_hero(items: Sequence[Any], size: int) -> list[Any]:
