@@ -61,3 +61,10 @@ def test_only_a_run_of_every_frame_is_batched(runtime, carphone, synthetic_check
     expected = load("clip", weights=weights, device="cpu", runtime="torch").extract(video).embeddings
     assert batched.record["runtime"]["clip"].startswith("openvino") and len(expected) == 6
     np.testing.assert_allclose(batched.embeddings, expected, atol=1e-4 * np.abs(expected).max())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("model", ["ViT-B/16", "ViT-L/14"])
+def test_hero_resizes_to_the_input_size_of_the_model(model: str) -> None:
+    settings = Clip.Settings(model_name=model, preprocessing="hero")
+    assert settings.shorter_side == open_clip.get_model_config(model.replace("/", "-"))["vision_cfg"]["image_size"]

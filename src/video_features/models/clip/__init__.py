@@ -83,7 +83,7 @@ OPEN_CLIP = Paper(
     url="https://doi.org/10.5281/zenodo.5143773",
 )
 CUSTOM = "custom"
-HERO_SIDES = {"ViT-B/32": 224, "RN50x4": 288}  # input sizes of the models that HERO supports
+HERO_SIDES = {"ViT-B/32": 224, "ViT-B/16": 224, "ViT-L/14": 224, "RN50x4": 288}  # input sizes
 # Models that stay accurate in bf16, as measured with the published weights by benchmarks/fast.py.
 BF16_MODELS = ("ViT-B/32",)
 CARD = ModelCard(
@@ -120,7 +120,7 @@ class Settings(PatchSettings, LibrarySettings):
     preprocessing: Literal["open_clip", "hero"] = setting(
         "open_clip",
         "How frames are resized and cropped: open_clip (the original preprocessing), or hero (with FFmpeg, as for the "
-        f"published QVHighlights features; only for {' and '.join(HERO_SIDES)}).",
+        f"published QVHighlights features; only for {', '.join(HERO_SIDES)}).",
         changes_model=False,
         is_recorded_by_default=False,
     )
