@@ -250,7 +250,7 @@ def test_unsupported_architecture_points_to_own_models(feature: str, tmp_path: P
     transformers.Qwen2VLConfig(architectures=["Qwen2VLForConditionalGeneration"]).save_pretrained(tmp_path)
     transformers.Qwen2VLImageProcessor().save_pretrained(tmp_path)
     save_file({}, tmp_path / "model.safetensors")
-    with pytest.raises(SettingsError, match="Add a model"):
+    with pytest.raises(SettingsError, match=r"any_encoder\.py.*Add a model"):
         load(feature, model=str(tmp_path))
 
 

@@ -358,7 +358,7 @@ def test_video_text_similarities_match_library(
     model = getattr(transformers, MODELS_WITH_TEXT[name][0]).from_pretrained(folder).eval()
     video = preprocess_clip(MODELS_WITH_TEXT[name][2](), clip)
     words = transformers.AutoTokenizer.from_pretrained(folder)(
-        texts,
+        [f"{text}." for text in texts] if name == "videoprism" else texts,  # as its authors normalize them
         return_tensors="pt",
         **({"padding": "max_length", "max_length": 64} if name == "videoprism" else {"padding": True}),
     )
@@ -368,6 +368,57 @@ def test_video_text_similarities_match_library(
         expected = torch.nn.functional.cosine_similarity(by_video, by_text).numpy()
     assert embeddings.shape == (1, by_text.shape[1])
     assert np.abs(actual[0] - expected).max() < 1e-5 and np.ptp(expected) > 1e-3
+
+
+def test_videoprism_normalizes_texts(checkpoint: Callable[[str], Path], runtime: str) -> None:
+    """The rules are those of `canonicalize_text` in google-deepmind/videoprism."""
+    folder = checkpoint("videoprism")
+    save_tokenizer(folder)
+    tokenizer = transformers.AutoTokenizer.from_pretrained(folder)
+    words = tokenizer(["a dog jumps."], return_tensors="pt", padding="max_length", max_length=64)
+    with torch.inference_mode():
+        model = transformers.VideoPrismClipModel.from_pretrained(folder).eval()
+        expected = model.get_text_features(words["input_ids"], words["attention_mask"]).pooler_output.numpy()
+    actual = embed_text("hf_video", ["A dog, jumps!", "a,dog-jumps..", "  a   DOG jumps"], model=str(folder))
+    assert np.abs(actual - expected).max() < 1e-4
+
+
+def resize_nearest(embeddings: torch.Tensor, length: int) -> torch.Tensor:
+    """Resize time embeddings (1, T, D) as TimeSformer's `forward_features` does."""
+    return embeddings[:, [k * embeddings.shape[1] // length for k in range(length)]]
+
+
+def resize_bilinear(embeddings: torch.Tensor, length: int) -> torch.Tensor:
+    """Resize them as VideoPrism does with `jax.image.resize`: a triangle filter, which widens when downsampling."""
+    scale = embeddings.shape[1] / length
+    distances = (torch.arange(length)[:, None] + 0.5) * scale - (torch.arange(embeddings.shape[1]) + 0.5)
+    weights = (1 - distances.abs() / max(1, scale)).clamp(min=0)
+    return weights / weights.sum(1, keepdim=True) @ embeddings
+
+
+@pytest.mark.parametrize(
+    ("runtime", "name", "length"),
+    [
+        *(("torch", name, length) for name in ("timesformer", "videoprism") for length in (1, 5, 16)),
+        ("openvino", "timesformer", 16),
+    ],
+    indirect=["runtime"],
+)
+def test_other_clip_length_equals_a_checkpoint_with_resized_time_embeddings(
+    name: str, length: int, runtime: str, checkpoint: Callable[[str], Path], frames: Any, tmp_path: Path
+) -> None:
+    resized = shutil.copytree(checkpoint(name), tmp_path / "resized")
+    config = json.loads((resized / "config.json").read_text())
+    config.get("vision_config", config)["num_frames"] = length
+    (resized / "config.json").write_text(json.dumps(config))
+    state = load_file(checkpoint(name) / "model.safetensors")
+    (key,) = (key for key in state if key.endswith(("time_embeddings", "temporal_embeddings.position_embeddings")))
+    state[key] = (resize_nearest if name == "timesformer" else resize_bilinear)(state[key], length)
+    save_file(state, resized / "model.safetensors")
+    settings = {"fps": 25, "device": "cpu", "pool": "tokens" if name == "timesformer" else None}
+    actual = load(str(checkpoint(name)), stack_size=length, **settings).extract(frames, source_fps=25).embeddings
+    expected = load(str(resized), **settings).extract(frames, source_fps=25).embeddings
+    assert actual.shape == expected.shape and np.abs(actual - expected).max() <= 1e-4 * np.abs(expected).max()
 
 
 def test_zero_shot_clip_classification(checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8]) -> None:

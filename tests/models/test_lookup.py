@@ -103,7 +103,7 @@ def test_explicit_model_overrides_a_well_known_name() -> None:
         ("resnet18", {"model_name": "resnet34"}, "two models are given"),
         ("vit_base_patch16_224", {}, 'timm, videomae_v2; use .* with model="vit_base_patch16_224"'),
         ("siglpi", {}, r"did you mean siglip\?"),
-        ("yolo", {}, "unknown feature 'yolo'; see `video-features models`$"),
+        ("yolo", {}, "unknown feature 'yolo'; see `video-features models`; .* see \"Add a model\" in the manual$"),
     ],
 )
 def test_errors_name_the_next_step(features: str, settings: dict[str, Any], message: str, video: Path) -> None:

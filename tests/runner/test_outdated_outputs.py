@@ -14,6 +14,8 @@ from torch import nn
 
 from plugins import colour
 from support.media.media_files import write_video
+from support.models.random_checkpoints import save_tokenizer
+from support.models.tiny_hf_video import checkpoint
 from support.running import extract_all
 from support.warning_lists import assert_warnings
 from video_features import compare
@@ -26,6 +28,8 @@ from video_features.models.i3d import I3D
 from video_features.runner.legacy.corrections import list_missing_corrections
 from video_features.settings import FrameSettings, ResizeSettings
 from video_features.weights import Weights
+
+__all__ = ["checkpoint"]
 
 pytestmark = pytest.mark.slow
 
@@ -99,6 +103,26 @@ def test_crops(videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: An
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
     extract_beside(videos, "wide", **settings)
     check_outdated(videos, [is_outdated] * 2, "wide", **settings)
+
+
+@pytest.mark.parametrize(
+    ("name", "settings", "is_outdated"),
+    [
+        ("timesformer", {"stack_size": 4}, True),
+        ("timesformer", {}, False),
+        ("vjepa2", {"stack_size": 4}, False),
+        ("videoprism", {"stack_size": 1}, True),
+        ("videoprism", {}, False),
+        ("videoprism", {"show_pred": True, "pred_texts": ["a dog", "rain"]}, True),
+    ],
+)
+def test_clip_lengths_and_prompts(
+    videos: list[Path], checkpoint: Callable[[str], Path], name: str, settings: Any, is_outdated: bool
+) -> None:
+    save_tokenizer(checkpoint(name))
+    settings = {"model": str(checkpoint(name)), "fps": 25, **settings}
+    extract_beside(videos, "hf_video", **settings)
+    check_outdated(videos, [is_outdated] * 2, "hf_video", revision=8, **settings)
 
 
 def test_tencrop_without_its_last_clip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,7 +23,7 @@ from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, PatchPool, PatchSettings, check_pooled_shape
-from ._transformers import OWN_MODEL_HINT
+from ._transformers import UNSUPPORTED_MODEL_HINTS
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import build_processor_transform, inspect_image_processor
 from .base import FrameModel
@@ -177,10 +177,10 @@ class HfImage(TransformersModel, FrameModel):
 def _explain_unsupported(name: str, class_name: str, library_message: str = "") -> str:
     if not re.search("For(?!ImageClassification)", class_name):  # a task head, as in DetrForObjectDetection
         return to_message(
-            f"not an image encoder that transformers supports ({library_message})", hints=[OWN_MODEL_HINT]
+            f"not an image encoder that transformers supports ({library_message})", hints=UNSUPPORTED_MODEL_HINTS
         )
     examples = f"`video-features models hf_image` lists some, such as {next(iter(CHECKPOINTS))}"
-    return to_message(f"{name} is a {class_name}, not an image encoder", hints=[examples, OWN_MODEL_HINT])
+    return to_message(f"{name} is a {class_name}, not an image encoder", hints=[examples, *UNSUPPORTED_MODEL_HINTS])
 
 
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:

@@ -25,8 +25,8 @@ from ..settings.sampling_choices import list_unused_settings
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, check_pooled_shape
-from ._transformers import OWN_MODEL_HINT, EncoderOutput
-from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
+from ._transformers import UNSUPPORTED_MODEL_HINTS, EncoderOutput
+from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels, open_checkpoint
 from ._transformers.processors import build_processor_transform, inspect_image_processor
 from .base import ClipModel
 
@@ -251,7 +251,17 @@ class HfVideo(TransformersModel, ClipModel):
         return fields
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        return self.load_encoder("VisualEncoder", checkpoint, selection=self._selection, outputs=self._outputs)
+        from ._transformers.modeling_transformers import set_clip_length
+
+        assert self.settings.stack_size is not None
+        encoder = self.load_encoder("VisualEncoder", checkpoint, selection=self._selection, outputs=self._outputs)
+        set_clip_length(encoder.model, self.settings.stack_size)
+        return encoder
+
+
+def inspect_model(settings: Any) -> dict[str, Any]:
+    """Return what the configs of the model in these settings declare, such as its "type" and "frames"."""
+    return open_checkpoint(HfVideo.name, settings, HfVideo.vf_locate_weights(settings)).inspect(_inspect_checkpoint)
 
 
 def _describe_outputs(
@@ -321,7 +331,9 @@ def _check_pool(name: str, selection: OutputSelection, traits: EncoderTraits, wi
 
 def _explain_unsupported(frames: int, declared_frames: int | None, library_message: str) -> str:
     if declared_frames in (None, frames):
-        return Message("not a video encoder that transformers supports ({})", library_message, hints=[OWN_MODEL_HINT])
+        return Message(
+            "not a video encoder that transformers supports ({})", library_message, hints=UNSUPPORTED_MODEL_HINTS
+        )
     return Message(
         "the encoder cannot take {stack_size}: it was trained on {} frames ({})",
         declared_frames,
@@ -337,6 +349,7 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     return {
         "type": config.model_type,
         "frames": getattr(vision, "frames_per_clip", None) or getattr(vision, "num_frames", None),
+        "attention": getattr(vision, "attention_type", None),  # TimeSformer's
         "is_normalized": getattr(vision, "apply_l2norm", False),  # VideoPrism's text-aligned embeddings
         "frames_per_step": tubelet if isinstance(tubelet, int) else tubelet[0],
         "labels": get_class_labels(config, "Classification") if config.model_type in CLASSIFIER_TYPES else None,

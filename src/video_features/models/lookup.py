@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
-from ..messages import ALIASES, Hint, shell_quote
+from ..messages import ALIASES, Hint, shell_quote, to_message
 from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
 from ..settings import ClipSettings, FeatureSettings
@@ -33,7 +33,7 @@ from ..weights.hub_cache import is_hub_name, split_revision
 from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
 from ._library_folders import FOLDER_PREFIX, find_library_folder
-from ._transformers import OWN_MODEL_HINT, UnsupportedArchitectureError
+from ._transformers import UNSUPPORTED_MODEL_HINTS, UnsupportedArchitectureError
 from .custom.base import CustomFeature
 from .custom.model_file import check_not_a_model_file, is_model_file
 
@@ -212,7 +212,7 @@ def explain_unknown_name(kind: str, name: str, known: Sequence[str], *, see: str
     close = _find_close_repositories(name, _list_hub_models()) if may_be_model else []
     if close:
         return f"unknown {kind} {short_repr(name)}: did you mean {' or '.join(close)}?"
-    return unknown_name_message(kind, name, known, see=see)
+    return to_message(unknown_name_message(kind, name, known, see=see), hints=[registry.ADD_MODEL_HINT])
 
 
 def is_input_path(name: str) -> bool:
@@ -438,5 +438,5 @@ def _feature_for_config(name: str, config: Mapping[str, Any]) -> str:
         return "hf_image"
     raise SettingsError(
         f"{name} has the model type {model_type}, which is not a supported image, video or audio encoder",
-        hints=["see `video-features models`", OWN_MODEL_HINT],
+        hints=["see `video-features models`", *UNSUPPORTED_MODEL_HINTS],
     )

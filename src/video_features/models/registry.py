@@ -37,6 +37,7 @@ ENTRY_POINT_GROUP = "video_features.families"
 NOT_FAMILIES = ("base", "custom", "loading", "lookup", "registry")
 OVERVIEW_HEADERS = ("NAME", "DIMENSION", "SIZE", "LICENSE", "FEATURE AND MODEL")
 NOT_INSTALLED = "(not installed)"
+ADD_MODEL_HINT = 'for a model that is not built in, see "Add a model" in the manual'
 
 
 @cache
@@ -131,7 +132,8 @@ def card(name: str) -> ModelCard | None:
 
 def _get_module_name(name: str) -> str:
     if name not in _modules():
-        raise SettingsError(unknown_name_message("feature", name, names(), see="video-features models"))
+        message = unknown_name_message("feature", name, names(), see="video-features models")
+        raise SettingsError(message, hints=[ADD_MODEL_HINT])
     return _modules()[name]
 
 

@@ -161,6 +161,8 @@ CLEANING_STEPS: dict[str, Callable[[str], str]] = {
     "encoding": _fix_encoding,
     "underscores": lambda text: text.replace("_", " "),
     "punctuation": lambda text: text.translate(dict.fromkeys(map(ord, string.punctuation))),
+    "punctuation to spaces": lambda text: text.translate(dict.fromkeys(map(ord, string.punctuation), " ")),
+    "final period": lambda text: f"{text}.",
     "lowercase": str.lower,
     "whitespace": lambda text: " ".join(text.split()),
 }

@@ -45,9 +45,9 @@ from ...weights.selection import (
     select_backbone,
     strip_prefix,
 )
-from .._text.portable_tokenizer import PortableTokenizer, Tokens, convert_transformers_tokenizer
+from .._text.portable_tokenizer import CLEANING_STEPS, PortableTokenizer, Tokens, convert_transformers_tokenizer
 from .._text.text_tower import TextTower
-from . import OWN_MODEL_HINT, EncoderOutput
+from . import OWN_MODEL_HINT, UNSUPPORTED_MODEL_HINTS, EncoderOutput
 
 # Only one thread loads at a time, because loading triggers lazy imports and changes transformers' global logging.
 _loading_lock = threading.RLock()
@@ -73,6 +73,11 @@ OWN_CONFIG_HINT = Hint(
 
 SIGLIP_TYPES = ("siglip", "siglip2")  # trained on lowercase text, without an attention mask
 FULL_PADDING_TYPES = ("videoprism", *SIGLIP_TYPES)  # trained on text padded to the maximum length
+# {model type: the `CLEANING_STEPS` that its authors apply before the tokenizer}
+TEXT_CLEANING = {
+    **dict.fromkeys(SIGLIP_TYPES, ("lowercase",)),
+    "videoprism": ("punctuation to spaces", "lowercase", "whitespace", "final period"),  # videoprism/utils.py
+}
 LOGIT_SCALES = ("logit_scale", "logit_scale_a")  # X-CLIP's, and CLAP's audio-to-text scale
 INPUT_NAMES = ("input_ids", "attention_mask")
 
@@ -107,7 +112,7 @@ def load_component(class_name: str, folder: Path) -> Any:
             raise WeightsError(
                 f"{folder}: not a checkpoint that transformers can read without remote code "
                 f"({one_line_message(error)})",
-                hints=[OWN_MODEL_HINT],
+                hints=UNSUPPORTED_MODEL_HINTS,
             ) from error
 
 
@@ -309,6 +314,18 @@ def get_model_class(config: Any) -> Any:
     return getattr(transformers, name, None) or transformers.AutoModel._model_mapping[type(config)]
 
 
+def set_clip_length(model: Any, num_frames: int) -> None:
+    """Make a video model treat clips of `num_frames` frames as its authors' code does, whatever its config declares."""
+    if model.config.model_type == "timesformer":
+        # transformers resizes the time embeddings to the clip, but its attention groups the tokens by this number.
+        model.config.num_frames = num_frames
+    for module in model.modules():
+        # transformers resizes these embeddings only on request. Without that, it broadcasts a single frame over them.
+        if type(module).__name__ == "VideoPrismTemporalEmbeddings":
+            clip = module.position_embeddings.new_empty(1, num_frames, module.position_embeddings.shape[-1])
+            module.position_embeddings = nn.Parameter(module.interpolate_pos_encoding(clip).detach())
+
+
 def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> list[EncoderOutput]:
     """Run the model on the meta device, and return the shape and token arrangement of `output`.
 
@@ -319,6 +336,8 @@ def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> li
     with _loading_lock, torch.inference_mode(False), torch.no_grad():
         with torch.device("meta"):
             model = get_model_class(config)(config).eval()
+        if len(input_shape) == 4:
+            set_clip_length(model, input_shape[1])
         # Meta must not be the default device here. The library memoizes some tensors, such as BEiT's position indices,
         # and meta tensors in that cache would silently corrupt the real model's output.
         pixels = torch.empty(1, *input_shape, device="meta")
@@ -517,6 +536,7 @@ class TransformersTextTower(TextTower):
         self._tokenizer: Any = transformers.AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
         model_type, text_config = self.model.config.model_type, self.model.config.text_config
         self._is_siglip = model_type in SIGLIP_TYPES
+        self._cleaning = TEXT_CLEANING.get(model_type, ())
         self._pads = model_type in FULL_PADDING_TYPES
         # CLAP's text model, RoBERTa, numbers positions from `pad_token_id + 1`, which leaves fewer for the text.
         offset = text_config.pad_token_id + 1 if model_type == "clap" else 0
@@ -542,12 +562,13 @@ class TransformersTextTower(TextTower):
         return len(inputs["input_ids"]) > self._max_length
 
     def _prepare(self, text: str) -> str:
-        return self.prompt + (text.lower() if self._is_siglip else text)
+        for step in self._cleaning:
+            text = CLEANING_STEPS[step](text)
+        return self.prompt + text
 
     def convert_tokenizer(self) -> PortableTokenizer:
-        cleaning = ("lowercase",) if self._is_siglip else ()
         converted = convert_transformers_tokenizer(
-            self._tokenizer, self._max_length, pads=self._pads, cleaning=cleaning, has_mask=not self._is_siglip
+            self._tokenizer, self._max_length, pads=self._pads, cleaning=self._cleaning, has_mask=not self._is_siglip
         )
         return replace(converted, prompt=self.prompt)
 

@@ -14,12 +14,14 @@ from ...results import Features
 from .decoding_defects import could_seek, had_guessed_times, may_skip_first_keyframe, skipped_first_keyframe
 from .family_defects import (
     dropped_last_frames,
+    had_other_clip_length,
     had_other_task,
     had_reference_padding,
     had_unaligned_warp,
     has_predictions,
     has_pytorch_i3d_checkpoint,
     is_swin_22k,
+    is_videoprism_with_texts,
     may_follow_i3d_checkpoint,
     takes_task_from_checkpoint,
     uses_padded_tencrop,
@@ -110,6 +112,13 @@ CORRECTIONS = (
         concerns=may_skip_first_keyframe,
     ),
     Correction(8, "it rescaled the means of single numbers along with the embeddings", pools_numbers_with_unit_vectors),
+    Correction(9, Message("it ran the model with its config's clip length, not {stack_size}"), had_other_clip_length),
+    Correction(
+        9,
+        "it did not normalize the prompts of its predictions; the embeddings are correct",
+        is_videoprism_with_texts,
+        has_predictions,
+    ),
 )
 
 

@@ -1,4 +1,4 @@
-"""Detects legacy defects in specific model families: I3D, PWC-Net, Swin and Whisper. See `CORRECTIONS`."""
+"""Detects legacy defects in specific model families, such as I3D and Whisper. See `CORRECTIONS`."""
 
 from __future__ import annotations
 
@@ -46,6 +46,25 @@ def is_swin_22k(extractor: Extractor) -> bool:
 def has_predictions(probe: VideoProbe, features: Features) -> bool:
     files = features.record.get("bytes") or ()  # a run without `show_pred` does not read a file of predictions
     return any(name.endswith("_pred.jsonl") for name in files) or bool(features.predictions)
+
+
+def had_other_clip_length(extractor: Extractor) -> bool:
+    """Whether a model that transformers ran with its config's clip length gets another length."""
+    info = _inspect_hf_video(extractor)
+    is_affected = info.get("attention") == "divided_space_time" or info.get("type", "").startswith("videoprism")
+    return is_affected and vars(extractor.settings)["stack_size"] != info["frames"]
+
+
+def is_videoprism_with_texts(extractor: Extractor) -> bool:
+    return _inspect_hf_video(extractor).get("type") == "videoprism"
+
+
+def _inspect_hf_video(extractor: Extractor) -> dict[str, Any]:
+    if extractor.feature != "hf_video":
+        return {}
+    from ...models.hf_video import inspect_model  # other runs need not load this family
+
+    return inspect_model(extractor.requested_settings or extractor.settings)
 
 
 def had_reference_padding(extractor: Extractor) -> bool:
