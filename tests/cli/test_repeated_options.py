@@ -30,9 +30,9 @@ def get_advice(caplog):
 @pytest.mark.parametrize(
     ("options", "warnings"),
     [
-        ("--fps 1 --fps 2 --fps=5", ['fps="5" is used']),
-        ("--fps 1 --extraction_fps 5", ['fps="5" is used']),
-        ("--resnet.fps 5 --fps 1", ['resnet={"fps": "5"} is used']),
+        ("--fps 1 --fps 2 --fps=5", ["fps=5 is used"]),
+        ("--fps 1 --extraction_fps 5", ["fps=5 is used"]),
+        ("--resnet.fps 5 --fps 1", ['resnet={"fps": 5} is used']),
         ("--fps 5 -o x --output-path y", ['output="y" is used']),
         ("--config one.yaml --config two.yaml", ["merge the files"]),
         ("--fps 5 --fps 5.0 -r -r", []),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import json
 import logging
+import re
 from collections.abc import Sequence
 
 import click
@@ -49,7 +50,8 @@ def warn_if_repeated(name: str, values: Sequence[str | bool]) -> None:
     """Warn if the values that a command line gives for one setting differ, and show how to combine them."""
     if len(set(map(_normalize, values))) > 1:
         hints = _suggest_combining(name, list(dict.fromkeys(map(str, values))))
-        used = Setting(name, values[-1])
+        last = values[-1]
+        used = Setting(name, int(last) if re.fullmatch(r"[1-9]\d*", str(last)) else last)  # a number needs no quotes
         log.warning(Message("{} is given more than once; {} is used", Setting(name), used, hints=hints))
 
 
