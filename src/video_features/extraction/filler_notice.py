@@ -61,7 +61,8 @@ class FillerNotice:
         is_padded = audio.pads_with_silence and audio.tail != "shift"  # with "shift", the model takes any length
         if not is_padded and not stream.vf_model_slot.needs_full_audio:
             return None
-        length = self.choices.window or self.choices.every or Length(1 / grid.steps_per_second if grid.count else 0)
+        choices = self.choices
+        length = choices.window or choices.every or Length((grid.end - grid.start) / (choices.steps or 1))
         seconds = length.amount / grid.timeline.fps if length.in_frames else length.amount
         if not seconds or seconds >= (1 - MAX_FILLER_SHARE) * audio.seconds:
             return None
@@ -77,6 +78,8 @@ class FillerNotice:
         clip_length = size - 1 if self.stack_size == size - 1 else size  # flow needs one more frame
         positions = stream.vf_model_slot.clip_positions or range(clip_length)
         spacing = self._find_spacing(sampler, clip_length)
+        if spacing >= 1 and positions[-1] < clip_length:
+            return None
         frames = {math.floor((min(position, clip_length - 1) + Fraction(1, 2)) * spacing) for position in positions}
         if not spacing or len(frames) >= (1 - MAX_FILLER_SHARE) * len(positions):
             return None
