@@ -421,6 +421,20 @@ def test_other_clip_length_equals_a_checkpoint_with_resized_time_embeddings(
     assert actual.shape == expected.shape and np.abs(actual - expected).max() <= 1e-4 * np.abs(expected).max()
 
 
+def test_other_crop_of_vjepa2_equals_a_config_with_that_crop(checkpoint):
+    """The authors' `RoPEAttention` takes the grid from the input. transformers does so if its config agrees."""
+    side = 48  # the config has 32
+    settings = {"fps": 25, "device": "cpu", "runtime": "torch", "pool": "tokens", "crop_size": side}
+    extractor = load(str(checkpoint("vjepa2")), resize=side, **settings)
+    clip = np.random.default_rng(0).integers(0, 256, (extractor.settings.stack_size, side, side, 3), np.uint8)
+    actual = extractor.extract(clip, source_fps=25).embeddings[0]
+    processor = transformers.VJEPA2VideoProcessor(do_resize=False, do_center_crop=False)
+    model = transformers.VJEPA2Model.from_pretrained(checkpoint("vjepa2"), crop_size=side).eval()
+    with torch.inference_mode():
+        expected = model.get_vision_features(preprocess_clip(processor, clip))[0].numpy()
+    assert np.abs(actual.reshape(expected.shape) - expected).max() <= 1e-5 * np.abs(expected).max()
+
+
 def test_zero_shot_clip_classification(checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8]) -> None:
     folder, texts = checkpoint("xclip"), ("a dog jumps", "rain", "applause")
     save_tokenizer(folder)

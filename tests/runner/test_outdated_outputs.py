@@ -111,6 +111,7 @@ def test_crops(videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: An
         ("timesformer", {"stack_size": 4}, True),
         ("timesformer", {}, False),
         ("vjepa2", {"stack_size": 4}, False),
+        ("vjepa2", {"crop_size": 48}, True),
         ("videoprism", {"stack_size": 1}, True),
         ("videoprism", {}, False),
         ("videoprism", {"show_pred": True, "pred_texts": ["a dog", "rain"]}, True),

@@ -225,9 +225,9 @@ class HfVideo(TransformersModel, ClipModel):
             settings.model_name, selection, self.traits, Window(clip_length, settings.step_size), frames_per_step
         )
         self.transform = build_processor_transform(info["transform"], checkpoint.load_video_processor, settings)
-        input_size = get_input_size(self.transform, info["size"])
+        self._input_size = get_input_size(self.transform, info["size"])
         self._selection = selection
-        self._outputs = _describe_outputs(self, selection, clip_length, input_size)
+        self._outputs = _describe_outputs(self, selection, clip_length, self._input_size)
         self.dimension = check_pooled_shape([output.layout for output in self._outputs], selection, checkpoint.name)
         self.has_text_encoder = self.traits.has_text_encoder
         self.is_normalized = pool == "embedding" and info["is_normalized"]
@@ -251,11 +251,11 @@ class HfVideo(TransformersModel, ClipModel):
         return fields
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        from ._transformers.modeling_transformers import set_clip_length
+        from ._transformers.modeling_transformers import set_clip_shape
 
         assert self.settings.stack_size is not None
         encoder = self.load_encoder("VisualEncoder", checkpoint, selection=self._selection, outputs=self._outputs)
-        set_clip_length(encoder.model, self.settings.stack_size)
+        set_clip_shape(encoder.model, self.settings.stack_size, *self._input_size)
         return encoder
 
 
@@ -349,6 +349,7 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     return {
         "type": config.model_type,
         "frames": getattr(vision, "frames_per_clip", None) or getattr(vision, "num_frames", None),
+        "rotary_side": getattr(vision, "crop_size", None),  # V-JEPA 2's
         "attention": getattr(vision, "attention_type", None),  # TimeSformer's
         "is_normalized": getattr(vision, "apply_l2norm", False),  # VideoPrism's text-aligned embeddings
         "frames_per_step": tubelet if isinstance(tubelet, int) else tubelet[0],

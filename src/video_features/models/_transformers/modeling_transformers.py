@@ -314,8 +314,8 @@ def get_model_class(config: Any) -> Any:
     return getattr(transformers, name, None) or transformers.AutoModel._model_mapping[type(config)]
 
 
-def set_clip_length(model: Any, num_frames: int) -> None:
-    """Make a video model treat clips of `num_frames` frames as its authors' code does, whatever its config declares."""
+def set_clip_shape(model: Any, num_frames: int, height: int, width: int) -> None:
+    """Make a video model treat clips of this shape as its authors' code does, whatever its config declares."""
     if model.config.model_type == "timesformer":
         # transformers resizes the time embeddings to the clip, but its attention groups the tokens by this number.
         model.config.num_frames = num_frames
@@ -324,6 +324,11 @@ def set_clip_length(model: Any, num_frames: int) -> None:
         if type(module).__name__ == "VideoPrismTemporalEmbeddings":
             clip = module.position_embeddings.new_empty(1, num_frames, module.position_embeddings.shape[-1])
             module.position_embeddings = nn.Parameter(module.interpolate_pos_encoding(clip).detach())
+        # transformers derives each token's rotary position from the config's crop, instead of the input's.
+        if type(module).__name__ == "VJEPA2RopeAttention":
+            if height != width:
+                raise ValueError("its rotary positions need square frames")
+            module.grid_size = width // model.config.patch_size
 
 
 def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> list[EncoderOutput]:
@@ -337,7 +342,7 @@ def inspect_encoder(folder: Path, input_shape: Sequence[int], output: str) -> li
         with torch.device("meta"):
             model = get_model_class(config)(config).eval()
         if len(input_shape) == 4:
-            set_clip_length(model, input_shape[1])
+            set_clip_shape(model, *input_shape[1:])
         # Meta must not be the default device here. The library memoizes some tensors, such as BEiT's position indices,
         # and meta tensors in that cache would silently corrupt the real model's output.
         pixels = torch.empty(1, *input_shape, device="meta")

@@ -15,6 +15,7 @@ from .decoding_defects import could_seek, had_guessed_times, may_skip_first_keyf
 from .family_defects import (
     dropped_last_frames,
     had_other_clip_length,
+    had_other_rotary_grid,
     had_other_task,
     had_reference_padding,
     had_unaligned_warp,
@@ -113,6 +114,7 @@ CORRECTIONS = (
     ),
     Correction(8, "it rescaled the means of single numbers along with the embeddings", pools_numbers_with_unit_vectors),
     Correction(9, Message("it ran the model with its config's clip length, not {stack_size}"), had_other_clip_length),
+    Correction(9, Message("it placed the tokens by its config's crop, not {crop_size}"), had_other_rotary_grid),
     Correction(
         9,
         "it did not normalize the prompts of its predictions; the embeddings are correct",

@@ -55,6 +55,14 @@ def had_other_clip_length(extractor: Extractor) -> bool:
     return is_affected and vars(extractor.settings)["stack_size"] != info["frames"]
 
 
+def had_other_rotary_grid(extractor: Extractor) -> bool:
+    """Whether V-JEPA 2 gets another crop than its config's, from which transformers took the tokens' positions."""
+    info = _inspect_hf_video(extractor)
+    if info.get("type") != "vjepa2":
+        return False
+    return bool((vars(extractor.settings)["crop_size"] or info["size"][-1]) != info["rotary_side"])
+
+
 def is_videoprism_with_texts(extractor: Extractor) -> bool:
     return _inspect_hf_video(extractor).get("type") == "videoprism"
 
