@@ -76,6 +76,12 @@ def test_scenes_join_overlapping_and_rounded_rows_but_no_gap(run: Path, tmp_path
         assert fetch(url, "api/tables/0/scenes")[1]["sorted_by"] is None
 
 
+def test_text_among_confidences_keeps_the_others_in_order(run: Path, tmp_path: Path) -> None:
+    rows = [f"a.mp4,{k},{k + 0.5},sit,fall,{confidence},1" for k, confidence in enumerate(["?", "0.2", "0.9"])]
+    with serving(run, segments=[write_table(tmp_path, rows)]) as url:
+        assert [rows for _, _, rows in list_scenes(url)] == [[2], [1], [0]]
+
+
 def test_saved_scene_has_its_original_rows_but_is_one_clip(run: Path, tmp_path: Path) -> None:
     with serving(run, segments=[write_table(tmp_path, ROWS)]) as url:
         body = json.dumps([{**fetch(url, "api/tables/0/scenes")[1]["spans"][1], "table": 0}]).encode()

@@ -23,7 +23,7 @@ from ..errors import SettingsError, escape_unprintable, pluralize
 from ..inputs.segment_tables import is_missing_cell, read_segment_table
 from ..inputs.tables.precut import may_be_precut
 from ..media.timeline.segments import is_empty_range
-from ..outputs.segments import SegmentRow
+from ..outputs.segments import SegmentRow, parse_cell
 from ..settings.column_map import ColumnMap
 from ..storage.paths.locations import display_location
 from .folder_contents import FolderContents
@@ -226,6 +226,8 @@ class LabelTable:
     def _get_confidence(self, row: int) -> float:
         """Return a row's confidence, or −inf if it has none."""
         value = self.rows[row].columns.get(self._confidence_column)
+        if isinstance(value, str):  # one cell such as "?" makes the whole column text
+            value = parse_cell(value)
         return value if isinstance(value, int | float) and math.isfinite(value) else -math.inf
 
     def _merge_adjacent(self, video: VideoItem, rows: list[int], key: Callable[[LabelPair], Hashable]) -> list[Scene]:
