@@ -321,7 +321,9 @@ class LabelTable:
 
 def rank_labels(tables: Iterable[LabelTable]) -> dict[str, int]:
     """Number the labels of all tables from 0, the most frequent first."""
-    totals = sum((table.label_counts for table in tables), Counter[str]())
+    totals = Counter[str]()
+    for table in tables:
+        totals.update(table.label_counts)
     return {label: rank for rank, (label, _) in enumerate(totals.most_common())}
 
 
