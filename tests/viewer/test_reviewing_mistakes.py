@@ -202,6 +202,17 @@ def test_next_follows_search_hits_and_the_grid(open_page: Any, tmp_path: Path) -
         playwright.expect(heading).to_have_text("c.mp4")
         page.go_back()
         playwright.expect(page.get_by_role("link", name="b.mp4")).to_be_focused()
+
+        page.get_by_text("drag to select").wait_for()
+        plot = page.get_by_role("application")
+        box = plot.bounding_box()
+        plot.drag_to(
+            plot, source_position={"x": 5, "y": 5}, target_position={"x": box["width"] - 5, "y": box["height"] - 5}
+        )
+        page.locator(".region .spans a").first.wait_for()
+        page.keyboard.press("Escape")
+        page.keyboard.press("n")
+        assert page.evaluate("location.hash") == "#/", "a cleared selection is no list"
         page.close()
 
 

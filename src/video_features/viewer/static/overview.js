@@ -62,7 +62,7 @@ class OverviewPage {
   async select(corners) {
     this.corners = corners;
     this.region.hidden = !corners;
-    if (!corners) return;
+    if (!corners) return this.region.replaceChildren(); // or N would open a hidden segment
     const spans = await fetchJson(`api/features/${this.feature}/region?corners=${corners}`);
     if (corners !== this.corners) return;
     const title = `${pluralize(spans.length, "segment")} of ${pluralize(new Set(spans.map((span) => span.video)).size, "video")} selected`;
