@@ -228,6 +228,9 @@ def test_exported_lane_draws_true_labels_above_hatched_mistakes(open_page: Any, 
     assert canvas.evaluate(READ_LINE, [predicted_y, 0.01, 0.24]) == orange
     wrong, right = (canvas.evaluate(READ_LINE, [mark_y, *shares]) for shares in ((0.01, 0.24), (0.26, 0.36)))
     assert right == [0] and 0 in wrong and len(wrong) > 1  # 0 is transparent
+    unpredicted = open_page(f"{file.as_uri()}#/videos/a.mp4").locator(".lane").first
+    unpredicted.locator("canvas").hover(position={"x": 0.7 * canvas.bounding_box()["width"], "y": 5})
+    playwright.expect(unpredicted).to_contain_text("True sitPredicted no label")
 
 
 @needs_chromium

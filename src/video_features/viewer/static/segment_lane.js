@@ -86,7 +86,7 @@ class SegmentLane {
     const here = this.ranges.filter(({ start, end }) => start <= seconds && seconds < end);
     if (this.shown === (this.shown = JSON.stringify(here))) return;
     const describe = ({ start, end, label, details, true_label: truth = "", other_details: otherDetails }) => [
-      h("b", {}, label || formatRange(start, end)), " ", isMistake([truth, label]) && h("b", { class: "failure" }, "✗ wrong "), h("small", {}, otherDetails ?? details), " "];
+      h("b", {}, label || (truth ? "no label" : formatRange(start, end))), " ", isMistake([truth, label]) && h("b", { class: "failure" }, "✗ wrong "), h("small", {}, otherDetails ?? details), " "];
     const rows = here.length ? here.map(describe) : !this.hasTruth && h("small", {}, this.count);
     this.legend.replaceChildren(...presentChildren([this.hasTruth && h("small", {}, "Predicted "), rows]));
     const truths = new Set(here.map((range) => range.true_label).filter(Boolean));
