@@ -166,7 +166,7 @@ def test_keyboard_leads_through_every_mistake(open_page: Any, run: Path, tmp_pat
 def test_quick_keys_lead_beyond_the_rendered_cards(open_page: Any, run: Path, tmp_path: Path) -> None:
     rows = [f"a.mp4,0,1,sit,class {k},,1" for k in range(200)]  # all with the same range
     with serving(run, segments=[write_table(tmp_path, rows)]) as url:
-        page = open_page(f"{url}#/mistakes?table=0")
+        page = open_page(f"{url}#/mistakes")  # of the first table
         page.locator(".spans a").first.click()
         page.locator(POSITION).wait_for()
         page.keyboard.type("n" * 70)

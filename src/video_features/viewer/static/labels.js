@@ -159,6 +159,7 @@ class MistakesPage {
 
   constructor(params) {
     this.params = params;
+    if (!params.has("table")) params.set("table", 0); // a video's URL identifies this list by its parameters
   }
 
   async load() {
