@@ -76,6 +76,12 @@ def test_scenes_join_overlapping_and_rounded_rows_but_no_gap(run: Path, tmp_path
         assert fetch(url, "api/tables/0/scenes")[1]["sorted_by"] is None
 
 
+def test_text_among_confidences_keeps_the_others_in_order(run: Path, tmp_path: Path) -> None:
+    rows = [f"a.mp4,{k},{k + 0.5},sit,fall,{confidence},1" for k, confidence in enumerate(["?", "0.2", "0.9"])]
+    with serving(run, segments=[write_table(tmp_path, rows)]) as url:
+        assert [rows for _, _, rows in list_scenes(url)] == [[2], [1], [0]]
+
+
 def test_saved_scene_has_its_original_rows_but_is_one_clip(run: Path, tmp_path: Path) -> None:
     with serving(run, segments=[write_table(tmp_path, ROWS)]) as url:
         body = json.dumps([{**fetch(url, "api/tables/0/scenes")[1]["spans"][1], "table": 0}]).encode()
@@ -160,7 +166,7 @@ def test_keyboard_leads_through_every_mistake(open_page: Any, run: Path, tmp_pat
 def test_quick_keys_lead_beyond_the_rendered_cards(open_page: Any, run: Path, tmp_path: Path) -> None:
     rows = [f"a.mp4,0,1,sit,class {k},,1" for k in range(200)]  # all with the same range
     with serving(run, segments=[write_table(tmp_path, rows)]) as url:
-        page = open_page(f"{url}#/mistakes?table=0")
+        page = open_page(f"{url}#/mistakes")  # of the first table
         page.locator(".spans a").first.click()
         page.locator(POSITION).wait_for()
         page.keyboard.type("n" * 70)
@@ -196,6 +202,17 @@ def test_next_follows_search_hits_and_the_grid(open_page: Any, tmp_path: Path) -
         playwright.expect(heading).to_have_text("c.mp4")
         page.go_back()
         playwright.expect(page.get_by_role("link", name="b.mp4")).to_be_focused()
+
+        page.get_by_text("drag to select").wait_for()
+        plot = page.get_by_role("application")
+        box = plot.bounding_box()
+        plot.drag_to(
+            plot, source_position={"x": 5, "y": 5}, target_position={"x": box["width"] - 5, "y": box["height"] - 5}
+        )
+        page.locator(".region .spans a").first.wait_for()
+        page.keyboard.press("Escape")
+        page.keyboard.press("n")
+        assert page.evaluate("location.hash") == "#/", "a cleared selection is no list"
         page.close()
 
 
@@ -211,6 +228,9 @@ def test_exported_lane_draws_true_labels_above_hatched_mistakes(open_page: Any, 
     assert canvas.evaluate(READ_LINE, [predicted_y, 0.01, 0.24]) == orange
     wrong, right = (canvas.evaluate(READ_LINE, [mark_y, *shares]) for shares in ((0.01, 0.24), (0.26, 0.36)))
     assert right == [0] and 0 in wrong and len(wrong) > 1  # 0 is transparent
+    unpredicted = open_page(f"{file.as_uri()}#/videos/a.mp4").locator(".lane").first
+    unpredicted.locator("canvas").hover(position={"x": 0.7 * canvas.bounding_box()["width"], "y": 5})
+    playwright.expect(unpredicted).to_contain_text("True sitPredicted no label")
 
 
 @needs_chromium
