@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import inspect
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -64,6 +64,12 @@ class FamilyInfo:
         declared = [field for field in dataclasses.fields(self._family.Settings) if _is_listed(field)]
         names = sorted((field.name for field in declared), key=lambda name: name != self.model_setting)
         return [to_option(ALL_ALIASES.get(name, name)) for name in names]
+
+    @property
+    def weights_parts(self) -> Sequence[str]:
+        """The models that have a setting of their own, such as `weights.rgb`."""
+        fields = dataclasses.fields(self._family.Settings)
+        return next((field.metadata["parts"] for field in fields if field.name == "weights"), ())
 
     @property
     def model_setting(self) -> str:

@@ -92,7 +92,10 @@ def _render_example(info: FamilyInfo) -> Iterator[str]:
             f"`features/{path}`, {stream.dtype.__name__} {format_shape('N', *get_symbolic_shape(stream))}"
             for path, stream in info.list_saved_files("video", **info.example)
         )
-        yield f"This saves {', and '.join(files)}, with the [timestamps and metadata](../outputs.md) beside it."
+        sizes = "N is the number of time steps"
+        if info.extractor().streams[0].is_frame_sized:
+            sizes += ", and H and W are the height and width of the resized frames"
+        yield f"This saves {', and '.join(files)}, plus [timestamps and metadata](../outputs.md). {sizes}."
     if info.models:
         yield _describe_checkpoint_status(info)
     arguments = "".join(f", {ALIASES.get(name, name)}={value!r}".replace("'", '"') for name, value in settings.items())
@@ -115,15 +118,20 @@ def _describe_checkpoint_status(info: FamilyInfo) -> str:
             f"The default checkpoint has been [loaded and tested]({TESTED_CHECKPOINTS}) only as timm's copy, which is "
             "used if torchvision's file is unreachable."
         )
-    return f"**The default checkpoint has not been loaded yet.** [Tests]({TESTED_CHECKPOINTS}) use synthetic weights."
+    return f"**We have not yet loaded the default checkpoint.** [Tests]({TESTED_CHECKPOINTS}) use synthetic weights."
 
 
 def _render_settings(info: FamilyInfo) -> Iterator[str]:
     yield "## Settings"
     defaults = collect_feature_options(info.name)
     options = {f"--{option.flag}": option for option in defaults}
-    own = [options[flag] for flag in info.own_options]
-    rows = [[f"`{option.usage}`", defaults[option] or EMPTY_CELL, option.help] for option in own]
+    rows = []
+    for flag in info.own_options:
+        option = options[flag]
+        usages = [option.usage]
+        if flag == "--weights" and info.weights_parts:  # I3D refuses the option without a part
+            usages = [option.usage.replace(flag, f"{flag}.{part}") for part in info.weights_parts]
+        rows.append([", ".join(f"`{usage}`" for usage in usages), defaults[option] or EMPTY_CELL, option.help])
     yield format_table(["option", "default", "meaning"], rows)
     yield f"`video-features extract {info.name} --help` also lists the [shared options](../cli/extract.md)."
 
@@ -131,7 +139,7 @@ def _render_settings(info: FamilyInfo) -> Iterator[str]:
 def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
     yield "## Output"
     if info.card:
-        yield info.card.embedding
+        yield f"**Each time step.** {info.card.embedding}"
     (first, *_) = extractor.streams
     if not info.models:
         return
@@ -146,7 +154,8 @@ def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
         yield draw_windows(
             info.extractor(**info.example).streams[0].frames_per_embedding, int(info.example["step_size"])
         )
-    yield "Output shapes for the demo videos, from `--dry-run`:"
+    model = f" with {_format_settings(info.required)}" if info.required else ""
+    yield f"Output shapes for the demo videos{model}, from `--dry-run`:"
     examples = info.plan_examples()
     yield format_table(
         ["video", "settings", "shapes"],
@@ -218,7 +227,7 @@ def _render_preprocessing(info: FamilyInfo, extractor: Extractor) -> Iterator[st
         table_rows = list(group)
         shown = [column for column in columns if any(row[column] != EMPTY_CELL for row in table_rows)]
         if not shown:
-            yield "The model takes unmodified frames, with values from 0 to 255."
+            yield "By default, frames reach the model at their own size, with values from 0 to 255."
             continue
         yield format_table(shown, ([row[column] for column in shown] for row in table_rows))
 
@@ -248,7 +257,7 @@ def _render_models(info: FamilyInfo) -> Iterator[str]:
         original, *copies = list_sources(info.weights(name))
         rows.append([f"`{name}`", *_describe_weights(original)])
         rows += [[f"`{name}` (copy)", *_describe_weights(copy)] for copy in copies]
-    yield format_table(["weights", "source", "digest", "license", "trained on"], rows)
+    yield format_table(["weights", "source", "digest", "license", "training"], rows)
     yield "Checkpoints load without executing code, and all keys and shapes must match."
 
 

@@ -152,7 +152,7 @@ class Settings(SizeSettings, AddedSizes, CropSettings, FirstClipSettings):
         is_recorded_by_default=False,
     )
     stack_size: int = setting(
-        64, f"Frames per clip, at least {MIN_FRAMES}. The flow stream reads one extra frame.", metavar="N"
+        64, f"Frames per clip, at least {MIN_FRAMES}. Each clip spans one more, for its flow.", metavar="N"
     )
     step_size: int = setting(64, "Stride between consecutive clips, in frames.", metavar="N")
     tail: Literal["drop", "pad", "cycle"] = setting(  # type: ignore[assignment]

@@ -42,7 +42,7 @@ CARD = ModelCard(
     embedding=f"{FLOW_DESCRIPTION} The model upscales width and height to multiples of 64, and scales pixel values "
     "to [0, 1].",
     papers=(PAPER, IMPLEMENTATION),
-    colours={"tagged": "The model was trained on still images"},
+    colours={"tagged": "The model was trained on pairs of image files"},
 )
 URL = (  # an older commit, because the reference tool has since removed the file
     "https://github.com/v-iashin/video_features/raw/bd827df5e543ef3270946bcf63e47e18abcdd9ab/"

@@ -40,7 +40,7 @@ CARD = ModelCard(
     embedding=f"{FLOW_DESCRIPTION} The model pads width and height to multiples of 8, and "
     "scales pixel values to [-1, 1].",
     papers=(PAPER,),
-    colours={"tagged": "The models were trained on still images"},
+    colours={"tagged": "The models were trained on pairs of image files"},
 )
 PYTORCH = "https://download.pytorch.org/models/"
 URLS = {
