@@ -6,6 +6,8 @@ import pickle
 from fractions import Fraction
 from pathlib import Path
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import video_features as vf
@@ -49,6 +51,16 @@ def test_videos_with_too_many_or_too_few_frames(rate: Fraction, caplog: pytest.L
     check_line(EXTRACT)
     assert read_frames() == {0: [0, 1], 1: [0, 1, 2], 2: [0, 1, 2]}
     assert_warnings(get_warnings(caplog), f"in 1 episode, such as episode_000002_{TOP}, the video has fewer frames")
+
+
+@pytest.mark.parametrize(("starts", "ends"), [([0, 0.22], [0.22, 0.5]), ([0, 0.18], [0.18, 0.4])])
+def test_times_between_frames_mean_the_nearest_frame(starts: list[float], ends: list[float]) -> None:
+    write_v3(ROBOT, [[2, 3]])
+    file = ROBOT / "meta/episodes/chunk-000/file-000.parquet"
+    times = {f"videos/{TOP}/from_timestamp": starts, f"videos/{TOP}/to_timestamp": ends}
+    pq.write_table(pa.table(pq.read_table(file).to_pydict() | times), file)
+    extract_colour(vf.read_list(ROBOT), pattern=TOP)
+    assert read_frames() == {0: [0, 1], 1: [2, 3, 4]}
 
 
 def test_doubtful_datasets_are_reported(caplog: pytest.LogCaptureFixture) -> None:

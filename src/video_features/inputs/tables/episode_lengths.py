@@ -1,7 +1,7 @@
 """Gives each LeRobot episode as many frames as its `length`, which is its number of actions.
 
-LeRobot reads frame k at `from_timestamp + k / fps`. It ignores `to_timestamp` and the end of the file, so there are
-datasets in which these are wrong:
+LeRobot reads the frame nearest to `from_timestamp + k / fps`. It ignores `to_timestamp` and the end of the file, so
+there are datasets in which these are wrong:
 
     frames         | 0 | 1 | 2 | 3 | 4 |      length 4
     to_timestamp   [           )              the time of the last frame
@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from ...errors import MediaError, escape_unprintable, pluralize
 from ...media import ReadOptions, identify, open_source
-from ...media.timeline.frame_ranges import ROUNDING_SECONDS
+from ...media.timeline.frame_ranges import NTSC_DRIFT, ROUNDING_SECONDS
 from ...storage.atomic_write import short_hash
 from ...storage.caches.disk_cache import cache_folder
 from ...storage.caches.table_cache import TableCache
@@ -92,7 +92,10 @@ class EpisodeFitter:
             fps = extent.fps
         if length is None or not fps:
             return row
-        name, start, listed_end = row.cells["id"], row.cells["start_seconds"] or 0.0, row.cells["end_seconds"]
+        name, listed_start, listed_end = row.cells["id"], row.cells["start_seconds"] or 0.0, row.cells["end_seconds"]
+        start = listed_start
+        if extent is not None and extent.has_constant_rate:
+            start = round(listed_start * fps) / fps  # the nearest frame
         end = start + length / fps
         self._check_overlap(video, name, start, end - 0.5 / fps)
 
@@ -106,8 +109,9 @@ class EpisodeFitter:
 
         num_listed = num_available
         if listed_end is not None:
-            num_listed = min(num_available, math.ceil((listed_end - start - ROUNDING_SECONDS) * fps))
-        if num_listed in (min(length, num_available), math.inf):
+            num_listed = min(num_available, _count_frames(start, listed_end, fps))
+        skips_first_frame = _count_frames(start, listed_start, fps) > 0
+        if num_listed in (min(length, num_available), math.inf) and not skips_first_frame:
             return row
         if self._fps is not None and not math.isclose(fps, self._fps, rel_tol=RATE_TOLERANCE):
             self._problems[OTHER_RATE].append(name)
@@ -145,3 +149,9 @@ class EpisodeFitter:
                 extent = _Extent(key, count, float(seconds), float(track.fps), track.has_constant_rate)
             self._cache.add(extent)
         return extent
+
+
+def _count_frames(start: float, end: float, fps: float) -> int:
+    """Return how many frames start before `end`, from the frame at `start` on, with the tolerance of `FrameRange`."""
+    drift = 0 if fps == round(fps) else NTSC_DRIFT * end
+    return math.ceil((end - start - ROUNDING_SECONDS - drift) * fps)
