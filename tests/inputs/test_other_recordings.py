@@ -12,6 +12,7 @@ import video_features as vf
 from support.media.archives import write_archive
 from support.media.media_files import gray_frames, write_video
 from support.running import check_line, extract_colour
+from video_features.inputs.tables.columns import find_column
 
 
 @pytest.fixture(autouse=True)
@@ -46,12 +47,13 @@ def test_id_names_the_row_if_the_root_is_the_video(header: str) -> None:
 def test_true_label_in_words(name: str) -> None:
     Path("rows.csv").write_text(f"Path,Label,{name},Camera Angle\nworld.mp4,run,swim,low\n")
     (row,) = vf.read_segment_table("rows.csv")
-    assert row.columns == {"Label": "run", "true_label": "swim", "Camera Angle": "low"}
+    assert row.columns == {"Label": "run", name: "swim", "Camera Angle": "low"}
+    assert find_column(tuple(row.columns), "true_label") == name
 
 
-def test_standard_name_is_not_replaced() -> None:
-    Path("rows.csv").write_text("path,True Label,true_label\nworld.mp4,run,swim\n")
-    assert vf.read_segment_table("rows.csv")[0].columns == {"True Label": "run", "true_label": "swim"}
+def test_standard_name_is_preferred() -> None:
+    assert find_column(("True Label", "TRUE_LABEL", "true_label"), "true_label") == "true_label"
+    assert find_column(("True Label", "TRUE_LABEL"), "true_label") == "TRUE_LABEL"
 
 
 @pytest.mark.usefixtures("installed_families")
@@ -60,4 +62,5 @@ def test_option_may_use_either_spelling(name: str) -> None:
     extract_colour("world.mp4")
     Path("rows.csv").write_text("path,start,end,True Label\nworld.mp4,0,0.5,run\nworld.mp4,0.5,1,swim\n")
     check_line(f"""table out --segments rows.csv --where "{name} = 'swim'" -o kept.csv""")
-    assert [row.start_seconds for row in vf.read_segment_table("kept.csv")] == [0.5]
+    (row,) = vf.read_segment_table("kept.csv")
+    assert (row.start_seconds, row.columns[name.strip("[]")]) == (0.5, "swim")

@@ -59,9 +59,9 @@ def read_segment_table(
 ) -> SegmentTable:
     """Read a table of time ranges with its further columns: CSV, JSON, Parquet, .xlsx, EDL, subtitles or labels.
 
-    Column names such as `video`, `start` and `duration` are recognized, as by `read_list`, and `True Label` is
-    `true_label`. Columns of CSV and .xlsx are typed as by pandas, with None for markers such as `NA`, and for empty
-    cells among numbers. IDs such as `007` stay text.
+    Column names such as `video`, `start` and `duration` are recognized, as by `read_list`. Columns of CSV and .xlsx
+    are typed as by pandas, with None for markers such as `NA`, and for empty cells among numbers. IDs such as `007`
+    stay text.
 
     Args:
         file: The path or URL of the table, or `-` for standard input.

@@ -68,6 +68,7 @@ from .tables.cells import (
 )
 from .tables.column_mapping import PATH_KEYS, ColumnError, fit_column_map, format_columns
 from .tables.columns import (
+    NAMED_COLUMNS,
     PATH_ROLES,
     VIDEO_PAGE_URL,
     assign_columns,
@@ -75,8 +76,8 @@ from .tables.columns import (
     column_role,
     column_unit,
     column_words,
+    find_column,
     find_nested_column,
-    find_standard_names,
     inspect_other_columns,
     is_label_table,
     unpack_ranges,
@@ -245,7 +246,7 @@ def iter_annotated_videos(
 ) -> Iterator[tuple[Video, TableRow]]:
     """Yield each row's video, and the row without the cells that hold its path and times.
 
-    A column such as `True Label` gets its standard name, unless `named_columns` or `column_map` names it as written.
+    Columns keep their names, except that `True Label` becomes `true_label` if `named_columns` has only that spelling.
     """
     name = os.fspath(file)
     if not name.strip():
@@ -259,12 +260,13 @@ def iter_annotated_videos(
         column_map=column_map,
         named_columns=named_columns,
     )
-    kept = frozenset(column.casefold() for column in (*named_columns, *reader.column_map.names))
+    named = {column.casefold() for column in named_columns}
     for entry in _read_entries(name, reader, display_location(name)):
         cells = entry.get_other_cells()
-        standard_names = find_standard_names(tuple(cells), kept)
-        if standard_names:
-            cells = {standard_names.get(column, column): cell for column, cell in cells.items()}
+        for standard in named.intersection(NAMED_COLUMNS):
+            spelling = find_column(tuple(cells), standard)
+            if spelling and spelling.casefold() not in named:
+                cells = {standard if column == spelling else column: cell for column, cell in cells.items()}
         yield entry.video, entry.row._replace(cells=cells)
 
 

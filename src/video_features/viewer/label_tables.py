@@ -21,6 +21,7 @@ from .._utils.hints import render
 from ..analysis.search.folder_items import VideoItem
 from ..errors import SettingsError, escape_unprintable, pluralize
 from ..inputs.segment_tables import is_missing_cell, read_segment_table
+from ..inputs.tables.columns import find_column
 from ..inputs.tables.precut import may_be_precut
 from ..media.timeline.segments import is_empty_range
 from ..outputs.segments import SegmentRow
@@ -94,7 +95,8 @@ class LabelTable:
         precut = False if self._defers_precut else None
         table = read_segment_table(self._file, allow_names=True, precut=precut, column_map=self._column_map)
         self.rows = dict(enumerate(row for row in table if not is_empty_range(row.start_seconds, row.end_seconds)))
-        names = {name.casefold(): name for name in sorted(table.columns)}  # a lowercase name comes last, and wins
+        known = (*LABEL_COLUMNS, *CONFIDENCE_COLUMNS, "true_label")
+        names = {name: column for name in known if (column := find_column(table.columns, name))}
         candidates = () if self._column_map.excludes("label") else LABEL_COLUMNS
         label_column = next((names[name] for name in candidates if name in names), "")
         has_captions = label_column.casefold() == "text"  # they are no predictions, so they cannot be mistakes

@@ -98,7 +98,7 @@ DESCRIPTION_COLUMN = re.compile(
     r"(?i)^(unnamed.*|index|)$|label|class|categor|text|caption|sentence|word|title|descri|note|comment|annotat|"
     r"action|event|type|speaker|score|conf|prob|scene|shot|chapter"
 )
-# The columns besides paths and times that commands look for by name, in any letter case.
+# The columns besides paths and times that commands know by name.
 NAMED_COLUMNS = ("label", "true_label", "text", "split", "subset")
 PACKED_COLUMN_WORDS = _words("action actions activities annotations events labels segments")
 
@@ -128,20 +128,11 @@ def column_words(column: str) -> frozenset[str]:
 
 
 @functools.cache
-def find_standard_names(columns: tuple[str, ...], kept: frozenset[str]) -> dict[str, str]:
-    """Return {column: standard name} for columns with the words of one of `NAMED_COLUMNS`, such as `True Label`.
-
-    Nothing is renamed if the table has the standard name already, in any letter case.
-
-    Args:
-        kept: The columns that the user's options name, in lowercase. They keep their names.
-    """
-    standard_names = {}
-    for standard in NAMED_COLUMNS:
-        spellings = [name for name in columns if column_words(name) == column_words(standard)]
-        if spellings and all(name.casefold() != standard for name in spellings) and spellings[0].casefold() not in kept:
-            standard_names[spellings[0]] = standard
-    return standard_names
+def find_column(columns: tuple[str, ...], name: str) -> str:
+    """Return the column with a lowercase name, or else with its words, as `True Label` for `true_label`, or else ""."""
+    matches = [column for column in columns if column.casefold() == name]
+    matches += [column for column in columns if column_words(column) == column_words(name)]
+    return name if name in columns else next(iter(matches), "")
 
 
 @functools.cache
