@@ -132,7 +132,7 @@ def describe_source_conflict(
             "the outputs of this name belong to another segment: expected {}, found {}",
             _describe_segment(current.segment),
             _describe_segment(stored.segment),
-            hints=[either("give each segment an id", OVERWRITE_HINT), *id_hints],
+            hints=[OVERWRITE_HINT if has_id else either("give each segment an id", OVERWRITE_HINT), *id_hints],
         )
     if match is SourceMatch.CHANGED:
         # Without a stored hash, a file with the same size and sampled bytes may only have a new timestamp.
