@@ -11,7 +11,7 @@ from support.media.numbered_frames import numbered
 from support.models import transparent_models
 from support.running import extract_all, run_line
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import load, plan
+from video_features import MediaError, load, plan
 from video_features.messages import Setting
 from video_features.models.slowfast import sample_clip
 from video_features.settings.recipes import list_recipes
@@ -47,6 +47,7 @@ def count_distinct(**settings):
         ({"fps": 20}, 4),
         ({"every": "1s", "fps": 20}, 4),
         ({"extraction_total": 160}, 2),
+        ({"extraction_total": 4, "tail": "pad"}, 4),
     ],
 )
 def test_repeated_frames(settings, distinct, caplog):
@@ -54,6 +55,12 @@ def test_repeated_frames(settings, distinct, caplog):
     assert_warnings(get_warnings(caplog), f"{distinct} distinct frames of 8")
     advice = {name.replace("extraction_fps", "fps"): value for name, value in take_advice(caplog).items()}
     assert count_distinct(**settings | advice) == 8
+    assert get_warnings(caplog) == []
+
+
+def test_no_advice_pads_a_total_below_the_clip_length(caplog):
+    with pytest.raises(MediaError, match=r"at least 8 frames[^;]*; a higher extraction_total selects more frames$"):
+        count_distinct(extraction_total=4)
     assert get_warnings(caplog) == []
 
 

@@ -78,9 +78,12 @@ class FillerNotice:
         clip_length = size - 1 if self.stack_size == size - 1 else size  # flow needs one more frame
         positions = stream.vf_model_slot.clip_positions or range(clip_length)
         spacing = self._find_spacing(sampler, clip_length)
-        if spacing >= 1 and positions[-1] < clip_length:
+        last = clip_length - 1  # the position of the frame that fills the rest of the input
+        if self.choices.total is not None and stream.window.tail == "pad":
+            last = min(last, self.choices.total - 1)
+        if spacing >= 1 and positions[-1] <= last:
             return None
-        frames = {math.floor((min(position, clip_length - 1) + Fraction(1, 2)) * spacing) for position in positions}
+        frames = {math.floor((min(position, last) + Fraction(1, 2)) * spacing) for position in positions}
         if not spacing or len(frames) >= (1 - MAX_FILLER_SHARE) * len(positions):
             return None
         cause = f"{pluralize(len(frames), 'distinct frame')} of {len(positions)}, and the rest are repeats"

@@ -45,7 +45,7 @@ class Sampler:
     makes_clips = False  # whether all items of a time step together form one input of the model
     # Phrases for messages:
     media_type: ClassVar[str] = "video"
-    padding_hint: ClassVar[Hint] = Hint("{tail} repeats the last frame to fill the window", tail="pad")
+    padding_hint: AnyHint = Hint("{tail} repeats the last frame to fill the window", tail="pad")
     rate_hint: AnyHint = ""  # suggests a setting that would select more frames
 
     def __init__(self, segment: Segment | None) -> None:

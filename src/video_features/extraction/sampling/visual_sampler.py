@@ -70,6 +70,8 @@ class VisualSampler(Sampler):
         self.can_pad_windows = isinstance(settings, ClipSettings) and not self.choices.has_steps
         # Whether to suggest `extraction_total`, which spreads one clip over the video, if the video is too short.
         self.can_spread_clip = self.can_pad_windows and has_clip_total(settings) and self.choices.total is None
+        if self.choices.total is not None:  # padding would fill the clip of every video with repeated frames
+            self.padding_hint = self.rate_hint
         self._requested_fps = get_requested_fps(self.choices, self.track)
         self._is_full_video = frames.segment is None
         self._read_frame_times = frames.read_frame_times
