@@ -95,7 +95,7 @@ def is_edited(storage: Storage, name: str, *versions: OutputMetadata) -> bool:
     """Return whether a video's file opens, and differs from all `versions` of the sidecar that list it."""
     file_name = basename(name)
     listing = [metadata for metadata in versions if file_name in (metadata.bytes or {})]
-    if not listing or storage.size(name) is None or not can_open(storage, name):
+    if not listing or storage.size(name) is None:
         return False
     with translate_read_errors(storage, name), storage.open(name) as file:
         checksum = checksum_file(file)
@@ -104,7 +104,7 @@ def is_edited(storage: Storage, name: str, *versions: OutputMetadata) -> bool:
         has_size = (metadata.bytes or {})[file_name] == size
         if has_size and (metadata.checksums is None or metadata.checksums.get(file_name) == checksum):
             return False  # legacy metadata has only the size
-    return True
+    return can_open(storage, name)
 
 
 def set_aside_if_extended(storage: Storage, sidecar: str, metadata: OutputMetadata) -> None:

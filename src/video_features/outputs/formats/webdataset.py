@@ -94,7 +94,7 @@ class WebDatasetReader(ShardReader):
         key = _escape_sample_key(name)
         if key not in self._arrays:  # legacy shards do not escape `__`
             key = key.replace("%5F", "_")
-        sample = json.loads(self._read(self._tar.getmember(f"{key}.json")))
+        sample = json.loads(self._read(self._members[f"{key}.json"]))
         values: dict[str, npt.NDArray[Any]] = {}
         for member in self._arrays[key]:
             # A member is named KEY.ARRAY.npy, or KEY.npy if it is the only array. Texts are stored as JSON.
@@ -114,10 +114,15 @@ class WebDatasetReader(ShardReader):
         if len(self._arrays) != num_videos or len(members) != num_videos + num_arrays:  # one KEY.json per video
             return True
         for key in self._arrays:
-            sample = json.loads(self._read(self._tar.getmember(f"{key}.json")))
+            sample = json.loads(self._read(self._members[f"{key}.json"]))
             if {name for name, value in sample.items() if not isinstance(value, list)} != {"video", *VIDEO_FIELDS}:
                 return True
         return False
+
+    @cached_property
+    def _members(self) -> dict[str, tarfile.TarInfo]:
+        """All members by name. `TarFile.getmember` searches linearly, which is slow in a shard of many videos."""
+        return {member.name: member for member in self._tar.getmembers()}
 
     @cached_property
     def _arrays(self) -> dict[str, list[tarfile.TarInfo]]:
