@@ -123,7 +123,12 @@ def copy_edits(root: str, kept_shards: Sequence[str], destination: str) -> bool:
     has_added_columns = any(set(file.fields) - our_fields for fragment in dropped for file in fragment.data_files())
     has_deletions = any(fragment.deletion_file() for fragment in dropped)
     has_other_rows = dataset.count_rows() != ours.count_rows()
-    if not (has_added_columns or has_deletions or has_other_rows):
+    # An update moves rows to a new fragment, so only its transaction distinguishes it from compaction.
+    transactions = filter(None, dataset.get_transactions(dataset.version - ours.version))
+    has_updates = dataset.version > ours.version and any(
+        isinstance(transaction.operation, lance.LanceOperation.Update) for transaction in transactions
+    )
+    if not (has_added_columns or has_deletions or has_other_rows or has_updates):
         return False
     lance.write_dataset(dataset.scanner(fragments=dropped).to_reader(), destination, storage_options=STORAGE_OPTIONS)
     return True
