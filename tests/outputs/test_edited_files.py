@@ -34,6 +34,7 @@ from support.running import extract_colour
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import OutputError, convert, iter_features
 from video_features.outputs.datasets.dataset import ShardFiles
+from video_features.outputs.provenance import REVISION_KEY, get_library_versions
 from video_features.storage import local_storage
 from video_features.storage.caches.disk_cache import read_cache_entry, write_cache_entry
 
@@ -342,6 +343,30 @@ def test_unedited_legacy_recipe_file_gets_no_warning(
     assert get_warnings(caplog) == [] and not list(Path("out").rglob("*.edited*"))
 
 
+@pytest.mark.parametrize("format", ["npy", "h5"])
+def test_recomputed_features_are_no_edit_of_a_legacy_recipe_file(format: str, caplog: pytest.LogCaptureFixture) -> None:
+    files = recipe(format)
+    files.write()
+    make_legacy()
+    content = files.find().read_bytes()
+    write_video(Path("v/b.mp4"), [255 - frame for frame in gray_frames(3)])
+    extract_colour("v/b.mp4", overwrite=True)
+    files.write()
+    assert get_warnings(caplog) == [] and find_holders(content) == []
+
+
+@pytest.mark.parametrize("format", ["npy", "h5"])
+def test_legacy_features_reveal_an_edit_whatever_its_time(format: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(get_library_versions(), REVISION_KEY, "8")
+    files = recipe(format)
+    files.write()
+    change_a_value(path := files.find())
+    content = path.read_bytes()
+    make_legacy()
+    files.write(verify=True)
+    assert find_holders(content) == [f"{path.name}.edited"]
+
+
 @pytest.mark.sample(quick=2, ci=6)
 @pytest.mark.parametrize("name", [name for name, files in UNEDITED.items() if files.pattern.startswith(("b", "all"))])
 def test_file_that_does_not_open_is_written_again(name: str, caplog: pytest.LogCaptureFixture) -> None:
@@ -459,6 +484,19 @@ def test_column_added_to_a_lance_table_survives(command: str, caplog: pytest.Log
     files.write("moved" if command == "move" else "v")
     kept = lance.dataset("out/colour/colour.lance.edited").to_table(filter="video != 'c'")
     assert kept["label"].to_pylist() == [10, 11, 10, 11, 12]
+    assert_warnings(get_warnings(caplog), "is kept as colour.lance.edited")
+
+
+@pytest.mark.sample(quick=1, ci=2)
+@pytest.mark.parametrize(("where", "num_rows"), [("index = 0", 2), (None, 5)])
+def test_updated_rows_of_a_lance_table_survive(
+    where: str | None, num_rows: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    files = shard("lance")
+    files.write()
+    lance.dataset("out/colour/colour.lance").update({"model": "'mine'"}, where)
+    add_video(files)
+    assert lance.dataset("out/colour/colour.lance.edited").count_rows("model = 'mine'") == num_rows
     assert_warnings(get_warnings(caplog), "is kept as colour.lance.edited")
 
 

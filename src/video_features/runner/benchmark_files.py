@@ -24,7 +24,7 @@ from ..models.registry import names
 from ..outputs.code_versions import get_linked_settings
 from ..outputs.edited_files import can_open
 from ..outputs.formats import Format, list_array_formats, pt
-from ..outputs.provenance import Provenance
+from ..outputs.provenance import Provenance, get_revision
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.layouts.discovery import iter_outputs
 from ..outputs.run_log import CONFIGS_FOLDER
@@ -42,6 +42,7 @@ log = logging.getLogger(__name__)
 Array = npt.NDArray[Any]
 OutputsByVideo = Mapping[str, Mapping[str, SavedOutput]]  # {video: {feature: output}}
 STEP_TOLERANCE_SECONDS = 0.002  # some containers round timestamps to milliseconds
+FIRST_JOURNAL_REVISION = 9  # features of this revision or later are newer than any legacy file
 
 
 def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Recipe | None:
@@ -262,6 +263,12 @@ class _VideoFile:
                 inputs += f" {name} without time"
         return short_hash(inputs)
 
+    @property
+    def has_legacy_features(self) -> bool:
+        """Whether a legacy file can have been built from these features, so that a difference means an edit."""
+        versions = (output.metadata_json.get("versions", {}) for output in self.outputs.values())
+        return all(get_revision(version) < FIRST_JOURNAL_REVISION for version in versions)
+
     def build_arrays(self) -> dict[str, Array]:
         features = {name: output.load() for name, output in self.outputs.items()}
         return {name: _build_array(array, features) for name, array in self.file.arrays.items()}
@@ -306,7 +313,9 @@ class _VideoFile:
         rebuilt = io.BytesIO()
         self._dump_crop(self.build_arrays(), crop, rebuilt)
         content = path.read_bytes()
-        return content == rebuilt.getvalue() if len(content) == len(rebuilt.getvalue()) else None
+        if content == rebuilt.getvalue():
+            return True
+        return False if len(content) == len(rebuilt.getvalue()) and self.has_legacy_features else None
 
 
 @dataclass(frozen=True)
@@ -340,16 +349,16 @@ class _SharedFile:
             self.folder.write(self.file.path, self._old_size, self._compare) as temporary,
             h5py.File(temporary, "w-", locking=False) as file,
         ):
-            for name, array in self._iter_arrays():
+            for name, array, _ in self._iter_arrays():
                 file[name] = array
         self.folder.add_to_index(self.input_digest, self.file.path, [self.file.path])
         return 1
 
-    def _iter_arrays(self) -> Iterator[tuple[str, Array]]:
+    def _iter_arrays(self) -> Iterator[tuple[str, Array, _VideoFile]]:
         for entry in self.videos.values():
             if entry.crop_names:  # empty if the video's features have the wrong shapes for the recipe
                 for name, array in entry.build_arrays().items():
-                    yield name.format(video=entry.video), array
+                    yield name.format(video=entry.video), array, entry
 
     def remove_videos(self, videos: Iterable[str]) -> None:
         """Rewrite the HDF5 file without the datasets of these videos, and mark it as outdated in the index."""
@@ -380,12 +389,13 @@ class _SharedFile:
             if file.attrs or any(item.attrs for item in items.values()):
                 return False
             datasets = {name: item for name, item in items.items() if isinstance(item, h5py.Dataset)}
-            for name, array in self._iter_arrays():
+            for name, array, entry in self._iter_arrays():
                 saved = datasets.get(name)
                 if saved is not None and (saved.shape, saved.dtype) == (array.shape, array.dtype):
-                    if not np.array_equal(saved, array, equal_nan=True):
+                    if np.array_equal(saved, array, equal_nan=True):
+                        del datasets[name]
+                    elif entry.has_legacy_features:
                         return False
-                    del datasets[name]
         return None if datasets else True
 
 
