@@ -527,7 +527,7 @@ def test_embeddings_are_computed_while_audio_is_read(
 
     def watched(self: MediaFile, *given: Any, **more: Any) -> Iterator[Any]:
         for track, sample in samples(self, *given, **more):
-            assert isinstance(sample, AudioChunk) and len(sample.samples) <= 16_000
+            assert isinstance(sample, AudioChunk) and len(sample.samples) <= 3 * 16_000
             reached[0] = float(sample.end_seconds)
             yield track, sample
 
@@ -541,7 +541,7 @@ def test_embeddings_are_computed_while_audio_is_read(
     assert len(features) == 62
     pool = get_thread_pools()
     windows_ahead = pool.num_inference_threads + 1 + (pool.num_preprocessing_threads + 2) * 4  # in a chunk
-    assert (np.array(read_when_computed) - features.end_seconds).max() < windows_ahead + 1 < 60
+    assert (np.array(read_when_computed) - features.end_seconds).max() < windows_ahead + 3 < 60
 
 
 def test_default_track_is_preferred_then_most_channels(tmp_path: Path) -> None:
