@@ -50,6 +50,8 @@ def test_family_takes_the_options_or_says_why_not(feature, request):
             with pytest.raises(SettingsError, match=reason):
                 build_extractor(feature, {**settings, name: options[name]})
         return
+    has_sizes = hasattr(registry.family(feature).Settings, "crop_size")
+    assert has_sizes, f"derive the Settings of {feature} from ResizeSettings, or add its reasons to REFUSALS"
     preprocess = build_extractor(feature, settings | options).streams[0].preprocess
     pixels = preprocess((FRAME, np.zeros(0))).reshape(3, side, side) if feature == "pe_av" else preprocess(FRAME)
     top, left = (300 - side) // 2, (400 - side) // 2  # the frame has the requested size, so it is only cropped
