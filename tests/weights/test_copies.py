@@ -138,7 +138,9 @@ def test_other_checkpoint_does_not_inherit_the_copy() -> None:
 @pytest.mark.downloads
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", RESNET_COPIES)
-def test_pinned_copy_gives_the_features_of_timm(name: str) -> None:
+def test_pinned_copy_gives_the_features_of_timm(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # A copy in the user's cache would change which weights their next `resnet` run loads.
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path))
     _, mirror = list_sources(resnet.ResNet.published_weights(name))
     path = resolve_weights(mirror, model=name).path
     model = timm.create_model(f"{name}.tv_in1k")
