@@ -15,7 +15,7 @@ import pytest
 from doc_examples import fake_models, parse_all, run_page, videos, workdir
 
 import video_features
-from support.media.media_files import gray_frames, write_video
+from support.media.media_files import write_video
 from support.models import family_cases
 from support.running import check_line
 from video_features._utils.option_names import ALL_ALIASES
@@ -148,7 +148,7 @@ def test_the_examples_of_a_page_run(name: str, workdir: Path, fake_models: None)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["clip", "i3d", "pwc", "r21d", "raft", "resnet", "s3d"])
 def test_the_formula_of_a_page_agrees_with_a_dry_run(name: str, tmp_path: Path) -> None:
-    video = write_video(tmp_path / "a.mp4", gray_frames(240, 128, 128), fps=Fraction(30))
+    video = write_video(tmp_path / "a.mp4", np.zeros((240, 128, 128, 3), np.uint8), fps=Fraction(30))
     rate, formula = re.search(r"For T sampled frames \((\d*).*N = (.*?)\. See", get_page(name)).groups()
     expression = formula.replace("−", "-").replace("⌊", "int(").replace("⌋", ")")
     (planned,) = video_features.plan(video, name)

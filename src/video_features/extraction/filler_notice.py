@@ -128,9 +128,12 @@ class FillerNotice:
         elif spacing * full_length < needed:
             fixes["extraction_fps"] = self._choose_fps(sampler.track.fps)
         elif not choices.has_steps:  # only `stack_size` is too small, so the user may mean consecutive frames
-            every, window = Setting(f"{self.prefix}every", f"{stream.window.step}f"), f"{self.prefix}window"
-            template = "for {} consecutive frames, replace {stack_size} and {step_size} with {} and {}"
-            return either(self._suggest(fixes), Hint(template, needed, every, Setting(window, f"{needed}f")))
+            every = Setting(f"{self.prefix}every", f"{stream.window.step}f")
+            window = Setting(f"{self.prefix}window", f"{needed}f")
+            consecutive = Hint(
+                "for {} consecutive frames, replace {stack_size} and {step_size} with {} and {}", needed, every, window
+            )
+            return either(self._suggest(fixes), consecutive)
         return self._suggest(fixes)
 
     def _choose_fps(self, video_fps: Fraction) -> float:

@@ -171,7 +171,11 @@ class RecipeFolder:
         if len(self._edited) > MAX_NAMED_FILES:
             names += f" and {pluralize(len(self._edited) - MAX_NAMED_FILES, 'other file')}"
         hints = [Hint("save your changes under another name"), Hint("{overwrite} discards them", overwrite=True)]
-        template = (
-            "{}: keeping your changes to {}, but a run that has to update a changed file renames it to NAME.edited"
+        log.warning(
+            Message(
+                "{}: keeping your changes to {}, but a run that has to update a changed file renames it to NAME.edited",
+                self.path,
+                names,
+                hints=hints,
+            )
         )
-        log.warning(Message(template, self.path, names, hints=hints))
