@@ -16,7 +16,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import h5py
 import lance
 import numpy as np
 import pyarrow as pa
@@ -37,6 +36,8 @@ from video_features.outputs.datasets.dataset import ShardFiles
 from video_features.outputs.provenance import REVISION_KEY, get_library_versions
 from video_features.storage import local_storage
 from video_features.storage.caches.disk_cache import read_cache_entry, write_cache_entry
+
+h5py = pytest.importorskip("h5py")  # not available for Python 3.15
 
 __all__ = ["s3"]  # a fixture
 pytestmark = pytest.mark.usefixtures("installed_families", "two_videos")
