@@ -24,7 +24,7 @@ function findIndexInList({ name, key, origin }, items) {
   const isSameVideo = (item) => (key ? videoByName.get(item.name)?.key === key : item.name === name);
   const isSame = (item) => String([item.start, item.end, item.box?.step]) === String([origin.start, origin.end, origin.step]) && isSameVideo(item);
   const matches = (item) => item && (isSame(item) || item.alike?.some(isSame));
-  const index = origin.position - 1; // tells apart items with the same range, but the list may have changed since
+  const index = origin.position - 1; // distinguishes items with the same range, but the list may have changed since
   return matches(items[index]) ? index : items.findIndex(matches);
 }
 
