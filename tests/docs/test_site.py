@@ -127,7 +127,8 @@ def test_visual_models_document_their_color_conversion(name: str) -> None:
 @pytest.mark.parametrize("name", sorted(set(FAMILIES) - set(EXPECTED)))
 def test_features_with_checkpoint_dependent_shapes_have_pages(name: str) -> None:
     text, info = get_page(name), FamilyInfo(name)
-    assert not info.shapes_are_known and info.card is not None and info.card.row in text
+    assert not info.shapes_are_known, "add `shapes` in tests/support/models/family_cases.py"
+    assert info.card is not None and info.card.row in text
     assert_lists_own_options(name, text)
     assert all(f"`{model}`" in text and info.weights(model).repository == model for model in info.models)
     assert all(paper.bibtex in text for paper in info.card.papers)

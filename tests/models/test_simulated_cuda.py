@@ -116,7 +116,8 @@ def test_every_family_is_covered() -> None:
     names = {module.name for module in pkgutil.iter_modules(models.__path__) if not module.name.startswith("_")}
     assert set(FAMILIES) == names - set(NOT_FAMILIES), "see tests/support/models/family_cases.py"
     others = {"speech", "quality"}  # test_cuda_stub.py covers the first, and the second has no model
-    assert {feature for feature, *_ in CASES} == set(FAMILIES) - others
+    covered = {feature for feature, *_ in CASES}
+    assert covered == set(FAMILIES) - others, "add `variants` in tests/support/models/family_cases.py"
 
 
 class Planted(nn.Module):

@@ -333,7 +333,7 @@ class ResizeSettings(SizeSettings):
 @shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class AddedSizes(VisualSettings):
-    """Gives `resize` and `crop_size` to a family that was released without them.
+    """Gives `resize` and `crop_size` to a family that has no crop, or that was released without them.
 
     Unlike `ResizeSettings`, this base marks the settings as new (see `is_recent`), which keeps the family's pickles,
     digests and saved configs, and the meaning of commands with several features.
