@@ -31,6 +31,13 @@ def test_impossible_numbers_are_refused(settings, cause):
         extract(FRAMES, "colour", source_fps=1, **settings)
 
 
+def test_workers_that_would_print_suggest_a_format_that_works(bikes):
+    arguments = ["feature_type=colour", f"video_paths={bikes}", "workers=2", "dry_run=true"]
+    refused = run_cli(*arguments)
+    assert refused.exit_code == 2 and "on_extraction=numpy" in refused.output
+    assert run_cli(*arguments, "on_extraction=numpy").exit_code == 0
+
+
 @pytest.mark.parametrize(
     ("videos", "busy", "cores_used", "gigabytes", "expected"),
     [

@@ -197,7 +197,10 @@ class RunSettings:
         if self.workers is None or self.engine == "ray":
             return
         if self.workers > 1 and self.on_extraction == "print":
-            raise SettingsError(Message("{workers} would print unlabeled features out of order"), hints=["remove it"])
+            raise SettingsError(
+                Message("{workers} would print unlabeled features out of order"),
+                hints=["remove it", Hint("or save the features with {on_extraction}", on_extraction="numpy")],
+            )
         if self.workers > MAX_DEVICES:
             raise SettingsError(Message("{workers} must be at most {}, got {}", MAX_DEVICES, self.workers))
         if set(self._list_named_devices()) - set(self.device_names):
