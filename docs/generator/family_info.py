@@ -5,10 +5,11 @@ from __future__ import annotations
 import dataclasses
 import inspect
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 
@@ -66,10 +67,10 @@ class FamilyInfo:
         return [to_option(ALL_ALIASES.get(name, name)) for name in names]
 
     @property
-    def weights_parts(self) -> Sequence[str]:
-        """The models that have a setting of their own, such as `weights.rgb`."""
-        fields = dataclasses.fields(self._family.Settings)
-        return next((field.metadata["parts"] for field in fields if field.name == "weights"), ())
+    def weights_suffixes(self) -> list[str]:
+        """The suffixes of the options for checkpoints, such as ".rgb". The main checkpoint has an empty one."""
+        (field,) = (field for field in dataclasses.fields(self._family.Settings) if field.name == "weights")
+        return ["" if part == field.metadata["main_part"] else f".{part}" for part in field.metadata["parts"]]
 
     @property
     def model_setting(self) -> str:
@@ -117,7 +118,12 @@ class FamilyInfo:
         return format_shape("N", *get_symbolic_shape(self.extractor().streams[0]))
 
     def weights(self, model: str) -> Weights:
-        return self._family.published_weights(model)
+        """Return the weights that users get, and not the copies that the extra `dev` installs."""
+        with (
+            patch("video_features.models.timm.find_packaged_file", return_value=None),
+            patch("video_features.models.shots.find_packaged_file", return_value=None),
+        ):
+            return self._family.published_weights(model)
 
     def extractor(self, model: str = "", **settings: Any) -> Extractor:
         """Build an extractor for `model`, or for the default model."""

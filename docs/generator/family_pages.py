@@ -35,8 +35,8 @@ PURPOSES = {
     "frames without training. open_clip's models include Perception Encoder, such as `--model PE-Core-B-16/meta`.",
     "i3d": "I3D is the usual input of models for temporal action localization, dense captioning and anomaly detection. "
     "Its flow stream runs RAFT, so **the example is very slow on a CPU**; `--streams rgb` leaves that stream out.",
-    "pwc": "PWC-Net is faster and less accurate than [RAFT](raft.md). Use it to match features from before 2024, when "
-    "it computed the flow for I3D. Its weights are not licensed for commercial use.",
+    "pwc": "PWC-Net is faster and less accurate than [RAFT](raft.md). To match I3D features from before 2024, use it "
+    "through `i3d --flow-type pwc`. Its weights are not licensed for commercial use.",
     "r21d": "R(2+1)D describes actions in short clips, from RGB frames alone. It is a common baseline for action "
     "recognition and retrieval.",
     "raft": "RAFT estimates how each pixel moves. Use it to measure motion, or as the input of a flow model. It is "
@@ -129,8 +129,8 @@ def _render_settings(info: FamilyInfo) -> Iterator[str]:
     for flag in info.own_options:
         option = options[flag]
         usages = [option.usage]
-        if flag == "--weights" and info.weights_parts:  # I3D refuses the option without a part
-            usages = [option.usage.replace(flag, f"{flag}.{part}") for part in info.weights_parts]
+        if flag == "--weights" and info.weights_suffixes:  # I3D refuses the option without a suffix
+            usages = [option.usage.replace(flag, flag + suffix) for suffix in info.weights_suffixes]
         rows.append([", ".join(f"`{usage}`" for usage in usages), defaults[option] or EMPTY_CELL, option.help])
     yield format_table(["option", "default", "meaning"], rows)
     yield f"`video-features extract {info.name} --help` also lists the [shared options](../cli/extract.md)."

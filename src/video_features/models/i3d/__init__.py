@@ -110,9 +110,11 @@ MAX_FLOW_PIXELS = 20  # the flow is clipped to ±20
 class Settings(SizeSettings, AddedSizes, CropSettings, FirstClipSettings):
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # one file per model
         None,
-        "Checkpoints to load instead of the pretrained weights, in their original formats. Each model has its own "
-        "setting: weights.rgb and weights.flow for the two streams, and weights.raft or weights.pwc for the optical "
-        "flow.",
+        Message(
+            "Checkpoints to load instead of the pretrained weights, in their original formats. Each model has its own: "
+            "{weights.rgb} and {weights.flow} for the two streams, and {weights.raft} or {weights.pwc} for the optical "
+            "flow."
+        ),
         metavar="FILE",
         parts=(*STREAMS, *FLOW_MODELS),
     )
