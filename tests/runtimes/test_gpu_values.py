@@ -29,6 +29,8 @@ GPU = Device("cuda", 0)
 SERVER = ForkServer(__file__)
 DEFAULT_TOLERANCE = 1e-4  # of the largest value
 FAST_TOLERANCE = 2e-2
+# PWC-Net zeroes a sample that lies outside the frame, so TF32's rounding can change the flow around a border pixel.
+FAST_OUTLIER_FRACTIONS = {"pwc": 1e-3}
 I3D = "i3d --stack-size 10 --resize 194 --crop-size 194"
 I3D_WEIGHTS = {"weights.rgb": ("i3d", "i3d_rgb"), "weights.flow": ("i3d", "i3d_flow")}
 # {case: (arguments, synthetic checkpoints, the (frames, height, width) of each video)}
@@ -81,14 +83,15 @@ def extract_on_gpu(arguments: list[str]) -> None:
     assert not cuda_stub.get_own_counters().illegal
 
 
-def assert_same_values(actual: Path, expected: Path, tolerance: float) -> None:
+def assert_same_values(actual: Path, expected: Path, tolerance: float, outlier_fraction: float) -> None:
     files = sorted(expected.rglob("*.npy"))
     assert files
     for file in files:
         values = np.load(file)
         found = np.load(actual / file.relative_to(expected))
         assert values.size and found.shape == values.shape
-        np.testing.assert_allclose(found, values, rtol=0, atol=tolerance * np.abs(values).max(), err_msg=file.name)
+        error = np.quantile(np.abs(found - values), 1 - outlier_fraction)
+        assert error <= tolerance * np.abs(values).max(), file.name  # NaN fails too
 
 
 @pytest.mark.sample(ci=["resnet", "raft", "vggish"])
@@ -101,11 +104,14 @@ def test_family_matches_cpu(case: str, synthetic_checkpoint: Callable[[str, str]
     result = run_cli("extract", *arguments, "-o", tmp_path / "cpu", "--device", "cpu", "--runtime", "torch")
     assert result.exit_code == 0, result.output
 
-    modes = {"default": ([], DEFAULT_TOLERANCE), "fast": (["--fast", "--batch-size", "1"], FAST_TOLERANCE)}
-    for mode, (options, tolerance) in modes.items():
+    modes = {
+        "default": ([], DEFAULT_TOLERANCE, 0),
+        "fast": (["--fast", "--batch-size", "1"], FAST_TOLERANCE, FAST_OUTLIER_FRACTIONS.get(case, 0)),
+    }
+    for mode, (options, tolerance, outlier_fraction) in modes.items():
         command = [*arguments, *options, "-o", str(tmp_path / mode)]
         SERVER.call("extract_on_gpu", {"arguments": command}, computes=1, capability=80)
-        assert_same_values(tmp_path / mode, tmp_path / "cpu", tolerance)
+        assert_same_values(tmp_path / mode, tmp_path / "cpu", tolerance, outlier_fraction)
 
 
 class Doubler(nn.Module):
