@@ -248,13 +248,27 @@ def test_raft_volume_beyond_32_bits_counts_as_too_large(
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("options", [[], ["--verbose"]], ids=["default", "verbose"])
-def test_allocator_logs_recovered_errors_only_if_verbose(
-    extract: Any, resnet: list[Any], options: list[str], monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("options", "level"),
+    [
+        pytest.param([], None, id="default"),
+        pytest.param([], "INFO", id="own level"),
+        pytest.param(
+            ["--verbose"],
+            None,
+            id="verbose",
+            marks=pytest.mark.skipif(torch.__version__ >= "2.15", reason="newer releases log the line only as INFO"),
+        ),
+    ],
+)
+def test_allocator_logs_recovered_errors_only_on_request(
+    extract: Any, resnet: list[Any], options: list[str], level: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("TORCH_CPP_LOG_LEVEL", raising=False)
+    if level:
+        monkeypatch.setenv("TORCH_CPP_LOG_LEVEL", level)
     output, (process,) = extract(*resnet, "--device", "cuda:0", "--batch-size", 128, *options, lengths=[128], mib=1024)
-    assert process.ooms and ("allocation failed with OOM" in output) == bool(options)
+    assert process.ooms and ("allocation failed with OOM" in output) == bool(options or level)
 
 
 @pytest.mark.sweep
