@@ -39,8 +39,8 @@ class Choice:
 
     task: str
     name: str
-    options: str = ""
-    cpu_time: str = "not measured"
+    options: str
+    cpu_time: str
 
 
 CHOICES = (
@@ -48,11 +48,11 @@ CHOICES = (
     Choice("search by text: faster", "clip", "--fps 1", "6 s"),
     Choice("classify or match scenes and objects", "dinov2", "--fps 1", "10 s"),
     Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "4 s"),
-    Choice("recognize actions †", "s3d", cpu_time="10 s"),
-    Choice("recognize actions in shorter clips †", "r21d"),
-    Choice("localize or caption actions †", "i3d", "--streams rgb"),
-    Choice("classify audio †", "vggish", cpu_time="3 s"),
-    Choice("[transcribe speech](../speech.md)", "speech", cpu_time="11 s"),
+    Choice("recognize actions †", "s3d", "", "11 s"),
+    Choice("recognize actions in shorter clips †", "r21d", "", "23 s"),
+    Choice("localize or caption actions †", "i3d", "--streams rgb", "10 s"),
+    Choice("classify audio †", "vggish", "", "3 s"),
+    Choice("[transcribe speech](../speech.md)", "speech", "", "11 s"),
     Choice("optical flow: more accurate †", "raft", "--side-size 256", "about 5 min"),
     Choice("optical flow: faster †", "pwc", "--side-size 256", "about 2.5 min"),
 )
