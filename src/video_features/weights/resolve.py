@@ -12,6 +12,8 @@ from functools import cache
 from pathlib import Path
 
 from .._utils.legacy_names import legacy_fields
+from .._utils.log_once import log_once
+from .._utils.logs import log_and_ignore
 from ..errors import WeightsError, describe_os_error, one_line_message
 from ..messages import Hint, Message, Setting, either, shell_quote
 from ..model_info.model_catalog import find_short_name
@@ -42,6 +44,18 @@ log = logging.getLogger(__name__)
 REFERENCE_WEIGHTS_URL = (
     "https://github.com/v-iashin/video_features/raw/a2f61b7a4cf0ca6a2d91dcc2182f57e7cfd12664/models/"
 )
+
+# Where a clone of that repository has its checkpoints, below `models/FEATURE/`.
+CLONE_FOLDERS = {
+    **dict.fromkeys(["i3d", "raft", "pwc"], "checkpoints"),
+    "s3d": "checkpoint",
+    "vggish": "hub/checkpoints",
+}
+# A clone has RAFT's original files. {torchvision's conversion: (the original, its git blob ID)}
+RAFT_ORIGINALS = {
+    "raft_large_C_T_SKHT_V1-0b8c9e55.pth": ("raft-sintel.pth", "e9ace903040d51abc4e0e6463a4072da78cedb9b"),
+    "raft_large_C_T_SKHT_K_V1-4a6a5039.pth": ("raft-kitti.pth", "ddf86d90a4cbd729f08e59950fbb502fdf0d0fd2"),
+}
 
 MIN_HASH_DIGITS = 8  # a PyTorch checkpoint's name has at least this many digits of its SHA-256
 FETCH_COMMAND = "video-features weights fetch"
@@ -170,6 +184,7 @@ def resolve_weights(
     command: str = FETCH_COMMAND,
     reread: bool = False,
     allows_folder: bool = False,
+    uses_clone: bool = True,
 ) -> LocalWeights:
     """Return the checkpoint as a verified local file, downloading it if needed.
 
@@ -179,6 +194,7 @@ def resolve_weights(
         command: The download command that errors suggest.
         reread: Whether to bypass the hash cache.
         allows_folder: Whether `weights.path` may be a folder, which only a user's own code can load.
+        uses_clone: Whether a file in a clone of v-iashin/video_features may replace the download.
 
     Raises:
         WeightsError: The checkpoint cannot be found or downloaded, or its checksum is wrong.
@@ -186,7 +202,7 @@ def resolve_weights(
     check_weights_path(weights, model=model, allows_folder=allows_folder)
     if not (weights.path or weights.url or weights.repository):
         raise WeightsError(f"{model}: no published weights", hints=_suggest_own_file(setting))
-    chosen = choose_cached_source(weights)
+    chosen = choose_cached_source(weights, uses_clone=uses_clone, setting=setting)
     path = find_local_weights(chosen)
     if path is None:
         log.debug("%s: not cached, so downloading from %s", model, display_location(weights.source))
@@ -208,9 +224,33 @@ def list_sources(weights: Weights) -> list[Weights]:
     return [weights, weights.mirror] if is_copy else [weights]
 
 
-def choose_cached_source(weights: Weights) -> Weights:
-    """Return the first source that is on this machine, or else `weights`."""
-    return next((source for source in list_sources(weights) if find_local_weights(source) is not None), weights)
+def choose_cached_source(weights: Weights, *, uses_clone: bool = True, setting: str | None = None) -> Weights:
+    """Return the first source that is on this machine, or else `weights`. The keywords are `resolve_weights`'s."""
+    fallback = _find_in_clone(weights, setting) if uses_clone else None
+    cached = (source for source in list_sources(weights) if find_local_weights(source) is not None)
+    return next(cached, fallback or weights)
+
+
+def _find_in_clone(weights: Weights, setting: str | None) -> Weights | None:
+    """If the working directory is a clone of v-iashin/video_features, return its verified copy of a checkpoint."""
+    if weights.path is not None or not (weights.sha256 or weights.git_blob):
+        return None
+    name = weights.url.rpartition("/")[2]
+    if name in RAFT_ORIGINALS:
+        name, git_blob = RAFT_ORIGINALS[name]
+        weights = replace(weights, sha256="", git_blob=git_blob)
+    for feature, folder in CLONE_FOLDERS.items():
+        path = Path("models", feature, folder, name)
+        if not all(map(os.path.isfile, (path, Path("models", feature, f"extract_{feature}.py")))):
+            continue
+        with log_and_ignore(OSError, log, "Cannot read %s", path):
+            _, mismatch = _hash_and_compare(path, weights, reread=False)
+            if not mismatch:
+                return replace(weights, path=path.absolute())
+            if setting is not None:  # the reference would load this file, which may be fine-tuned
+                hint = Hint("to load it, give {}", Setting(setting, path))
+                log_once(Message("{} is not the published checkpoint, and is not used", path, hints=[hint]))
+    return None
 
 
 @cache  # once per process
@@ -233,7 +273,7 @@ def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND)
                 delete_with_links(file)
             except OSError as error:
                 raise WeightsError(f"{file}: cannot be replaced ({describe_os_error(error)})") from error
-    local = resolve_weights(weights, model=model, setting=None, command=command, reread=True)
+    local = resolve_weights(weights, model=model, setting=None, command=command, reread=True, uses_clone=False)
     download_companions(weights.repository, weights.companions, local.path.parent, command)
     if weights.labels is not None:
         fetch_weights(weights.labels, model=model, command=command)
