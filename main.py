@@ -2,7 +2,14 @@
 
 import sys
 
-from video_features._utils.signals import exit_on_interrupt
+try:
+    from video_features._utils.signals import exit_on_interrupt
+except ModuleNotFoundError as error:
+    sys.exit(
+        f"video_features is not installed in this environment ({error}). In the folder of main.py, run "
+        "`python -m pip install .` with Python 3.10 or newer, or `conda env create -f environment.yml`; "
+        "see docs/install.md"
+    )
 
 if __name__ == "__main__":
     exit_on_interrupt()  # the imports below take a moment

@@ -430,6 +430,13 @@ def small_r21d(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPat
     return weights
 
 
+@pytest.fixture
+def small_i3d(monkeypatch: pytest.MonkeyPatch, small_r21d: Path) -> Path:
+    """Like `small_r21d`, for the rgb stream of `i3d`."""
+    monkeypatch.setattr("video_features.models.i3d.I3D.build_model", lambda *given: WithHead(Means(1024), head=None))
+    return small_r21d
+
+
 @pytest.fixture(scope="session")
 def families_site(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, str]]:
     """The folder in which the test families are installed, and the modules of all families that are found with it."""

@@ -80,6 +80,14 @@ class NotApplicableError(MediaError):
     HINT = "omit this input, or choose another feature from `video-features models`"  # if no feature applies
 
 
+class TooShortError(MediaError):
+    """An otherwise valid input is too short for one embedding. `fps` is the rate at which it was sampled."""
+
+    def __init__(self, *given: object, hints: Iterable[AnyHint] = (), fps: float = float("nan")) -> None:
+        super().__init__(*given, hints=hints)
+        self.fps = fps
+
+
 class ResourceLimitError(MediaError):
     """A file cannot be read because the process has run out of threads or memory. The file may be intact."""
 

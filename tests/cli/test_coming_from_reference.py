@@ -19,9 +19,12 @@ from video_features.messages import Setting, to_message
 
 
 @pytest.mark.parametrize("feature", ["clip", "i3d", "pwc", "r21d", "raft", "resnet", "s3d", "timm", "vggish"])
-def test_import_of_a_class_points_to_load(feature):
-    with pytest.raises(ModuleNotFoundError, match=rf'load\("{feature}"'):
+def test_import_of_a_class_names_the_new_import(feature):
+    with pytest.raises(ModuleNotFoundError) as raised:
         importlib.import_module(f"video_features.models.{feature}.extract_{feature}")
+    imported = {}
+    exec(str(raised.value).split("`")[1], {}, imported)
+    assert [cls.feature_type for cls in imported.values()] == [feature]
 
 
 def test_result_used_as_a_dictionary_points_to_arrays():

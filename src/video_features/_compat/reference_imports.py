@@ -20,10 +20,11 @@ def check_not_from_reference(name: str) -> None:
     match = EXTRACTOR_MODULE.fullmatch(relative)
     if match is None and relative not in HELPER_MODULES:
         return
-    feature = "i3d" if match is None else match[1]
+    names = "build_cfg_path"
+    if match is not None:
+        names = "Extract" + {"resnet": "ResNet", "vggish": "VGGish"}.get(match[1], match[1].upper())
     raise ModuleNotFoundError(
         f"{name} belongs to v-iashin/video_features, and not to the installed package of the same name; "
-        f'in place of its classes, use video_features.load("{feature}", **settings).extract(path).arrays(), '
-        "or rename the folder of your clone",
+        f"write `from video_features.reference import {names}`, or rename the folder of your clone",
         name=name,
     )

@@ -12,13 +12,15 @@ import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import click
 import yaml
 
 from .._utils.hints import KeyValueArguments, running_command
-from .._utils.logs import VERBOSE_FLAGS
+from .._utils.logs import VERBOSE_FLAGS, log_and_ignore
 from .._utils.option_names import find_spellings
 from .._utils.signals import exit_on_interrupt
 from .._utils.text_tables import fit_paragraphs
@@ -32,9 +34,11 @@ from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names
+from ..settings.reference_config import RUN_DEFAULTS
 from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..settings.yaml_values import QuotedString
 from ..storage.paths.locations import absolute_path
+from .clone_config import read_clone_config
 from .error_handling import EXIT_OK, enable_verbose_logging, handle_errors
 from .repeated_options import warn_if_repeated
 from .runs.config import (
@@ -61,12 +65,12 @@ python main.py feature_type=FEATURE video_paths=PATH [key=value …]
   python main.py config=resnet.yml video_paths=a.mp4 output_path=./output
 
 config=FILE reads the same keys from a YAML file. Keys on the command line take precedence. --verbose adds tracebacks.
+In a clone of v-iashin/video_features, the default is config=configs/FEATURE.yml, and config=null turns it off.
 `video-features feature_type=…` is equivalent, and works without a clone of the repository.
 This is the syntax of v-iashin/video_features. See `video-features --help` for the native syntax and all settings.
 feature_type is one of: """
 
 REFERENCE_DEFAULTS = {**CLI_DEFAULTS, "on_extraction": "print"}
-TMP_PATH = "./tmp"  # the reference tool's default
 HELP_FLAGS = ("-h", "--help")
 CONFIG_KEY = "config"
 # Until December 2021, the reference tool took `--key value`. These arguments have been renamed since.
@@ -75,6 +79,11 @@ RENAMED_ARGUMENTS = {
     "keep_frames=true": "keep_tmp_files=true",
     "resize_to_larger_edge=true": "resize_to_smaller_edge=false",
     "show_kinetics_pred=true": "show_pred=true",
+}
+READER_NOTES = {
+    **dict.fromkeys(["r21d", "s3d", "vggish"], "each video also gets timestamps and metadata, so load only *_{}"),
+    **dict.fromkeys(["raft", "pwc"], "timestamps_ms has one start time per flow field, and so omits the last frame"),
+    "i3d": "timestamps_ms marks each clip's start; its last frame is at end_timestamps_ms - 1000 / fps",
 }
 PWC_ADVICE = "I3D used PWC-Net with this syntax; for BMT, run `video-features extract --recipe activitynet-bmt PATH…`"
 
@@ -103,8 +112,38 @@ def main(arguments: Sequence[str] | None = None) -> int:
         pairs = [word for word in words if word not in VERBOSE_FLAGS]
         values = parse_dotlist(pairs)
         dry_run = coerce("dry_run", values.pop("dry_run", False), bool)
-        request = dotlist_to_request(values).with_override_layer(dict(map(_split_pair, pairs)))
-        return report_dry_run(request) if dry_run else run_and_report(request, with_logits=True)
+        request = _build_request(values, dict(map(_split_pair, pairs)))
+        if dry_run:
+            return report_dry_run(request)
+        return run_and_report(request, with_logits=True, note=_describe_first_outputs(request))
+
+
+def _build_request(values: Mapping[str, Any], typed: Mapping[str, str]) -> Request:
+    """Build the request from the parsed arguments and, unless the user has typed `config=`, an old clone's config."""
+    name = _get_feature_name(values)
+    from_clone = {}
+    if not typed.get(CONFIG_KEY) and not isinstance(name, CustomFeature):
+        from_clone = read_clone_config(name, values)
+    request = dotlist_to_request({**from_clone, **values})
+    if name == "i3d" and "step_size" in from_clone:  # the reference limits this step, so warn if it leaves gaps
+        request = request.with_override_layer({"stack_size": None})
+    clone_settings = frozenset(from_clone.keys() - RUN_DEFAULTS.keys())
+    return replace(request, clone_settings=clone_settings).with_override_layer(typed)
+
+
+def _describe_first_outputs(request: Request) -> str:
+    """Return what a reader of the reference tool's files must know, unless the folder already has outputs of ours."""
+    ((name, settings),) = request.features.items()
+    run = request.run
+    feature = request.get_feature(name)
+    suffix = {"save_numpy": ".npy", "save_pickle": ".pkl"}.get(str(run.on_extraction))
+    if feature not in READER_NOTES or suffix is None or request.recipe or not isinstance(run.output_path, Path):
+        return ""
+    folder = run.output_path / feature / getattr(settings, "model_name", "")
+    with log_and_ignore(OSError, log, "Cannot look for outputs in %s", folder):
+        if any(folder.rglob(f"*_{feature}.json")):
+            return ""
+    return f"note: unlike in v-iashin/video_features, {READER_NOTES[feature].format(feature + suffix)}"
 
 
 def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
@@ -195,7 +234,7 @@ def _has_default_flow(values: Mapping[str, Any]) -> bool:
 
 def _check_folders(output_path: Any, tmp_path: Any) -> None:
     """Like the reference tool, refuse to write outputs to the folder for temporary files."""
-    tmp = str(tmp_path or TMP_PATH)
+    tmp = str(tmp_path or RUN_DEFAULTS["tmp_path"])
     if output_path is not None and absolute_path(str(output_path)) == absolute_path(tmp):
         raise SettingsError(
             f"output_path and tmp_path are the same folder, {tmp}: give another output_path (a script that empties its "

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar
 import numpy as np
 
 from .._utils.legacy_names import legacy_fields, legacy_keywords
-from ..errors import MediaError, SettingsError
+from ..errors import SettingsError, TooShortError
 from ..media import Frame
 from ..media.timeline.segments import Segment
 from ..media.timeline.windows import Window
@@ -507,7 +507,7 @@ def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> lis
 
 
 def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, count: int, where: str = "") -> None:
-    """Raise MediaError if `count` frames or audio samples yield no embedding.
+    """Raise TooShortError if `count` frames or audio samples yield no embedding.
 
     Args:
         where: Describes the time range in the message. By default, the message names the sampler's segment.
@@ -526,8 +526,9 @@ def check_min_length(feature: str, streams: Sequence[Stream], sampler: Sampler, 
         hints += suggest_total(feature, streams, sampler)
     if not where and sampler.segment != Segment():
         where = f" {sampler.segment.describe()}"
-    raise MediaError(
+    raise TooShortError(
         f"too short for {feature}: {sampler.describe(count)}{where}, "
         f"and one embedding needs at least {sampler.describe(min_count(padded=False))}",
         hints=hints,
+        fps=float(sampler.fps),
     )

@@ -45,6 +45,7 @@ from .resume.known_videos import count_missing
 from .resume.mixed_settings import MixedSettingsNotice
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
+from .resume.unverified_outputs import UnverifiedOutputsNotice
 from .resume.update_decision import Removal, Verb, decide_outdated_removals, decide_removals
 
 log = logging.getLogger(__name__)
@@ -194,6 +195,7 @@ class DryRun:
         self._request = request
         self._folder = PredictedFolder(self._extractors, self._run, self._features, request.origins)
         self._mixed_settings = MixedSettingsNotice(self._folder.context)
+        self._unverified = UnverifiedOutputsNotice(self._folder.context)
 
     @property
     def has_outputs(self) -> bool:
@@ -220,6 +222,7 @@ class DryRun:
         """Plan one video: decide what a run would do about each output, and predict the shapes from the header."""
         decision = self._folder.decider.decide(task)
         self._mixed_settings.add(decision)  # for the notice about outputs with different settings
+        self._unverified.add(decision)
         plan = _plan_video(decision.task, self._extractors, self._run, self._recipe)
         known_outcomes = self._folder.decider.to_outcomes(decision)
         failure_reasons, names_to_write, changes = {}, [], []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from itertools import product
 
@@ -16,7 +16,8 @@ from ..models.custom.object_digest import ignoring_changes
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import create_background_packer
 from ..outputs.readers.caching.catalog import open_catalog
-from ..results import Features, Outcome
+from ..results import Outcome
+from ..runtimes.base import Array
 from ..settings.feature_settings import is_fast
 from ..storage.paths.locations import Location
 from .engines.base import Executor, Observer
@@ -167,7 +168,7 @@ class Job:
                     save_settings(self.prepared)
                 if run.on_extraction == "print" and outcome.features:
                     with observer.hidden():
-                        _print_features(outcome.features)
+                        print_arrays(outcome.features.arrays())
                 if packer is not None:
                     packer.add(outcome)
                 notices.add_outcome(outcome)
@@ -212,13 +213,14 @@ def _ignoring_model_state(request: Request) -> Iterator[None]:
         yield
 
 
-def _print_features(features: Features) -> None:
+def print_arrays(arrays: Mapping[str, Array]) -> None:
     """Print each array with its key, maximum, mean and minimum, in the reference tool's format."""
-    for key, array in features.arrays().items():
+    for key, array in arrays.items():
         print(key)
         if array.dtype.kind == "U":
             print(array.tolist())  # NumPy would abbreviate a transcript
         else:
             print(array)
-            print(f"max: {array.max():.8f}; mean: {array.mean():.8f}; min: {array.min():.8f}")
+            if array.size:
+                print(f"max: {array.max():.8f}; mean: {array.mean():.8f}; min: {array.min():.8f}")
         print()

@@ -25,6 +25,7 @@ from .dropped_tails import DroppedTails
 from .request import Request
 from .resume.mixed_settings import MixedSettingsNotice
 from .resume.reencoded_outputs import ReencodedOutputsNotice
+from .resume.unverified_outputs import UnverifiedOutputsNotice
 from .resume.update_decision import Decision, Verb
 from .run_context import RunContext
 
@@ -48,6 +49,7 @@ class RunNotices:
         self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
         self._mixed_settings = MixedSettingsNotice(context)
         self._reencoded = ReencodedOutputsNotice(context)
+        self._unverified = UnverifiedOutputsNotice(context)
         self._without_checkpoint = {
             name
             for name, one in context.provenance.items()
@@ -59,6 +61,7 @@ class RunNotices:
     def add_decision(self, decision: Decision) -> None:
         self._mixed_settings.add(decision)
         self._reencoded.add(decision)
+        self._unverified.add(decision)
         for action in decision.actions.values():
             had_outputs = action.match is not None or action.damage is not None
             if had_outputs and action.verb in (Verb.EXTRACT, Verb.COPY):

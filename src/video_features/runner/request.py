@@ -39,6 +39,7 @@ RUN_SETTING_NAMES = {field.name for field in fields(RunSettings)}
 # These settings are assigned to features last, because a feature's other settings decide whether they apply to it.
 DEPENDENT_SETTINGS = ("sampling", "token_grid")
 RATE_SETTINGS = {"extraction_fps", "frame_step"}
+IGNORE_CLONE_HINT = "config=null ignores the clone's config file"
 
 
 @dataclass(frozen=True)
@@ -48,10 +49,16 @@ class SettingOrigins:
     Attributes:
         given: The same as `Request.given_settings`.
         from_recipe: The keys of `Recipe.settings`.
+        from_clone: The same as `Request.clone_settings`.
     """
 
     given: frozenset[str] = frozenset()
     from_recipe: frozenset[str] = frozenset()
+    from_clone: frozenset[str] = frozenset()
+
+    @property
+    def conflict_hints(self) -> list[str]:
+        return [IGNORE_CLONE_HINT] if self.from_clone else []
 
 
 @dataclass(frozen=True)
@@ -68,6 +75,7 @@ class Request:
         loaded: The extractors that the caller has passed in place of a name, by name.
         override_layers: The names of the settings that override the recipe, and of those that override the config.
         may_add_workers: Whether the run may start more workers on its GPUs, instead of only suggesting them.
+        clone_settings: The feature settings that come from the config file in a clone of v-iashin/video_features.
     """
 
     features: dict[str, FeatureSettings]
@@ -80,6 +88,7 @@ class Request:
     loaded: Mapping[str, LoadedExtractor] = field(default_factory=dict, compare=False)
     override_layers: tuple[frozenset[str], ...] = field(default=(), compare=False)
     may_add_workers: bool = field(default=False, compare=False)
+    clone_settings: frozenset[str] = field(default=frozenset(), compare=False)
 
     @classmethod
     def from_settings(
@@ -155,7 +164,7 @@ class Request:
     @property
     def origins(self) -> SettingOrigins:
         recipe_keys = () if self.recipe is None else self.recipe.settings
-        return SettingOrigins(self.given_settings, frozenset(recipe_keys))
+        return SettingOrigins(self.given_settings, frozenset(recipe_keys), self.clone_settings)
 
     def get_feature(self, name: str) -> str:
         return self.feature_by_name.get(name, name)

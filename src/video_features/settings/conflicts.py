@@ -86,6 +86,18 @@ def list_replaced(name: str) -> list[str]:
     return [other for rule in CONFLICTS if isinstance(rule, Replaces) and name in rule.names for other in rule.others]
 
 
+def list_alternatives(name: str) -> list[str]:
+    """Return the settings that the setting `name` replaces, or that no model can combine with it."""
+    alternatives = list_replaced(name)
+    for rule in CONFLICTS:
+        if isinstance(rule, Excludes) and not rule.only_for_clips:
+            if name in rule.names:
+                alternatives += rule.others
+            elif name in rule.others:
+                alternatives += rule.names
+    return alternatives
+
+
 def find_replacements(settings: object) -> dict[str, Setting]:
     """Return {replaced setting: the setting that replaces it}."""
     replacements: dict[str, Setting] = {}

@@ -34,6 +34,7 @@ from ...settings.config_files import (
 )
 from ...settings.parsing import coerce, get_setting_names, list_item_to_str, parse_list
 from ...settings.recipes import find_recipe
+from ...settings.reference_config import MODEL_KEYS
 from ...settings.yaml_values import QuotedString
 from ...storage.paths.locations import parse_location
 from ...storage.write_guard import WriteGuard
@@ -55,10 +56,9 @@ VIDEO_LIST_KEY = "file_with_video_paths"
 # Keys of the reference tool that have no effect here, because there are no temporary files.
 IGNORED_KEYS = {"tmp_path", "keep_tmp_files"}
 # Keys of the reference tool that only some features have.
-FEATURE_SPECIFIC_KEYS = {
-    *("model_name", "batch_size", "extraction_fps", "extraction_total", "stack_size", "step_size", "streams"),
-    *("flow_type", "side_size", "resize_to_smaller_edge", "finetuned_on", "pred_texts", "device_ids"),
-}
+FEATURE_SPECIFIC_KEYS = {*MODEL_KEYS, "device_ids"}
+# For I3D and S3D, the reference tool accepts `null` for these keys.
+NULL_MEANS_DEFAULT = ("flow_type", "stack_size", "step_size")
 
 
 @click.command(short_help="Write a config file template.")
@@ -296,6 +296,8 @@ def _drop_inapplicable_keys(
         # A section is None if everything in it is commented out.
         is_empty_section = name in (*extracted, *extracted_features) and value is None
         if is_empty_section or name in IGNORED_KEYS:
+            continue
+        if is_reference and value is None and name in NULL_MEANS_DEFAULT and {"i3d", "s3d"} & {*extracted_features}:
             continue
         if is_reference and name in FEATURE_SPECIFIC_KEYS - known:  # a setting of a feature that is not extracted
             if value is None:

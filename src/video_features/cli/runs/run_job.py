@@ -38,12 +38,19 @@ ACTIVITY_NAMES = {"network": "model inference", "loading networks": "loading mod
 
 
 def run_and_report(
-    request: Request, *, as_json: bool = False, profile: bool = False, quiet: bool = False, with_logits: bool = False
+    request: Request,
+    *,
+    as_json: bool = False,
+    profile: bool = False,
+    quiet: bool = False,
+    with_logits: bool = False,
+    note: str = "",
 ) -> int:
     """Run a request, printing its outcomes and a summary, and return the exit status.
 
     Predictions go to standard output, and status lines to standard error. In a terminal, only failed videos get a line.
-    `with_logits` prints predictions in the reference tool's format: one table per time step.
+    `with_logits` prints predictions in the reference tool's format: one table per time step. `note` is printed when the
+    first video is done.
     """
     from ...runner.job import Job
 
@@ -53,7 +60,15 @@ def run_and_report(
         job = Job(request, checks_paths=True)
         job.suggest_tensor_cores()
         return _run_job(
-            job, began, progress, advice, as_json=as_json, profile=profile, quiet=quiet, with_logits=with_logits
+            job,
+            began,
+            progress,
+            advice,
+            as_json=as_json,
+            profile=profile,
+            quiet=quiet,
+            with_logits=with_logits,
+            note=note,
         )
 
 
@@ -67,6 +82,7 @@ def _run_job(
     profile: bool,
     quiet: bool,
     with_logits: bool,
+    note: str,
 ) -> int:
     """Run a prepared job. `progress` is given if it replaces the lines per video."""
     # These slow imports follow the creation of the job, which prints the first line of output.
@@ -90,6 +106,10 @@ def _run_job(
             pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
             for outcome in job.outcomes(observer):
                 summary.add(outcome)
+                if note and outcome.status == "done":
+                    with observer.hidden():
+                        click.echo(note, err=True)
+                    note = ""
                 if progress is not None:
                     examples.add(outcome)
                 pending.append(outcome)

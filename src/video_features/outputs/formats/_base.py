@@ -21,7 +21,7 @@ import numpy.typing as npt
 from ..._utils.logs import log_and_ignore
 from ..._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from ...errors import SettingsError, missing_extra_message, one_line_message
-from ...messages import Message, Setting
+from ...messages import Hint, Message, Setting
 from ...settings import unknown_name_message
 
 log = logging.getLogger(__name__)
@@ -30,6 +30,16 @@ Arrays = Mapping[str, npt.NDArray[Any]]
 
 ENTRY_POINT_GROUP = "video_features.formats"
 SIDECAR_SUFFIX = ".json"
+SAVE_H5_HINTS = (
+    Hint(
+        "for one HDF5 file, save `{}` with your feature's name (for I3D's arrays, i3d.rgb and i3d.flow) as h5.yaml, "
+        "and extract with {recipe} and {on_extraction}",
+        '{feature: r21d, files: [{path: features.h5, arrays: {"{video}/r21d": r21d}}]}',
+        recipe="h5.yaml",
+        on_extraction="save_numpy",
+    ),
+    "all devices then share one file, whose groups are named by the videos' stems and hold float32 without timestamps",
+)
 SAVE_PREFIX = "save_"  # on_extraction=save_NAME selects the format NAME
 # The formats in which `convert` exports shots, sentences and words
 TABLE_FORMATS = ("csv", "json", "parquet")
@@ -224,6 +234,8 @@ def normalize_format(name: str) -> str:
 def check_format(on_extraction: str | None) -> None:
     """Raise SettingsError unless `on_extraction` is None, `print` or the name of a format."""
     names = list_format_names()
+    if on_extraction == "save_h5" and on_extraction not in names:
+        raise SettingsError("the format save_h5 of v-iashin/video_features is not supported", hints=SAVE_H5_HINTS)
     if on_extraction is not None and on_extraction not in names:
         raise SettingsError(unknown_name_message(Setting("on_extraction"), on_extraction, names))
 

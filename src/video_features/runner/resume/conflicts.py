@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import fields
 from datetime import datetime, timezone
 from enum import Enum, auto
@@ -44,13 +44,15 @@ class RequestedSettings(NamedTuple):
         prefix: "clip." in a run of several features, and otherwise "".
         given: Maps each setting that the user, a config or the recipe has set to its key, such as `clip.batch_size`.
             The values of other settings may have been filled in.
-        from_recipe: The settings that the recipe has for this feature.
+        from_recipe: The settings that the recipe, or the config of an old clone, has for this feature.
+        hints: Further advice for a conflict of settings.
     """
 
     settings: FeatureSettings
     prefix: str
     given: Mapping[str, str]
     from_recipe: Container[str]
+    hints: Sequence[str] = ()
 
 
 class SourceMatch(Enum):
@@ -201,6 +203,7 @@ def describe_settings_conflict(
         resume_hint = _suggest_saved_settings(old, new, requested)
         if resume_hint is not None:
             hints[0] = either(resume_hint, *CONFLICT_HINTS)
+        hints += requested.hints
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
 
 

@@ -88,6 +88,7 @@ class MixedSettingsNotice:
 
     def _warn(self, message: Message) -> None:
         self._has_warned = True
+        message = to_message(message, hints=self._context.origins.conflict_hints)
         log.warning(message.map_text(escape_unprintable))
 
     def _compare(self, name: str, *, is_at_end: bool = False) -> _Comparison:

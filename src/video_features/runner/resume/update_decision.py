@@ -76,7 +76,7 @@ from ...results import Change, Outcome
 from ...storage.paths.locations import display_location
 from ..legacy import LegacyChecker, VideoProbe, find_legacy_defect
 from ..run_context import RunContext
-from .bare_arrays import find_array_mismatch, find_unverifiable_setting
+from .bare_arrays import find_array_mismatch, find_foreign_setting
 from .conflicts import (
     CONFLICT_HINTS,
     RequestedSettings,
@@ -235,12 +235,13 @@ class UpdateDecider:
             owner, _, name = key.rpartition(".")
             if owner == extractor.name:
                 given[name] = prefix + name
-        from_recipe = set()
+        from_recipe = set(origins.from_clone)
         for key in origins.from_recipe:
             owner, _, name = key.rpartition(".")
             if owner in ("", extractor.name, extractor.feature):
                 from_recipe.add(name)
-        return RequestedSettings(extractor.requested_settings or extractor.settings, prefix, given, from_recipe)
+        settings = extractor.requested_settings or extractor.settings
+        return RequestedSettings(settings, prefix, given, from_recipe, origins.conflict_hints)
 
     def avoid_taken_name(self, decision: Decision) -> Decision:
         """The second step of `decide`: if the output name belongs to another video, try the task's other names."""
@@ -456,7 +457,7 @@ class _WantedOutput:
             if not self.overwrite:
                 arrays = self.sink.find_bare_arrays(self.name, self.provenance)
                 if arrays:
-                    return _decide_on_bare_arrays(arrays, self.probe)
+                    return _decide_on_bare_arrays(arrays, self.probe, self.requested)
         except DamagedError as error:
             return self._extract_if_name_is_valid(error.problem, damage=error.problem)
         return self._extract_if_name_is_valid(NO_OUTPUTS)
@@ -560,7 +561,7 @@ def _explain_unreadable(video: Fingerprint) -> Exception:
     return error
 
 
-def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Action:
+def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, requested: RequestedSettings | None) -> Action:
     """Decide on arrays without metadata, which an interrupted run or the reference tool has written.
 
     An interrupted run's arrays (`is_native`) are replaced, unless they contradict this run. The reference tool's arrays
@@ -572,6 +573,8 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Acti
     files = tuple(arrays.output.files)
     cause = f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}"
     hints: list[AnyHint] = ["they are kept", CONFLICT_HINTS]
+    if requested is not None:
+        hints += requested.hints
     error: VideoFeaturesError = OutputError(cause, hints=hints)
     mismatch = None
     if probe is not None:
@@ -584,7 +587,7 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None) -> Acti
             error = OutputError(read_error, hints=hints) if isinstance(read_error, OutputError) else read_error
         else:
             if not arrays.is_native:  # the reference tool wrote the arrays
-                mismatch = mismatch or find_unverifiable_setting(probe.extractor)
+                mismatch = mismatch or find_foreign_setting(probe.extractor)
                 if not mismatch:
                     return Action(Verb.SKIP, SKIPPED_WITHOUT_METADATA, SinkResult(features, files), lacks_metadata=True)
             error = OutputError(Message("{} ({})", cause, mismatch), hints=hints)

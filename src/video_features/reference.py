@@ -1,0 +1,326 @@
+"""The Python classes of v-iashin/video_features ("the reference"), so that its programs only change their imports.
+
+    from video_features.reference import ExtractI3D, build_cfg_path
+
+    args = OmegaConf.load(build_cfg_path("i3d"))
+    arrays = ExtractI3D(args).extract("video.mp4")
+
+New programs should use `video_features.load`.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import tempfile
+from collections.abc import Mapping
+from contextlib import ExitStack
+from dataclasses import fields
+from pathlib import Path
+from typing import Any, ClassVar
+
+import numpy as np
+import yaml
+
+from .api import Extractor, Features, load, open_video
+from .errors import DamagedError, MediaError, SettingsError, TooShortError, WriteError, failure_reason, iter_causes
+from .messages import Message
+from .models import registry
+from .outputs.file_names import OutputPaths
+from .outputs.formats import Format, check_format, numpy, pickle
+from .outputs.readers.layouts.array_files import read_array, translate_read_errors
+from .outputs.readers.layouts.reference_outputs import I3D_KEYS, TIMING_KEYS
+from .runner.job import print_arrays
+from .runtimes.base import Array
+from .settings import reference_config
+from .storage import Storage, open_storage
+from .storage.atomic_write import write_file_atomically
+from .storage.caches.disk_cache import cache_folder
+from .storage.paths.locations import parse_location
+from .storage.write_guard import PathLike, WriteGuard
+
+__all__ = [
+    *("ExtractCLIP", "ExtractI3D", "ExtractPWC", "ExtractR21D", "ExtractRAFT", "ExtractResNet", "ExtractS3D"),
+    *("ExtractTIMM", "ExtractVGGish", "build_cfg_path"),
+]
+
+log = logging.getLogger(__name__)
+
+FORMATS = {"save_numpy": numpy.FORMAT, "save_pickle": pickle.FORMAT}
+# With these settings of ours, the reference's timestamps would be wrong, because they are computed from row numbers.
+TIME_SETTINGS = {"every", "steps", "segments", "per", "keyframes", "min_change", "frame_step", "sampling", "first_clip"}
+# A program can replace these parts of the reference's classes. Here, that would have no effect.
+INTERNALS = ("transforms", "resize_transforms", "i3d_transforms", "run_on_a_batch", "run_on_a_stack", "maybe_show_pred")
+
+
+def build_cfg_path(feature_type: str) -> Path:
+    """Return `configs/FEATURE.yml` in a clone of the reference, and elsewhere a file with the reference's defaults."""
+    path = reference_config.find_clone_config(feature_type)
+    if path is not None:
+        return path
+    content = yaml.safe_dump(reference_config.get_reference_defaults(feature_type), sort_keys=False).encode()
+    relative = Path("configs", f"{feature_type}.yml")
+    if os.path.lexists(relative):
+        log.warning("%s is not in a clone of v-iashin/video_features; to use that file, load it by its path", relative)
+    path = cache_folder() / relative
+    try:
+        write_file_atomically(path, lambda file: file.write(content))
+    except WriteError as error:
+        log.debug("Using a temporary folder: %s", error)
+        path = Path(tempfile.mkdtemp(), relative.name)
+        path.write_bytes(content)
+    return path
+
+
+class BaseExtractor:
+    """Loads a model, and returns or saves its features in the reference's form.
+
+    Args:
+        args: Any object with attributes, such as an OmegaConf config or a `Namespace`. The reference's keys become
+            attributes of the extractor. The feature's other settings, such as `weights` and `fast`, work too.
+    """
+
+    feature_type: ClassVar[str]
+    on_extraction: str
+    output_path: PathLike
+    _dtype: ClassVar[type] = np.float64
+    _timing_keys: ClassVar[tuple[str, ...]] = TIMING_KEYS
+    _num_extra_timestamps: ClassVar[int] = 0
+
+    def __init__(self, args: Any) -> None:
+        for key, default in reference_config.get_reference_defaults(self.feature_type).items():
+            value = _get_argument(args, key)
+            if key not in ("feature_type", "config", "video_paths", "file_with_video_paths"):
+                setattr(self, key, default if value is None else value)
+        self._own_settings = _read_own_settings(self.feature_type, args)
+        self._loaded_settings: dict[str, Any] | None = None
+        self.name2module = self.load_model()
+
+    def load_model(self) -> dict[str, Extractor]:
+        """Load the model if its settings have changed, and return `{"model": extractor}`, with `load`'s extractor."""
+        settings = self._collect_settings()
+        if settings != self._loaded_settings:
+            self._extractor = load(self.feature_type, **settings)
+            self._loaded_settings = settings
+            self.name2module = {"model": self._extractor}
+            self.output_feat_keys = [*self._extractor.vf_output_spec.count_crops(()), *self._timing_keys]
+        return self.name2module
+
+    def extract(self, video_path: PathLike) -> dict[str, Array]:
+        """Return an array for each of `output_feat_keys`. A video that is too short gives empty arrays, and a warning.
+
+        Raises:
+            MediaError: The video cannot be read.
+        """
+        self._check_internals()
+        BaseExtractor.load_model(self)  # the program may have changed an attribute
+        arrays: dict[str, Array]
+        try:
+            features = self._extractor.extract(video_path)
+            arrays = {key: np.array(features.select(key).embeddings, self._dtype) for key in features.values}
+            if self._timing_keys:
+                arrays["fps"] = np.array(features.fps)
+                arrays["timestamps_ms"] = self._compute_timestamps_ms(features, video_path)
+        except MediaError as error:
+            too_short = next((cause for cause in iter_causes(error) if isinstance(cause, TooShortError)), None)
+            if too_short is None:
+                raise
+            log.warning(Message("{}, so its arrays are empty", error).cause)
+            timing = {"fps": np.array(too_short.fps), "timestamps_ms": np.zeros(self._num_extra_timestamps)}
+            return {key: timing.get(key, np.array([], self._dtype)) for key in self.output_feat_keys}
+        for key, steps in (features.predictions or {}).items():
+            for step in steps:
+                print(f"{key}  {step.start_seconds:.2f}-{step.end_seconds:.2f} s\n{step.as_table()}\n")
+        return arrays
+
+    def _extract(self, video_path: PathLike) -> None:
+        """Print or save a video's features, unless they are saved. As in the reference, a bad video is only logged."""
+        try:
+            if not self.is_already_exist(video_path):
+                self.action_on_extraction(self.extract(video_path), video_path)
+        except SettingsError:  # every video would fail
+            raise
+        except Exception as error:
+            log.error(failure_reason(error, str(video_path)), exc_info=not isinstance(error, MediaError))
+
+    def action_on_extraction(self, feats_dict: Mapping[str, Array], video_path: PathLike) -> None:
+        """Print the arrays, or save each as `STEM_KEY.npy` or `STEM_KEY.pkl` in `output_path`."""
+        if self.on_extraction == "print":
+            print_arrays(feats_dict)
+            return
+        if self.is_already_exist(video_path):  # another job may have been faster
+            return
+        storage, paths, format = self._locate_outputs(video_path)
+        paths.check_no_collision(storage)
+        with ExitStack() as stack:  # no file is renamed into place before all are written
+            for key, array in feats_dict.items():
+                temporary = stack.enter_context(
+                    WriteGuard(video_path).write(storage.location(paths.array(key, format)))
+                )
+                with temporary.open("wb") as file:
+                    format.dump(array, file)
+
+    def is_already_exist(self, video_path: PathLike) -> bool:
+        """Return whether all of the video's files load, or belong to an output that has this package's metadata."""
+        if self.on_extraction == "print":
+            return False
+        storage, paths, format = self._locate_outputs(video_path)
+        if storage.size(paths.sidecar) is not None:
+            log.warning(
+                "%s is skipped, because a run of video-features has saved it (%s); for the files of "
+                "v-iashin/video_features, choose another output_path",
+                video_path,
+                storage.location(paths.sidecar),
+            )
+            return True
+        for name in (paths.array(key, format) for key in self.output_feat_keys):
+            if storage.size(name) is None:
+                return False
+            try:
+                with translate_read_errors(storage, name):
+                    read_array(storage, name, format)
+            except DamagedError as error:
+                log.debug("Extracting %s again: %s", video_path, error.problem)
+                return False
+        print(f"{video_path}: skipped, because its features exist in {self.output_path}")
+        return True
+
+    def _locate_outputs(self, video_path: PathLike) -> tuple[Storage, OutputPaths, Format]:
+        if self.on_extraction not in FORMATS:
+            check_format(self.on_extraction)
+            raise SettingsError(f"this class cannot write {self.on_extraction}", hints=["use video_features.extract"])
+        paths = OutputPaths("", Path(video_path).stem, self.feature_type)
+        return open_storage(parse_location(self.output_path)), paths, FORMATS[self.on_extraction]
+
+    def _collect_settings(self) -> dict[str, Any]:
+        keys = [*reference_config.MODEL_DEFAULTS[self.feature_type], "device", "show_pred"]
+        values = {key: getattr(self, key) for key in keys}
+        return reference_config.drop_stock_values(self.feature_type, values) | self._own_settings
+
+    def _check_internals(self) -> None:
+        replaced = [name for name in INTERNALS if hasattr(self, name)]
+        if self._loaded_settings is None or self.name2module.get("model") is not self._extractor:
+            replaced.append("model")
+        if replaced:
+            hint = "for your own checkpoint, set args.weights; for your own code, pass a module to video_features.load"
+            raise SettingsError(f"{type(self).__name__} cannot use a replaced {replaced[0]}", hints=[hint])
+
+    def _compute_timestamps_ms(self, features: Features, video_path: PathLike) -> Array:
+        if TIME_SETTINGS.isdisjoint(self._own_settings):
+            return np.arange(len(features) + self._num_extra_timestamps) / features.fps * 1000
+        if self._num_extra_timestamps:
+            return np.append(features.timestamps_ms, features.timestamps_ms[-1] + 1000 / features.fps)
+        return features.timestamps_ms
+
+
+class ExtractI3D(BaseExtractor):
+    """Returns `rgb` and `flow`, float64 (N, 1024), `fps`, and the `timestamps_ms` of each clip's last frame."""
+
+    feature_type = "i3d"
+    stack_size: int
+    step_size: int
+    streams: list[str] | str | None
+
+    def _collect_settings(self) -> dict[str, Any]:
+        if self.streams is None or isinstance(self.streams, str):  # the reference's attribute is a list
+            self.streams = [self.streams] if self.streams else list(I3D_KEYS)
+        settings = super()._collect_settings()
+        settings["streams"] = None if set(self.streams) == set(I3D_KEYS) else ",".join(self.streams)
+        if settings.keys().isdisjoint(["every", "steps"]):  # the reference never skips frames between clips
+            settings["step_size"] = min(int(self.step_size), int(self.stack_size) + 1)
+        return settings
+
+    def _compute_timestamps_ms(self, features: Features, video_path: PathLike) -> Array:
+        settings = self._collect_settings()
+        if not settings.keys().isdisjoint([*TIME_SETTINGS, "tail", "extraction_total", "video_stream"]):
+            return features.end_timestamps_ms - 1000 / features.fps
+        if "extraction_fps" in settings:
+            num_frames = round((features.end_seconds[-1] - features.start_seconds[0]) * features.fps)
+            frame_seconds = np.arange(num_frames) / features.fps
+        else:
+            with open_video(video_path) as video:
+                frame_seconds = video.frame_seconds - video.frame_seconds[0]
+        last_frames = np.arange(len(features)) * settings["step_size"] + int(self.stack_size)
+        if last_frames[0] >= len(frame_seconds):  # unlike the reference's, our rgb stream does without this frame
+            cause = f"{video_path}: too short for i3d: one embedding needs at least {last_frames[0] + 1} frames"
+            raise TooShortError(cause, fps=features.fps)
+        return frame_seconds[last_frames] * 1000
+
+
+class ExtractR21D(BaseExtractor):
+    """Returns `r21d`, float64 (N, 512)."""
+
+    feature_type = "r21d"
+    _timing_keys = ()
+
+
+class ExtractS3D(BaseExtractor):
+    """Returns `s3d`, float64 (N, 1024)."""
+
+    feature_type = "s3d"
+    _timing_keys = ()
+
+
+class ExtractVGGish(BaseExtractor):
+    """Returns `vggish`, float32 (N, 128)."""
+
+    feature_type = "vggish"
+    _dtype = np.float32
+    _timing_keys = ()
+
+
+class ExtractResNet(BaseExtractor):
+    """Returns `resnet`, float64 (N, D), `fps` and `timestamps_ms`."""
+
+    feature_type = "resnet"
+
+
+class ExtractCLIP(BaseExtractor):
+    """Returns `clip`, float64 (N, D), `fps` and `timestamps_ms`."""
+
+    feature_type = "clip"
+
+
+class ExtractTIMM(BaseExtractor):
+    """Returns `timm`, float64 (N, D), `fps` and `timestamps_ms`."""
+
+    feature_type = "timm"
+
+
+class ExtractRAFT(BaseExtractor):
+    """Returns `raft`, float64 (N, 2, H, W), `fps`, and the `timestamps_ms` of all N + 1 frames."""
+
+    feature_type = "raft"
+    _num_extra_timestamps = 1
+
+
+class ExtractPWC(BaseExtractor):
+    """Returns `pwc`, float64 (N, 2, H, W), `fps`, and the `timestamps_ms` of all N + 1 frames."""
+
+    feature_type = "pwc"
+    _num_extra_timestamps = 1
+
+
+def _get_argument(args: Any, name: str) -> Any:
+    return args.get(name) if isinstance(args, Mapping) else getattr(args, name, None)
+
+
+def _read_own_settings(feature: str, args: Any) -> dict[str, Any]:
+    """Return the attributes of `args` that are settings of the feature here, but not in the reference."""
+    settings_class = registry.family(feature).Settings
+    settings = {}
+    for field in fields(settings_class):
+        name = field.name
+        value = _get_argument(args, name)
+        if name == "colours" and value is None:
+            value = _get_argument(args, "colors")
+        if value is None or name in reference_config.MODEL_DEFAULTS[feature]:
+            continue
+        if not reference_config.accept_own_setting(settings_class, name, value, "args"):
+            continue
+        if field.metadata["changes_values"] and name not in reference_config.MATCHING_SETTINGS:
+            if str(value) == str(field.default):
+                continue
+            log.warning("args.%s=%s changes the features; if it has another purpose, rename it", name, value)
+        settings[name] = value
+    return settings

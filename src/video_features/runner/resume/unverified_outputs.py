@@ -1,0 +1,33 @@
+"""Warns when a run keeps outputs of the reference tool, v-iashin/video_features, that may have other settings."""
+
+from __future__ import annotations
+
+import logging
+
+from ...messages import Hint, Message, Setting, join_messages
+from ..run_context import RunContext
+from .bare_arrays import iter_unverifiable_settings
+from .update_decision import Decision, Verb
+
+log = logging.getLogger(__name__)
+
+
+class UnverifiedOutputsNotice:
+    """Warns once per extractor, at the first skipped output that has no metadata."""
+
+    def __init__(self, context: RunContext) -> None:
+        self._pending = {extractor.name: extractor for extractor in context.extractors}
+
+    def add(self, decision: Decision) -> None:
+        for name, action in decision.actions.items():
+            if name not in self._pending or action.verb is not Verb.SKIP or not action.lacks_metadata:
+                continue
+            extractor = self._pending.pop(name)
+            settings = join_messages(", ", iter_unverifiable_settings(extractor))
+            problems = [Message("it is unknown whether they were extracted with {}", settings)] if settings else []
+            if extractor.predicts:
+                problems.append(Message("they have no predictions for {}", Setting("show_pred")))
+            if problems:
+                hint = Hint("{overwrite} extracts them again", overwrite=True)
+                cause = join_messages(", and ", problems)
+                log.warning(Message("{}: outputs without metadata are kept, but {}", name, cause, hints=[hint]))

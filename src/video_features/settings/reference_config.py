@@ -1,0 +1,83 @@
+"""The config keys and defaults of the reference tool, v-iashin/video_features, and the configs in a clone of it."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from ..errors import SettingsError
+from ..messages import Message, to_message
+from .parsing import coerce
+from .validation import get_type_hints, list_choices, unknown_name_message
+
+log = logging.getLogger(__name__)
+
+_FRAMES = {"batch_size": 1, "extraction_fps": None, "extraction_total": None}
+_FLOW = {**_FRAMES, "side_size": None, "resize_to_smaller_edge": True}
+MODEL_DEFAULTS: dict[str, dict[str, Any]] = {
+    "i3d": {"stack_size": 64, "step_size": 64, "streams": None, "flow_type": "raft", "extraction_fps": None},
+    "r21d": {"model_name": "r2plus1d_18_16_kinetics", "stack_size": None, "step_size": None, "extraction_fps": None},
+    "s3d": {"stack_size": 64, "step_size": 64, "extraction_fps": 25},
+    "vggish": {},
+    "resnet": {"model_name": "resnet50", **_FRAMES},
+    "clip": {"model_name": "ViT-B/32", **_FRAMES, "pred_texts": None},
+    "timm": {"model_name": None, **_FRAMES, "pred_texts": None},
+    "raft": {**_FLOW, "finetuned_on": "sintel"},
+    "pwc": _FLOW,
+}
+MODEL_KEYS = {key for defaults in MODEL_DEFAULTS.values() for key in defaults}
+RUN_DEFAULTS: dict[str, Any] = {
+    "device": "cuda:0",
+    "on_extraction": "print",
+    "output_path": "./output",
+    "tmp_path": "./tmp",
+    "keep_tmp_files": False,
+    "show_pred": False,
+    "config": None,
+    "video_paths": None,
+    "file_with_video_paths": None,
+}
+# Our own settings that it takes to match some version of the reference, or its number formats on a GPU.
+MATCHING_SETTINGS = {"weights", "crop_rounding", "colours", "fast", "precision", "tf32"}
+
+
+def get_reference_defaults(feature: str) -> dict[str, Any]:
+    if feature not in MODEL_DEFAULTS:
+        raise SettingsError(unknown_name_message("feature of v-iashin/video_features", feature, MODEL_DEFAULTS))
+    return {"feature_type": feature, **MODEL_DEFAULTS[feature], **RUN_DEFAULTS}
+
+
+def find_clone_config(feature: str) -> Path | None:
+    """Return the feature's config file if the working directory is a clone of the reference."""
+    config = Path("configs", f"{feature}.yml")
+    script = Path("models", feature, f"extract_{feature}.py")
+    return config if feature in MODEL_DEFAULTS and all(map(os.path.isfile, (script, config))) else None
+
+
+def drop_stock_values(feature: str, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Keep the values that a user has chosen. As a choice, the stock `batch_size: 1` would leave a GPU mostly idle."""
+    stock = {key: str(value) for key, value in get_reference_defaults(feature).items()}
+    chosen = {}
+    for key, value in values.items():
+        text = str(value).capitalize() if str(value) in ("true", "false") else str(value)
+        if value is not None and text != stock.get(key):
+            chosen[key] = value
+    return chosen
+
+
+def accept_own_setting(settings_class: type, name: str, value: Any, where: object) -> bool:
+    """Return whether a value suits our setting `name`, and warn if not. A fork may use that name for something else."""
+    if name.partition(".")[0] == "weights":  # never fall back to other weights
+        return True
+    try:
+        parsed = coerce(name, value, get_type_hints(settings_class)[name])
+        choices = list_choices(settings_class, name)
+        if choices and str(parsed) not in choices:
+            raise SettingsError(f"{name} must be one of {', '.join(choices)}, got {parsed}")
+    except SettingsError as error:
+        log.warning(Message("{}: {} is ignored ({})", where, name, to_message(error).cause))
+        return False
+    return True
