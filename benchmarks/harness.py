@@ -132,6 +132,7 @@ class Timing:
     cpu_seconds: float
     peak_mb: float
     stdout: str
+    stderr: str = ""
 
 
 def run(command: Command, environment: Mapping[str, str] | None = None, *, waits_for_orphans: bool = True) -> Timing:
@@ -155,7 +156,8 @@ def run(command: Command, environment: Mapping[str, str] | None = None, *, waits
         if process.returncode:
             raise SystemExit(f"{shlex.join(words)}\nexited with {process.returncode}:\n{stderr.read()[-4000:]}")
         cpu_seconds = sum(usage.ru_utime + usage.ru_stime for usage in usages)
-        return Timing(seconds, cpu_seconds, max(usage.ru_maxrss for usage in usages) / 1024, stdout.read())
+        peak_mb = max(usage.ru_maxrss for usage in usages) / 1024
+        return Timing(seconds, cpu_seconds, peak_mb, stdout.read(), stderr.read())
 
 
 def _wait_for_children() -> Iterator[resource.struct_rusage]:

@@ -20,7 +20,7 @@ from speed import PEER_SCRIPTS, Benchmark, Job, check_agreement
 TESTS = Path(__file__).parents[1] / "tests"
 SAVE_WEIGHTS = """
 import sys, torch
-from support.models.synthetic_weights import state_dict
+from support.models.published_forms import state_dict
 
 family, checkpoint, path = sys.argv[1:]
 torch.save(state_dict(family, checkpoint), path)
@@ -46,9 +46,9 @@ CASES = {
 }
 
 
-def get_weights(feature: str) -> Path:
+def get_weights(feature: str, checkpoint: str = "") -> Path:
     """Write them in another process: `harness.run` would count this one's PyTorch as a command's memory."""
-    checkpoint = CASES[feature].checkpoint
+    checkpoint = checkpoint or CASES[feature].checkpoint
     command = [sys.executable, "-c", SAVE_WEIGHTS, feature, checkpoint]
     return harness.cached(f"{checkpoint}.pth", lambda path: harness.run([*command, path], {"PYTHONPATH": str(TESTS)}))
 
