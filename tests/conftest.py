@@ -47,7 +47,7 @@ from video_features.models import r21d, registry
 from video_features.models.vggish import modeling_vggish as vggish
 from video_features.outputs.readers import index
 from video_features.outputs.readers.caching import cached_folder
-from video_features.runtimes import devices, thread_pools
+from video_features.runtimes import thread_pools
 from video_features.storage.http import retries
 from video_features.weights import hub_download, resolve
 
@@ -262,7 +262,7 @@ def seeded_generators() -> None:
 @pytest.fixture(autouse=True)
 def no_logged_warnings() -> None:
     """Forget the warnings that a process logs only once."""
-    for warn in (log_once, warn_shadowed_builtin, devices._warn_once, index._warn_once, resolve._report_mirror):
+    for warn in (log_once, warn_shadowed_builtin, index._warn_once, resolve._report_mirror):
         warn.cache_clear()
     cached_folder._warned_folders.clear()
 

@@ -23,6 +23,7 @@ from av.video.reformatter import Colorspace
 
 from support.media.encoded_videos import MATRICES, faststart, with_matrix
 from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.mocks.servers import QuietServer
 from support.platforms import is_allowed_name
 from video_features import MediaError
 from video_features.media import Frame, iter_frames, open_source
@@ -218,7 +219,7 @@ class QuietHandler(http.server.SimpleHTTPRequestHandler):
 def test_url_query_is_not_saved(tmp_path: Path) -> None:
     write_video(tmp_path / "a.mp4", gray_frames(12))
     handler = partial(QuietHandler, directory=str(tmp_path))
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+    with QuietServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         address = f"http://127.0.0.1:{server.server_address[1]}"
         with open_source(f"{address}/a.mp4?signature=secret") as source:

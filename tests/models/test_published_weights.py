@@ -76,12 +76,14 @@ def test_timm_resnet18(
 
 
 @pytest.mark.sweep
-def test_dinov2(bigbuckbunny: Path, images: list[Any]) -> None:
-    processor = transformers.AutoImageProcessor.from_pretrained(DINO, backend="pil")
+@pytest.mark.parametrize("name", [DINO, "facebook/dinov2-base"])
+def test_dinov2(name: str, bigbuckbunny: Path, images: list[Any]) -> None:
+    download_or_skip(name)
+    processor = transformers.AutoImageProcessor.from_pretrained(name, backend="pil")
     with torch.inference_mode():
-        model = transformers.AutoModel.from_pretrained(DINO).eval()
+        model = transformers.AutoModel.from_pretrained(name).eval()
         expected = model(**processor(images, return_tensors="pt")).last_hidden_state[:, 0]
-    actual = extract_values(Video(bigbuckbunny, end_seconds=FRAMES / 25), "hf_image", DINO)
+    actual = extract_values(Video(bigbuckbunny, end_seconds=FRAMES / 25), "hf_image", name)
     assert largest_error(actual, expected) < 1e-5
 
 

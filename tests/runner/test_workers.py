@@ -76,7 +76,17 @@ def advise_on_gpus(monkeypatch, caplog):
     """Return (the added workers, the messages) for 100 videos of a second, with a worker on each GPU of 24 GB."""
 
     def advise(
-        *, limit=None, free=(22,), peak=1, busy=0.01, total=100, may_add=True, is_built_in=True, exclusive=(), locked=()
+        *,
+        limit=None,
+        free=(22,),
+        peak=1,
+        busy=0.01,
+        total=100,
+        may_add=True,
+        is_built_in=True,
+        exclusive=(),
+        locked=(),
+        streams=(),
     ):
         names = [f"cuda:{index}" for index in range(len(free))]
         prepared = SimpleNamespace(
@@ -84,7 +94,7 @@ def advise_on_gpus(monkeypatch, caplog):
             run=RunSettings(devices=tuple(names), memory_limit=limit),
             inputs=SimpleNamespace(total=total),
             request=SimpleNamespace(may_add_workers=may_add),
-            context=SimpleNamespace(extractors=[Mock(all_streams=list)]),
+            context=SimpleNamespace(extractors=[Mock(all_streams=lambda: streams)]),
         )
         replacements = {
             "available_cpus": lambda: 32,
@@ -145,6 +155,13 @@ def test_gpu_without_room_gets_neither_workers_nor_advice(advise_on_gpus, situat
 def test_advice_has_the_number_that_would_have_been_added(advise_on_gpus, situation):
     added, (message,) = advise_on_gpus(**situation)
     assert added == [] and "workers=8 " in message
+
+
+@pytest.mark.parametrize(("feature", "grows"), [("raft", False), ("i3d", False), ("pwc", True)])
+def test_model_that_could_switch_to_tiles_gets_no_added_workers(advise_on_gpus, feature, grows):
+    (extractor,) = Request.from_settings(feature, {}).build_extractors(is_dry_run=True)
+    added, _ = advise_on_gpus(streams=extractor.all_streams())
+    assert bool(added) == grows
 
 
 @pytest.mark.parametrize(

@@ -31,6 +31,7 @@ DEFAULT_TOLERANCE = 1e-4  # of the largest value
 FAST_TOLERANCE = 2e-2
 # PWC-Net zeroes a sample that lies outside the frame, so TF32's rounding can change the flow around a border pixel.
 FAST_OUTLIER_FRACTIONS = {"pwc": 1e-3}
+OUTLIER_TOLERANCE = 5e-2
 I3D = "i3d --stack-size 10 --resize 194 --crop-size 194"
 I3D_WEIGHTS = {"weights.rgb": ("i3d", "i3d_rgb"), "weights.flow": ("i3d", "i3d_flow")}
 # {case: (arguments, synthetic checkpoints, the (frames, height, width) of each video)}
@@ -92,6 +93,7 @@ def assert_same_values(actual: Path, expected: Path, tolerance: float, outlier_f
         assert values.size and found.shape == values.shape
         error = np.quantile(np.abs(found - values), 1 - outlier_fraction)
         assert error <= tolerance * np.abs(values).max(), file.name  # NaN fails too
+        assert np.abs(found - values).max() <= OUTLIER_TOLERANCE * np.abs(values).max(), file.name
 
 
 @pytest.mark.sample(ci=["resnet", "raft", "vggish"])

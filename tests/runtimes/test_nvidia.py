@@ -18,6 +18,7 @@ import torch
 
 from support.running import check_line
 from video_features import SettingsError
+from video_features._utils.log_once import log_once
 from video_features.runtimes import devices, gpu_allocator, gpu_lock
 from video_features.runtimes.devices import (
     assign_gpu_processes,
@@ -149,7 +150,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
         monkeypatch.setattr(torch.backends.mps, "is_available", lambda: False)
         monkeypatch.setattr(devices, "may_have_gpu", lambda: True)
         monkeypatch.setattr(devices, "machine_memory", lambda: 256 << 30)
-        devices._warn_once.cache_clear()
+        log_once.cache_clear()
 
     return simulate
 

@@ -23,7 +23,7 @@ from filelock import FileLock
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.model_hub import Hub, serving_hub
-from support.mocks.servers import Clock, Request, set_proxies
+from support.mocks.servers import Clock, QuietServer, Request, set_proxies
 from support.mocks.terminal import Terminal
 from video_features import WeightsError
 from video_features.cli.main import cli
@@ -65,7 +65,7 @@ class Server:
             def log_message(self, *_: object) -> None:
                 pass
 
-        self._server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self._server = QuietServer(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self._server.server_address[1]}"
         threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
 

@@ -17,7 +17,7 @@ from click.testing import CliRunner, Result
 from huggingface_hub import close_session
 
 from support.media.media_files import gray_frames, write_video
-from support.mocks.servers import Clock, Request, serving, set_proxies
+from support.mocks.servers import Clock, QuietServer, Request, serving, set_proxies
 from support.platforms import IS_WINDOWS
 from video_features import MediaError
 from video_features.cli.main import cli
@@ -74,7 +74,7 @@ def busy() -> Iterator[str]:
         def log_message(self, *_: object) -> None:
             pass
 
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Busy) as server:
+    with QuietServer(("127.0.0.1", 0), Busy) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield f"http://127.0.0.1:{server.server_address[1]}"
         server.shutdown()

@@ -23,6 +23,7 @@ import torch
 import torchvision
 
 from support.media.media_files import gray_frames
+from support.mocks.servers import QuietServer
 from support.models import synthetic_weights
 from support.models.checkpoint_files import write_torchscript
 from video_features import SettingsError, WeightsError, load
@@ -62,7 +63,7 @@ def served(tmp_path: Path) -> Iterator[tuple[Path, str]]:
     """Yield a folder and the URL of a local server for that folder."""
     folder = tmp_path / "served"
     folder.mkdir()
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), partial(Server, directory=str(folder))) as server:
+    with QuietServer(("127.0.0.1", 0), partial(Server, directory=str(folder))) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield folder, f"http://127.0.0.1:{server.server_address[1]}"
         server.shutdown()

@@ -14,6 +14,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Literal
 
+from .._utils.log_once import log_once
 from .._utils.logs import log_and_ignore
 from .._utils.process import available_cpus, leak_after_fork, on_fork
 from .._utils.signals import signals_blocked
@@ -98,7 +99,7 @@ def _choose_default_device() -> Device:
     if default == CPU:
         reasons = list(unusable_gpus().values())
         if reasons:
-            _warn_once(f"using the CPU: {reasons[0]}")
+            log_once(f"using the CPU: {reasons[0]}")
     elif default.type == "cuda":
         _warn_if_full(default)
     log.debug("Using %s, the first of the usable devices: %s", default, ", ".join(map(str, devices)))
@@ -129,12 +130,7 @@ def _warn_if_full(gpu: Device) -> None:
 
     if get_free_bytes(gpu) + torch.cuda.memory_reserved(gpu.index) < MIN_FREE_BYTES:
         cause = f"{gpu} has less than {format_gigabytes(MIN_FREE_BYTES)} free, so it may run out of memory"
-        _warn_once(to_message(cause, hints=[either("stop other programs on it", Hint("use {device}", device="cpu"))]))
-
-
-@cache
-def _warn_once(message: str | Message) -> None:
-    log.warning(message)
+        log_once(to_message(cause, hints=[either("stop other programs on it", Hint("use {device}", device="cpu"))]))
 
 
 def describe_device(device: Device) -> str:

@@ -225,7 +225,6 @@ def test_run_that_grows_saves_the_values_of_the_cpu(resnet):
 
 
 @needs_stub
-@pytest.mark.sweep
 def test_late_video_that_needs_most_of_the_card(synthetic_checkpoint):
     write_video(Path("v/0.mp4"), np.zeros((2, 64, 64, 3), np.uint8))
     write_video(Path("v/7.mp4"), np.zeros((2, 1080, 1920, 3), np.uint8))

@@ -19,6 +19,8 @@ from moto.core import DEFAULT_ACCOUNT_ID
 from moto.s3.models import s3_backends
 from moto.server import ThreadedMotoServer
 
+from support.mocks.servers import QuietServer
+
 
 @pytest.fixture(scope="session")
 def s3() -> Iterator[str]:
@@ -98,7 +100,7 @@ def delayed(awaited_at_once: int = 0, seconds: float = 0.03) -> Iterator[type[De
     Delays.server_address = os.environ["AWS_ENDPOINT_URL"].removeprefix("http://")
     Delays.requests.clear()
     Delays.at_once = Delays.most_at_once = 0
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Delays) as proxy, pytest.MonkeyPatch.context() as patch:
+    with QuietServer(("127.0.0.1", 0), Delays) as proxy, pytest.MonkeyPatch.context() as patch:
         threading.Thread(target=proxy.serve_forever, kwargs={"poll_interval": 0.02}, daemon=True).start()
         patch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{proxy.server_address[1]}")
         s3fs.S3FileSystem.clear_instance_cache()  # the instances keep the address of their server

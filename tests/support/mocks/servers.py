@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.server
 import ssl
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -67,12 +68,20 @@ class Request(http.server.BaseHTTPRequestHandler):
         self.end_headers()
 
 
+class QuietServer(http.server.ThreadingHTTPServer):
+    """Prints no traceback if a client hangs up, as many tests make it do."""
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            super().handle_error(request, client_address)
+
+
 @contextmanager
 def serving(answer: Answer, tls: ssl.SSLContext | None = None) -> Iterator[tuple[str, list[tuple[str, str]]]]:
     """Serve on this machine, in a thread. Yields `http[s]://127.0.0.1:PORT` and the list of requests."""
     log: list[tuple[str, str]] = []
     handler = type("Handler", (Request,), {"answer": staticmethod(answer), "log": log})
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+    with QuietServer(("127.0.0.1", 0), handler) as server:
         if tls is not None:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.02}, daemon=True)
