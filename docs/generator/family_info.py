@@ -90,6 +90,8 @@ class FamilyInfo:
     @property
     def example(self) -> dict[str, Any]:
         """The settings used in the page's example."""
+        if self.name == "slowfast":  # it would fill a shorter clip with repeated frames
+            return {"step_size": 32}
         return next(filter(self._accepts, EXAMPLES), {})
 
     def _accepts(self, settings: dict[str, Any]) -> bool:

@@ -127,10 +127,11 @@ def _render_settings(info: FamilyInfo) -> Iterator[str]:
     options = {f"--{option.flag}": option for option in defaults}
     rows = []
     for flag in info.own_options:
-        option = options[flag]
-        usages = [option.usage]
+        flags = [flag]
         if flag == "--weights" and info.weights_suffixes:  # I3D refuses the option without a suffix
-            usages = [option.usage.replace(flag, flag + suffix) for suffix in info.weights_suffixes]
+            flags = [flag + suffix for suffix in info.weights_suffixes]
+        option = options[flags[0]]
+        usages = [option.usage.replace(flags[0], each) for each in flags]
         rows.append([", ".join(f"`{usage}`" for usage in usages), defaults[option] or EMPTY_CELL, option.help])
     yield format_table(["option", "default", "meaning"], rows)
     yield f"`video-features extract {info.name} --help` also lists the [shared options](../cli/extract.md)."

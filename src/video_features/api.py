@@ -230,7 +230,7 @@ def extract(
             declared in the file.
         device: "cpu", "cuda:N", "mps" or a `torch.device`. By default, a GPU if one is available.
         devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
-        workers: The number of worker processes, dealt over the devices. Each decodes one video at a time.
+        workers: The number of worker processes, spread over the devices. Each decodes one video at a time.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.

@@ -9,6 +9,16 @@
 
 A template must be a string literal. Its named fields, such as `{background}`, are settings. Pass anything else, such as
 a file name, as an argument for a `{}`. Arguments are never parsed, so they may contain any character.
+
+- Outside `cli/`, name a setting through a `Hint` or a `Message`, also in warnings and help texts. Quote another
+  command's options with that command, in backticks. `tests/cli/test_hints.py` checks this.
+- A setting with two names (`ALIASES`) is called as the user wrote it, and otherwise as `--help` lists it.
+- Add context with `Message("{}: {}", place, error)`, since an f-string loses the hints.
+- Log a message as `log.warning(message)`, call `render` only where it is shown, and never parse its text.
+- Report a missing extra with `missing_extra_message`, and suggest a package with `suggest_install`. Quote the arguments
+  of a suggested command with `shell_quote`, which also supports Windows.
+- Validate a function's numbers with `check_number`, raise `MissingInputError` for a missing input, wrap a fallback in
+  `log_and_ignore`, and write JSON for users with `dump_json`.
 """
 
 from __future__ import annotations

@@ -141,7 +141,7 @@ class RunSettings:
     workers: int | None = setting(
         None,
         Message(
-            "Number of worker processes, dealt over the devices. Each decodes one video at a time, and loads its own "
+            "Number of worker processes, spread over the devices. Each decodes one video at a time, and loads its own "
             "models. With {engine}, the maximum number.  [default: 1 on a CPU, up to 4 per GPU; with Ray, scales with "
             "the cluster]",
             engine="ray",

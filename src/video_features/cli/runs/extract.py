@@ -129,7 +129,7 @@ def extract() -> None:
     Face repository, a checkpoint folder, or a Python file with your own model (my_model.py or my_model.py:Name).
 
     PATH is a video or audio file in any format that FFmpeg reads, a folder of videos or images, or a URL. With
-    several comma-separated features, each video is decoded only once; --FEATURE.SETTING applies a setting to a single
+    several comma-separated features, one decoding pass usually serves all; --FEATURE.SETTING applies a setting to one
     feature. Runs are resumable: finished videos are skipped.
 
     --config FILE reads settings from a YAML file, and also FEATURE and PATH if they are omitted. --recipe NAME applies
@@ -254,7 +254,7 @@ def _setting_options(
 ) -> Iterator[click.Option]:
     """Yield the click option for a field of the settings class `cls`.
 
-    If the setting has parts, such as `weights.rgb`, also yield a hidden option for each part.
+    If the setting has parts, such as `weights.rgb`, also yield an option for each part.
 
     Args:
         features: The features that have this setting. Empty for a run setting.
@@ -284,10 +284,13 @@ def _setting_options(
     names, aliases = _option_names(field.name, taken, is_model=is_model_field(field))
     takes_pairs = ModelKwargs in union_members(get_type_hints(cls)[field.name])
     option_class = KeyValueOption if takes_pairs else AliasedOption
-    yield make_option(field.name, names, aliases, option_class=option_class, help=help, hidden=hidden)
-    for part in field.metadata["parts"]:
+    parts = field.metadata["parts"]
+    lists_parts = bool(parts) and not field.metadata["main_part"]  # the plain option then stands for none of them
+    yield make_option(field.name, names, aliases, option_class=option_class, help=help, hidden=hidden or lists_parts)
+    for part in parts:
         part_setting = f"{field.name}.{part}"
-        yield make_option(part_setting, [to_option(part_setting)], [], hidden=True)
+        part_help = help if part == parts[0] else f"See {to_option(f'{field.name}.{parts[0]}')}."
+        yield make_option(part_setting, [to_option(part_setting)], [], help=part_help, hidden=hidden or not lists_parts)
 
 
 def _make_option(
