@@ -115,6 +115,7 @@ def test_only_chosen_settings_reach_load(small_r21d, monkeypatch, caplog):
 
 def test_later_changes_apply_or_are_refused(small_r21d):
     extractor = pickle.loads(pickle.dumps(ExtractR21D(Namespace(weights=small_r21d))))
+    assert (extractor.stack_size, extractor.step_size) == (16, 16)
     extractor.step_size = 2
     assert len(extractor.extract(make_video(20))["r21d"]) == 3
     extractor.transforms = abs

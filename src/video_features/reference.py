@@ -24,6 +24,7 @@ import yaml
 
 from .api import Extractor, Features, load, open_video
 from .errors import DamagedError, MediaError, SettingsError, TooShortError, WriteError, failure_reason, iter_causes
+from .extraction.stream import list_outputs
 from .messages import Message
 from .models import registry
 from .outputs.file_names import OutputPaths
@@ -101,9 +102,13 @@ class BaseExtractor:
         settings = self._collect_settings()
         if settings != self._loaded_settings:
             self._extractor = load(self.feature_type, **settings)
-            self._loaded_settings = settings
+            for key in ("stack_size", "step_size"):  # R(2+1)D's defaults depend on the model
+                if getattr(self, key, 0) is None:
+                    setattr(self, key, getattr(self._extractor.settings, key))
+            self._loaded_settings = self._collect_settings()
             self.name2module = {"model": self._extractor}
-            self.output_feat_keys = [*self._extractor.vf_output_spec.count_crops(()), *self._timing_keys]
+            keys = [output.key for output in list_outputs(self._extractor.streams)]
+            self.output_feat_keys = [*keys, *self._timing_keys]
         return self.name2module
 
     def extract(self, video_path: PathLike) -> dict[str, Array]:
@@ -308,6 +313,8 @@ def _get_argument(args: Any, name: str) -> Any:
 def _read_own_settings(feature: str, args: Any) -> dict[str, Any]:
     """Return the attributes of `args` that are settings of the feature here, but not in the reference."""
     settings_class = registry.family(feature).Settings
+    if _get_argument(args, "recipe") is not None:
+        log.warning("args.recipe is ignored; for a recipe, use video_features.extract")
     settings = {}
     for field in fields(settings_class):
         name = field.name

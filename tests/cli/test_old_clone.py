@@ -68,7 +68,7 @@ def test_config_lies_below_the_command_line(caplog):
         ("resnet", {"file_with_video_paths": "list.txt"}, {"video_paths": "a.mp4"}, []),
         ("s3d", {"extraction_fps": None}, {}, []),  # the reference then samples 25 fps
         ("i3d", {"flow_type": "pwc", "step_size": 4}, {"every": "1s"}, ["flow_type"]),
-        ("i3d", {"flow_type": "pwc"}, {"recipe": "thumos14-i3d"}, []),
+        ("i3d", {"flow_type": "pwc", "streams": "rgb"}, {"recipe": "thumos14-i3d"}, []),
     ],
 )
 def test_values_that_count_as_chosen(feature, edits, given, used):
@@ -77,9 +77,11 @@ def test_values_that_count_as_chosen(feature, edits, given, used):
 
 
 def test_config_of_a_fork_refuses_no_run(caplog):
-    make_clone("i3d", streams="rgb", flow_type=None, stack_size=10, step_size=12, amp=True, precision=16)
+    make_clone("i3d", streams="rgb", flow_type=None, stack_size=10, amp=True, precision=16, workers=8)
     assert "(2, 1024)" in check_line("feature_type=i3d video_paths=a.mp4 dry_run=true")
-    assert_warnings(get_warnings(caplog), "amp", "precision", "step_size=11")
+    assert_warnings(get_warnings(caplog), "amp", "precision", "workers")
+    make_clone("i3d", stack_size=10, step_size="${stack_size}", output_path="tmp", tmp_path="other")
+    assert "(2, 1024)" in check_line("feature_type=i3d video_paths=a.mp4 dry_run=true")
 
 
 def test_first_outputs_get_a_note_and_a_conflict_names_the_config(small_r21d):
@@ -89,7 +91,7 @@ def test_first_outputs_get_a_note_and_a_conflict_names_the_config(small_r21d):
     assert "*_r21d.npy" not in check_line(command.replace("a.mp4", "b.mp4"))
     make_clone("r21d", step_size=2)
     (failure,) = (line for line in check_line(command, 1).splitlines() if line.startswith("failed"))
-    assert "config=null" in failure
+    assert "config=null" in failure and "set step_size=16 to resume" in failure
     assert "skipped" in check_line(f"{command} config=null")
 
 
@@ -100,6 +102,7 @@ def test_old_job_continues_with_one_warning(setting, caplog):
     assert "would skip" in check_line(f"{command} {setting}")
     assert_warnings(get_warnings(caplog), setting.partition("=")[0])
     check_line(f"{command} normalize=true", 1)
+    assert "ends at frame 16" in check_line(command.replace("stack_size=16", "stack_size=20"), 1)
 
 
 def test_flow_of_another_size_conflicts():

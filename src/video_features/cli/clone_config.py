@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
 from ..messages import Message, Setting, join_messages
 from ..models import registry
 from ..models.lookup import address_settings, select
-from ..runner.request import IGNORE_CLONE_HINT, RUN_SETTING_NAMES, merge_settings
-from ..settings import RunSettings
+from ..runner.request import merge_settings
 from ..settings.conflicts import list_alternatives
-from ..settings.parsing import drop_empty_values, get_setting_names
-from ..settings.recipes import find_recipe
-from ..settings.reference_config import accept_own_setting, drop_stock_values, find_clone_config, get_reference_defaults
-from .runs.config import FEATURE_TYPE_KEY, IGNORED_KEYS, PATH_KEYS, VIDEO_LIST_KEY, read_config_values
+from ..settings.parsing import coerce, drop_empty_values, get_setting_names
+from ..settings.recipes import find_recipe, list_recipes
+from ..settings.reference_config import (
+    IGNORE_CLONE_HINT,
+    MODEL_KEYS,
+    accept_own_setting,
+    drop_stock_values,
+    find_clone_config,
+    get_reference_defaults,
+)
+from .runs.config import FEATURE_TYPE_KEY, PATH_KEYS, VIDEO_LIST_KEY, read_config_values
 
 log = logging.getLogger(__name__)
 
@@ -30,37 +38,52 @@ def read_clone_config(feature: str, given: Mapping[str, Any]) -> dict[str, Any]:
         values = read_config_values(str(file), str(file))
     except SettingsError as error:
         raise SettingsError(error, hints=[IGNORE_CLONE_HINT]) from error
+    selections = {feature: select(feature)}
+    overrides = address_settings(selections, given)
+    if given.get("recipe") is not None:
+        overrides = address_settings(selections, find_recipe(given["recipe"]).settings_for([feature])) | overrides
+    overrides = {key.removeprefix(f"{feature}."): value for key, value in overrides.items()}
     values["colours"] = values.pop("colors", values.get("colours"))
-    values = _drop_overridden(feature, drop_stock_values(feature, values), given)
+    chosen = _drop_overridden(drop_stock_values(feature, values), overrides)
     settings_class = registry.family(feature).Settings
     used = {}
-    for key, value in drop_empty_values(values).items():
-        if key in get_reference_defaults(feature):
+    for key, value in drop_empty_values(chosen).items():
+        if key in get_reference_defaults(feature) or key == "device_ids":
+            used[key] = _interpolate(key, value, values | overrides, file)
+        elif key not in get_setting_names(settings_class):
+            log.warning("%s: %s is ignored, because it is no setting of %s", file, key, feature)
+        elif accept_own_setting(settings_class, key, value, file):
             used[key] = value
-        elif key not in RUN_SETTING_NAMES and key not in get_setting_names(settings_class):
-            log.warning("%s: the unknown key %s is ignored", file, key)
-        elif accept_own_setting(RunSettings if key in RUN_SETTING_NAMES else settings_class, key, value, file):
-            used[key] = value
-    for key, value in used.items():
-        if "${" in str(value):
-            raise SettingsError(f"{file}: {key} uses OmegaConf's interpolation", hints=[f"add {key}=VALUE"])
+    if feature == "i3d" and used.keys() & {"stack_size", "step_size"}:
+        window = get_reference_defaults(feature) | used
+        window["stack_size"] = overrides.get("stack_size") or window["stack_size"]
+        max_step = coerce("stack_size", window["stack_size"], int) + 1  # the reference never skips frames
+        if coerce("step_size", window["step_size"], int) > max_step:
+            used |= _drop_overridden({"step_size": max_step}, overrides)
     changes = join_messages(" ", [Setting(key, value) for key, value in used.items()])
     log.info(Message("{} sets {}", file, changes, hints=[IGNORE_CLONE_HINT]) if used else f"{file} changes no setting")
     return used
 
 
-def _drop_overridden(feature: str, values: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+def _drop_overridden(values: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
     """Drop the values that the command line or its recipe sets too, or cannot be combined with."""
-    if given.get("recipe") is not None:
-        given = {**find_recipe(given["recipe"]).settings_for([feature]), **given}
-    addressed = address_settings({feature: select(feature)}, given)
-    given = {key.removeprefix(f"{feature}."): value for key, value in addressed.items()}
-    dropped = {FEATURE_TYPE_KEY, *IGNORED_KEYS, *given}
-    for key in (key for key, value in given.items() if value is not None):
+    dropped = {FEATURE_TYPE_KEY, *overrides}
+    if overrides.get("recipe") in list_recipes():  # a benchmark also relies on the defaults
+        dropped.update(MODEL_KEYS - {"batch_size"})
+    for key in (key for key, value in overrides.items() if value is not None):
         dropped.update(list_alternatives(key))
         for group in (("device", "devices"), (*PATH_KEYS, VIDEO_LIST_KEY)):
             if key in group:
                 dropped.update(group)
     if VIDEO_LIST_KEY in values.keys() - dropped:  # the reference then ignores `video_paths`
         dropped.update(PATH_KEYS)
-    return {key: value for key, value in merge_settings(values, given, ()).items() if key not in dropped}
+    return {key: value for key, value in merge_settings(values, overrides, ()).items() if key not in dropped}
+
+
+def _interpolate(key: str, value: Any, variables: Mapping[str, Any], file: Path) -> Any:
+    """Replace OmegaConf's `${name}` with the value of that key. Raises SettingsError for its other forms."""
+    if isinstance(value, str) and "${" in value:
+        value = re.sub(r"\$\{(\w+)\}", lambda match: str(variables.get(match[1], match[0])), value)
+    if "${" in str(value):
+        raise SettingsError(f"{file}: cannot resolve {value}", hints=[f"add {key}=VALUE to the command"])
+    return value

@@ -125,8 +125,6 @@ def _build_request(values: Mapping[str, Any], typed: Mapping[str, str]) -> Reque
     if not typed.get(CONFIG_KEY) and not isinstance(name, CustomFeature):
         from_clone = read_clone_config(name, values)
     request = dotlist_to_request({**from_clone, **values})
-    if name == "i3d" and "step_size" in from_clone:  # the reference limits this step, so warn if it leaves gaps
-        request = request.with_override_layer({"stack_size": None})
     clone_settings = frozenset(from_clone.keys() - RUN_DEFAULTS.keys())
     return replace(request, clone_settings=clone_settings).with_override_layer(typed)
 

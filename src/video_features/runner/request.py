@@ -39,7 +39,6 @@ RUN_SETTING_NAMES = {field.name for field in fields(RunSettings)}
 # These settings are assigned to features last, because a feature's other settings decide whether they apply to it.
 DEPENDENT_SETTINGS = ("sampling", "token_grid")
 RATE_SETTINGS = {"extraction_fps", "frame_step"}
-IGNORE_CLONE_HINT = "config=null ignores the clone's config file"
 
 
 @dataclass(frozen=True)
@@ -55,10 +54,6 @@ class SettingOrigins:
     given: frozenset[str] = frozenset()
     from_recipe: frozenset[str] = frozenset()
     from_clone: frozenset[str] = frozenset()
-
-    @property
-    def conflict_hints(self) -> list[str]:
-        return [IGNORE_CLONE_HINT] if self.from_clone else []
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 from collections.abc import Mapping
@@ -40,8 +41,9 @@ RUN_DEFAULTS: dict[str, Any] = {
     "video_paths": None,
     "file_with_video_paths": None,
 }
-# Our own settings that it takes to match some version of the reference, or its number formats on a GPU.
-MATCHING_SETTINGS = {"weights", "crop_rounding", "colours", "fast", "precision", "tf32"}
+IGNORE_CLONE_HINT = "config=null ignores the clone's config file"
+# Our own settings that it takes to match some version of the reference.
+MATCHING_SETTINGS = {"weights", "crop_rounding", "colours"}
 
 
 def get_reference_defaults(feature: str) -> dict[str, Any]:
@@ -59,11 +61,11 @@ def find_clone_config(feature: str) -> Path | None:
 
 def drop_stock_values(feature: str, values: Mapping[str, Any]) -> dict[str, Any]:
     """Keep the values that a user has chosen. As a choice, the stock `batch_size: 1` would leave a GPU mostly idle."""
-    stock = {key: str(value) for key, value in get_reference_defaults(feature).items()}
+    stock = get_reference_defaults(feature)
     chosen = {}
     for key, value in values.items():
-        text = str(value).capitalize() if str(value) in ("true", "false") else str(value)
-        if value is not None and text != stock.get(key):
+        spellings = str(stock.get(key)), json.dumps(stock.get(key))  # a config's values are text, such as `false`
+        if value is not None and str(value) not in spellings:
             chosen[key] = value
     return chosen
 

@@ -21,7 +21,7 @@ import numpy.typing as npt
 from ..._utils.logs import log_and_ignore
 from ..._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from ...errors import SettingsError, missing_extra_message, one_line_message
-from ...messages import Hint, Message, Setting
+from ...messages import Message, Setting
 from ...settings import unknown_name_message
 
 log = logging.getLogger(__name__)
@@ -31,14 +31,10 @@ Arrays = Mapping[str, npt.NDArray[Any]]
 ENTRY_POINT_GROUP = "video_features.formats"
 SIDECAR_SUFFIX = ".json"
 SAVE_H5_HINTS = (
-    Hint(
-        "for one HDF5 file, save `{}` with your feature's name (for I3D's arrays, i3d.rgb and i3d.flow) as h5.yaml, "
-        "and extract with {recipe} and {on_extraction}",
-        '{feature: r21d, files: [{path: features.h5, arrays: {"{video}/r21d": r21d}}]}',
-        recipe="h5.yaml",
-        on_extraction="save_numpy",
-    ),
-    "all devices then share one file, whose groups are named by the videos' stems and hold float32 without timestamps",
+    'for one HDF5 file, save `{feature: r21d, files: [{path: features.h5, arrays: {"{video}/r21d": r21d}}]}` as '
+    "h5.yaml, with your feature's name (I3D's arrays are i3d.rgb and i3d.flow), and run "
+    "`video-features feature_type=… recipe=h5.yaml on_extraction=save_numpy`",
+    "besides the .npy files, all devices then share one file, with float32 arrays by video stem, and no timestamps",
 )
 SAVE_PREFIX = "save_"  # on_extraction=save_NAME selects the format NAME
 # The formats in which `convert` exports shots, sentences and words

@@ -6,10 +6,14 @@ from collections.abc import Iterator, Mapping
 from dataclasses import fields
 from functools import partial
 
+import numpy as np
+
 from ...extraction import Extractor
+from ...inputs.open_video import open_video
 from ...messages import Message, Setting
 from ...results import Features
 from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS
+from ...settings.views import read_shared
 from ..legacy import VideoProbe
 
 # These settings can be checked without metadata: they affect the file names, the frame rate or the array length.
@@ -20,6 +24,26 @@ REFERENCE_CHOICES = {"flow_type": ("raft", "pwc"), "finetuned_on": ("sintel", "k
 def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
     """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
     return probe.extractor.vf_output_spec.find_mismatch(stored, partial(probe.task.open, probe.source_fps))
+
+
+def find_other_i3d_clips(stored: Features, probe: VideoProbe) -> str | None:
+    """Compare the reference tool's first timestamps with the run's clips, because the lengths may hardly differ."""
+    if probe.extractor.feature != "i3d":
+        return None
+    stream = probe.extractor.streams[0]
+    for index, frame in enumerate(stored.end_seconds[:2] * stored.fps):
+        expected = stream.frames_per_embedding - 1 + index * stream.window.step
+        # Depending on its version, OpenCV is off by a frame, or reports 0 near the end of a video.
+        if frame > 0 and abs(frame - expected) > 2 and _has_constant_rate(probe):
+            return f"one of their clips ends at frame {frame:.0f}, and this run's at frame {expected}"
+    return None
+
+
+def _has_constant_rate(probe: VideoProbe) -> bool:
+    if read_shared(probe.extractor.settings).extraction_fps:
+        return True
+    with open_video(probe.task.video.source, source_fps=probe.source_fps) as video:
+        return np.allclose(video.frame_seconds * video.fps, np.arange(len(video)), atol=0.5)
 
 
 def find_foreign_setting(extractor: Extractor) -> str | None:
@@ -44,6 +68,8 @@ def iter_unverifiable_settings(extractor: Extractor) -> Iterator[Setting]:
     for field in fields(settings):
         value = getattr(settings, field.name)
         if not field.metadata["changes_values"] or field.name in VERIFIABLE_SETTINGS:
+            continue
+        if field.name in ("side_size", "resize_to_smaller_edge") and extractor.streams[0].is_frame_sized:
             continue
         if extractor.feature == "i3d" and field.name == "flow_type":  # the reference tool has had two defaults
             if any(stream.key == "flow" for stream in extractor.streams):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Mapping
 from dataclasses import fields
 from datetime import datetime, timezone
 from enum import Enum, auto
@@ -21,6 +21,7 @@ from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
 from ...settings import FeatureSettings
 from ...settings.column_map import NO_ID_HINT
+from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.spellings import StoredSpellings, fold_name
 from ..legacy import align_legacy_settings
@@ -44,15 +45,15 @@ class RequestedSettings(NamedTuple):
         prefix: "clip." in a run of several features, and otherwise "".
         given: Maps each setting that the user, a config or the recipe has set to its key, such as `clip.batch_size`.
             The values of other settings may have been filled in.
-        from_recipe: The settings that the recipe, or the config of an old clone, has for this feature.
-        hints: Further advice for a conflict of settings.
+        from_recipe: The settings that the recipe has for this feature.
+        from_clone: The settings that come from the config in a clone of v-iashin/video_features.
     """
 
     settings: FeatureSettings
     prefix: str
     given: Mapping[str, str]
     from_recipe: Container[str]
-    hints: Sequence[str] = ()
+    from_clone: frozenset[str] = frozenset()
 
 
 class SourceMatch(Enum):
@@ -203,7 +204,8 @@ def describe_settings_conflict(
         resume_hint = _suggest_saved_settings(old, new, requested)
         if resume_hint is not None:
             hints[0] = either(resume_hint, *CONFLICT_HINTS)
-        hints += requested.hints
+        if requested.from_clone:
+            hints.append(IGNORE_CLONE_HINT)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
 
 
@@ -310,7 +312,7 @@ def _suggest_saved_settings(old: dict[str, Any], new: dict[str, Any], requested:
         if value is None and not field.metadata["is_recorded_by_default"]:
             value = field.default
         is_given = key in requested.given and getattr(requested.settings, key) != field.default
-        if value != field.default:
+        if value != field.default or key in requested.from_clone:
             to_set.append(Setting(requested.prefix + key, "null" if value is None else value))
         elif is_given and key in requested.from_recipe:
             return None  # removing an option would leave the recipe's value

@@ -16,6 +16,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import list_first_outputs
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state
+from ...settings.reference_config import IGNORE_CLONE_HINT
 from ..run_context import RunContext
 from .conflicts import ASSUME_UNCHANGED_HINT, describe_settings_conflict, differs_only_in_code
 from .known_videos import open_run_index
@@ -88,7 +89,8 @@ class MixedSettingsNotice:
 
     def _warn(self, message: Message) -> None:
         self._has_warned = True
-        message = to_message(message, hints=self._context.origins.conflict_hints)
+        if self._context.origins.from_clone:
+            message = to_message(message, hints=[IGNORE_CLONE_HINT])
         log.warning(message.map_text(escape_unprintable))
 
     def _compare(self, name: str, *, is_at_end: bool = False) -> _Comparison:

@@ -73,10 +73,11 @@ from ...outputs.readers.videos.saved_videos import (
 )
 from ...outputs.sink_factory import create_sink
 from ...results import Change, Outcome
+from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...storage.paths.locations import display_location
 from ..legacy import LegacyChecker, VideoProbe, find_legacy_defect
 from ..run_context import RunContext
-from .bare_arrays import find_array_mismatch, find_foreign_setting
+from .bare_arrays import find_array_mismatch, find_foreign_setting, find_other_i3d_clips
 from .conflicts import (
     CONFLICT_HINTS,
     RequestedSettings,
@@ -235,13 +236,13 @@ class UpdateDecider:
             owner, _, name = key.rpartition(".")
             if owner == extractor.name:
                 given[name] = prefix + name
-        from_recipe = set(origins.from_clone)
+        from_recipe = set()
         for key in origins.from_recipe:
             owner, _, name = key.rpartition(".")
             if owner in ("", extractor.name, extractor.feature):
                 from_recipe.add(name)
         settings = extractor.requested_settings or extractor.settings
-        return RequestedSettings(settings, prefix, given, from_recipe, origins.conflict_hints)
+        return RequestedSettings(settings, prefix, given, from_recipe, origins.from_clone)
 
     def avoid_taken_name(self, decision: Decision) -> Decision:
         """The second step of `decide`: if the output name belongs to another video, try the task's other names."""
@@ -572,15 +573,17 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, request
     """
     files = tuple(arrays.output.files)
     cause = f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}"
-    hints: list[AnyHint] = ["they are kept", CONFLICT_HINTS]
-    if requested is not None:
-        hints += requested.hints
+    hints: list[AnyHint] = ["they are kept", CONFLICT_HINTS, "to extract only this video again, delete its files"]
+    if requested is not None and requested.from_clone:
+        hints.append(IGNORE_CLONE_HINT)
     error: VideoFeaturesError = OutputError(cause, hints=hints)
     mismatch = None
     if probe is not None:
         try:
             features = arrays.output.load()
             mismatch = find_array_mismatch(features, probe)
+            if mismatch is None and not arrays.is_native:
+                mismatch = find_other_i3d_clips(features, probe)
         except VideoFeaturesError as read_error:  # the arrays or the video cannot be read
             if is_access_error(read_error):
                 return Action.conflict(read_error, lacks_metadata=True)
