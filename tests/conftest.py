@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import importlib.metadata
 import logging
 import multiprocessing
 import os
@@ -34,6 +35,7 @@ from support.models.light_video_model import Means
 from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE, require
 from support.startup import hidden_gpus, network_guard
 from video_features import Extractor, load
+from video_features._installation import explain_unsupported
 from video_features._utils import process
 from video_features._utils.log_once import log_once
 from video_features._utils.plugins import warn_shadowed_builtin
@@ -45,6 +47,7 @@ from video_features.extraction import WithHead
 from video_features.media.rendering.frame_converter import FrameConverter
 from video_features.models import r21d, registry
 from video_features.models.vggish import modeling_vggish as vggish
+from video_features.outputs.provenance import get_library_versions
 from video_features.outputs.readers import index
 from video_features.outputs.readers.caching import cached_folder
 from video_features.runtimes import thread_pools
@@ -265,6 +268,24 @@ def no_logged_warnings() -> None:
     for warn in (log_once, warn_shadowed_builtin, index._warn_once, resolve._report_mirror):
         warn.cache_clear()
     cached_folder._warned_folders.clear()
+
+
+@pytest.fixture
+def replace_versions(monkeypatch):
+    """Return a function that takes {package: version}. None stands for a package that is not installed."""
+
+    def replace(versions):
+        version = importlib.metadata.version
+        monkeypatch.setattr(
+            importlib.metadata,
+            "version",
+            lambda name: versions.get(name) or version("absent" if name in versions else name),
+        )
+        explain_unsupported.cache_clear()
+
+    get_library_versions()  # caches the real versions for later tests
+    yield replace
+    explain_unsupported.cache_clear()
 
 
 @pytest.fixture(autouse=True)

@@ -136,7 +136,10 @@ def _import_public_name(name: str) -> Any:
     """Import a public name on its first use."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(_READER_MODULES.get(name, ".api"), __name__), name)
+    from ._utils.hints import naming_unsupported_libraries
+
+    with naming_unsupported_libraries():
+        return getattr(import_module(_READER_MODULES.get(name, ".api"), __name__), name)
 
 
 if not TYPE_CHECKING:  # if a type checker saw `__getattr__`, it would accept any misspelled name

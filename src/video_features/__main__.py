@@ -4,6 +4,7 @@ import gc
 import sys
 
 from ._utils.signals import exit_on_interrupt
+from .errors import error_message
 
 # These commands create many small objects for each video, and keep them until they exit.
 LISTING_COMMANDS = ("search", "status")
@@ -15,16 +16,31 @@ def main() -> None:
     if sys.argv[1:] and sys.argv[1] in LISTING_COMMANDS:
         gc.set_threshold(LISTING_GC_THRESHOLD)
     exit_on_interrupt()  # the imports below take a moment
-    from ._utils.logs import quiet_pytorch_unless_verbose
-    from ._utils.process import mark_as_own_process
-    from .runner.engines.forkserver import prestart_forkserver
+    try:
+        from ._utils.logs import quiet_pytorch_unless_verbose
+        from ._utils.process import mark_as_own_process
+        from .runner.engines.forkserver import prestart_forkserver
 
-    mark_as_own_process()
-    quiet_pytorch_unless_verbose(sys.argv[1:])
-    prestart_forkserver(sys.argv[1:])
-    from .cli.main import main as run
-
+        mark_as_own_process()
+        quiet_pytorch_unless_verbose(sys.argv[1:])
+        prestart_forkserver(sys.argv[1:])
+        from .cli.main import main as run
+    except Exception as error:  # a library is missing, broken or too old
+        if sys.argv[1:2] == ["doctor"]:
+            _print_versions()
+        if "--verbose" in sys.argv:
+            raise
+        sys.exit(f"Error: cannot start: {error_message(error)}; --verbose shows the traceback")
     run()
+
+
+def _print_versions() -> None:
+    """Print the part of `doctor`'s report that needs no library."""
+    from ._installation import PROJECT, explain_unsupported, find_version, read_supported_ranges
+
+    print(f"python {sys.version}")
+    for package in filter(find_version, [PROJECT, *read_supported_ranges()]):
+        print(explain_unsupported(package) or f"{package} {find_version(package)}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Builds the commands that add an extra or a package to the running Python environment.
+"""Compares installed libraries with our requirements, and builds the commands that install an extra or a package.
 
 No command names this package. It is not on PyPI, so its name there could belong to anyone. An extra is installed by
 listing its requirements. Unlike repeating the original command, this needs no access to the wheel file or repository
@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import importlib.metadata
 import importlib.util
+import operator
 import re
 import shutil
 import sys
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +24,83 @@ if TYPE_CHECKING:
 
 PROJECT = "video_features"
 PACKAGE_FOLDER = Path(__file__).parent
+UNLISTED_EXTRAS = ("dev", "docs", "index")  # `index` needs no packages
+OPENCV = "opencv-contrib-python-headless"
+# Any of these packages provides `cv2`. Only the extra `tvl1` needs a contrib build.
+OPENCV_PACKAGES = (OPENCV, "opencv-contrib-python", "opencv-python-headless", "opencv-python")
+# {package: module name} for packages that are imported under another name. None means that only data files are used.
+MODULES = {
+    "backports-zstd": "backports.zstd",
+    "matplotlib": "matplotlib.figure",
+    "open-clip-torch": "open_clip",
+    "pillow": "PIL.Image",
+    "pyarrow": "pyarrow.parquet",
+    "pylance": "lance",
+    "pyyaml": "yaml",
+    "scikit-learn": "sklearn",
+    "scikit-video": None,
+    "silero-vad": None,
+    **dict.fromkeys(OPENCV_PACKAGES, "cv2"),
+}
+COMPARISONS = {">=": operator.ge, "<": operator.lt, "==": operator.eq, "!=": operator.ne}
+
+
+def get_module_name(package: str) -> str | None:
+    return MODULES.get(package, package.replace("-", "_"))
+
+
+def find_version(package: str) -> str | None:
+    try:
+        return importlib.metadata.version(package)
+    except importlib.metadata.PackageNotFoundError:
+        return None
+
+
+@cache
+def read_supported_ranges() -> dict[str, str]:
+    """Return {package: its extras and bounds} for the core and the users' extras, such as {"ray": "[client]>=2.10"}.
+
+    Every run calls this, so it avoids the slow import of `packaging`. A test compares the result with that library's.
+    """
+    if find_version(PROJECT) is None:  # the package's folder was copied, not installed
+        return {}
+    bounds: dict[str, set[str]] = {}
+    for line in importlib.metadata.requires(PROJECT) or []:
+        requirement, _, marker = line.partition(";")
+        is_for_other_system = "sys_platform" in marker and sys.platform not in marker
+        if not is_for_other_system and not any(extra in marker for extra in UNLISTED_EXTRAS):
+            package = re.split(r"[^\w.-]", requirement)[0]
+            bounds.setdefault(package, set()).add(requirement.removeprefix(package).strip())
+    bounds |= dict.fromkeys(OPENCV_PACKAGES, bounds.get(OPENCV, set()))
+    return {package: ",".join(sorted(parts)) for package, parts in bounds.items()}
+
+
+def is_in_range(version: str, bounds: str) -> bool:
+    """Compare only the release numbers, so that a vendor's build such as 2.6.0a0+nv counts as 2.6.0."""
+    release = _parse_release(version)
+    if not any(release):  # a build from source may have no version, or 0.0.0
+        return True
+    for symbol, bound in re.findall(rf"({'|'.join(COMPARISONS)})([\d.]+)", bounds):
+        limit = _parse_release(bound)
+        padded = release + [0] * len(limit)
+        if not COMPARISONS[symbol](padded[: len(limit)], limit):
+            return False
+    return True
+
+
+def _parse_release(version: str) -> list[int]:
+    match = re.match(r"\d+(\.\d+)*", version)
+    return [int(number) for number in match[0].split(".")] if match else []
+
+
+@cache
+def explain_unsupported(package: str) -> str | None:
+    """Return the advice for a package that is installed in a version outside our range, and otherwise None."""
+    version, bounds = find_version(package), read_supported_ranges().get(package, "")
+    if version is None or is_in_range(version, bounds):
+        return None
+    requirement = package + bounds
+    return f"{package} {version} is installed, but {PROJECT} needs {requirement}: {suggest_install(requirement)}"
 
 
 def suggest_extra(extra: str) -> str:

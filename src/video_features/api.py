@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 import numpy as np
 import numpy.typing as npt
 
-from ._utils.hints import find_keyword_spellings, names_keywords_as_written
+from ._utils.hints import find_keyword_spellings, names_keywords_as_written, names_unsupported_libraries
 from .analysis.classification.classification import Classification, Evaluation
 from .analysis.classification.classify import classify
 from .analysis.duplicates.duplicate_pairs import Duplicates, Pair
@@ -135,6 +135,7 @@ DEFAULT: Any = _Default()
 
 
 @names_keywords_as_written
+@names_unsupported_libraries
 def extract(
     paths: VideoInputs,
     features: Model | Extractor | Sequence[Model | Extractor] | None = None,
@@ -322,6 +323,7 @@ def extract(
 
 
 @names_keywords_as_written
+@names_unsupported_libraries
 def load(
     feature: Model,
     *,
@@ -478,6 +480,7 @@ def load(
 
 
 @names_keywords_as_written
+@names_unsupported_libraries
 def plan(
     paths: VideoInputs,
     features: Model | Extractor | Sequence[Model | Extractor] | None = None,
@@ -595,6 +598,7 @@ def embed_text(
     **settings: Any,
 ) -> npt.NDArray[np.float32]: ...
 @names_keywords_as_written
+@names_unsupported_libraries
 def embed_text(
     feature: str | PathLike[str] | type[ModelFamily] | Extractor,
     texts: str | Sequence[str],

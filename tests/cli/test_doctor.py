@@ -56,35 +56,33 @@ def test_missing_extras_and_broken_parts_are_reported(monkeypatch):
     assert "converted models" in output
 
 
-def replace_versions(monkeypatch, versions):
-    """Report these versions of packages. None stands for one that is not installed."""
-    version = importlib.metadata.version
-    monkeypatch.setattr(
-        importlib.metadata,
-        "version",
-        lambda name: versions.get(name) or version("absent" if name in versions else name),
-    )
+def test_core_libraries_are_judged(monkeypatch, replace_versions):
+    replace_versions({"av": "15.1.0", "torchvision": "0.21.0a0+nv"})
+    monkeypatch.setitem(sys.modules, "budoux", None)
+    output = doctor().output
+    assert re.findall(r"(\S+ \S+) is installed, but", output) == ["av 15.1.0"]
+    assert "budoux cannot be imported" in output
 
 
-def test_an_extra_is_missing_without_the_packages_that_it_includes(monkeypatch):
-    replace_versions(monkeypatch, {"transformers": None, "s3fs": None})
+def test_an_extra_is_missing_without_the_packages_that_it_includes(replace_versions):
+    replace_versions({"transformers": None, "s3fs": None})
     missing = doctor().output.partition("not installed: ")[2].splitlines()[0].split(", ")
     assert {"transformers", "speech", "remote"} <= set(missing)
 
 
-def test_an_extra_that_is_too_old_or_cannot_be_imported_does_not_work(monkeypatch):
-    replace_versions(monkeypatch, {"transformers": "4.40.0"})
+def test_an_extra_that_is_too_old_or_cannot_be_imported_does_not_work(monkeypatch, replace_versions):
+    replace_versions({"transformers": "4.40.0"})
     monkeypatch.setitem(sys.modules, "openpyxl", None)
     output = doctor().output
     assert re.search(r"transformers does not work: it needs transformers>=[\d.]+, found 4.40.0", output)
     assert "xlsx does not work: openpyxl cannot be imported" in output and "xlsx: " not in output
 
 
-def test_plain_opencv_serves_quality_but_not_tvl1(monkeypatch):
+def test_plain_opencv_serves_quality_but_not_tvl1(monkeypatch, replace_versions):
     monkeypatch.setitem(sys.modules, "cv2", types.ModuleType("cv2"))
-    replace_versions(monkeypatch, {"opencv-contrib-python-headless": "4.10.0"})
+    replace_versions({"opencv-contrib-python-headless": "4.10.0"})
     assert "tvl1 does not work" in doctor().output
-    replace_versions(monkeypatch, {"opencv-contrib-python-headless": None, "opencv-python": "4.10.0"})
+    replace_versions({"opencv-contrib-python-headless": None, "opencv-python": "4.10.0"})
     output = doctor().output
     assert "quality: opencv-python 4.10.0" in output and re.search(r"not installed: .*tvl1", output)
 

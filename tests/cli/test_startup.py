@@ -42,7 +42,7 @@ def test_quality_imports_no_runtime(carphone: Path, tmp_path: Path, monkeypatch:
     monkeypatch.setenv("TORCH_HOME", str(tmp_path / "empty"))
     arguments = ["extract", "quality", str(carphone), "--device", "cpu", "-o", str(tmp_path / "out")]
     packages = imported("-m", "video_features", *arguments)  # the workers inherit `-X importtime`
-    assert "cv2" in packages and not packages & {"torch", "openvino"}
+    assert "cv2" in packages and not packages & {"torch", "openvino", "packaging"}
 
 
 # Layers that each process of a run imports, and libraries that a run over local files may not need.

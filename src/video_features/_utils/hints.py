@@ -12,8 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
 
-from ..errors import VideoFeaturesError
+from ..errors import VideoFeaturesError, add_version_hints
 from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
+from .log_once import log_once
 from .option_names import find_spellings
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -105,6 +106,29 @@ def names_keywords_as_written(function: Function, former_names: Mapping[str, str
             if len(error.args) == 1 and isinstance(error.args[0], Message):
                 error.args = (_respell(error.args[0], find_keyword_spellings(keywords, former_names)),)
             raise
+
+    return cast(Function, call)
+
+
+@contextmanager
+def naming_unsupported_libraries() -> Iterator[None]:
+    """Make an error that leaves the block name the unsupported libraries that the failed code uses."""
+    try:
+        yield
+    except Exception as error:
+        for hint in add_version_hints(error):
+            if _running is None and not isinstance(error, VideoFeaturesError):
+                log_once(hint)  # Python 3.10 and older notebooks do not show an exception's notes
+        raise
+
+
+def names_unsupported_libraries(function: Function) -> Function:
+    """Decorate a public function. contextlib's own decorator would change the digests of models that call it."""
+
+    @functools.wraps(function)
+    def call(*arguments: Any, **keywords: Any) -> Any:
+        with naming_unsupported_libraries():
+            return function(*arguments, **keywords)
 
     return cast(Function, call)
 

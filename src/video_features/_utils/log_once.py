@@ -5,12 +5,25 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
 
+from .._installation import explain_unsupported
+from ..messages import to_message
+
 log = logging.getLogger(__name__)
 
 
 @cache
 def log_once(text: str) -> None:
     log.warning(text)
+
+
+def warn_if_unsupported(package: str, consequence: str) -> None:
+    advice = explain_unsupported(package)
+    if advice is not None:
+        log_once(to_message(consequence, hints=[advice]))
+
+
+def warn_if_pyav_is_unsupported() -> None:
+    warn_if_unsupported("av", "frames, timestamps and audio may differ with this PyAV")
 
 
 @contextmanager

@@ -112,7 +112,7 @@ def _print_error(error: Exception, *, as_json: bool) -> None:
     if not isinstance(error, VideoFeaturesError):
         error = UnexpectedError(Message("unexpected {}", error_message(error)))
     hides_traceback = isinstance(error, UnexpectedError) and not is_verbose()
-    message = to_message(error, hints=[TRACEBACK_HINT] if hides_traceback else [])
+    message = to_message(error_message(error), hints=[TRACEBACK_HINT] if hides_traceback else [])
     if as_json:
         click.echo(json.dumps({"event": "error", "message": render(message)}), err=True)
     else:

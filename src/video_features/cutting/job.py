@@ -14,6 +14,7 @@ from typing import Any, Literal
 
 from av.error import FFmpegError
 
+from .._utils.hints import names_unsupported_libraries
 from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from .._utils.printable import PrintableList
@@ -52,6 +53,7 @@ REVISION = {"revision": 1}
 
 
 @legacy_keywords({"into": "output"})
+@names_unsupported_libraries
 def cut(
     table: TableInput,
     *,

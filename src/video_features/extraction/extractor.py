@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import sys
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, fields, replace
@@ -13,6 +14,7 @@ from typing import Any, Protocol, SupportsIndex
 
 import numpy as np
 
+from .._utils.hints import names_unsupported_libraries, naming_unsupported_libraries
 from .._utils.legacy_names import legacy_fields
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError, one_line_message
@@ -32,6 +34,7 @@ from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, TrackedModel, WeightsMetadata, get_library_versions, get_recorded_settings
 from ..results import Features
+from ..results.quality_measures import QUALITY
 from ..results.transcript import split_sentences
 from ..runtimes.base import Placement
 from ..runtimes.devices import CPU, Device, is_out_of_memory
@@ -370,6 +373,7 @@ class Extractor:
         """Whether each time step comes with a text."""
         return self.streams[0].has_texts or (self.segmenter is not None and self.segmenter.has_texts)
 
+    @names_unsupported_libraries
     def extract(
         self,
         source: Source | Frames | Video,
@@ -438,7 +442,8 @@ class Extractor:
             converted, source_fps, start_seconds, end_seconds, caller="extractor.iter_extract", reads_once=True
         )
         name = video.named(opened.identity.name)
-        with closing(self.vf_iter_pieces(opened, video.columns, is_live=is_live)) as pieces:
+        pieces = self.vf_iter_pieces(opened, video.columns, is_live=is_live)
+        with naming_unsupported_libraries(), closing(pieces):
             for piece in pieces:
                 yield piece.with_name(name, self.name)
 
@@ -571,7 +576,10 @@ class Extractor:
         # Only a user's model has a signature, which identifies the model by its results on test inputs.
         slots = {stream.key: stream.vf_model_slot for stream in self.streams}
         signatures = {key: slot.signature for key, slot in slots.items() if slot.signature is not None}
-        provenance = Provenance(self.feature, settings, weights, get_library_versions(), fast, signatures)
+        versions = get_library_versions()
+        if self.feature == QUALITY and "cv2" in sys.modules:  # several packages provide cv2, and overwrite each other
+            versions = versions | {"opencv": sys.modules["cv2"].__version__}
+        provenance = Provenance(self.feature, settings, weights, versions, fast, signatures)
         # For a user's model, `vf_tracked` adds the version of its code and its checkpoints.
         return provenance if self.vf_tracked is None else self.vf_tracked.add_to(provenance)
 

@@ -14,6 +14,7 @@ from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from .._utils.log_once import warn_if_pyav_is_unsupported
 from .._utils.logs import log_and_ignore
 from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
@@ -259,6 +260,7 @@ def load_extractor(
         feature: The `CustomFeature` of a user's own model. The extractor itself stores only the feature's name.
         given: The names of the settings that the caller or the recipe has set explicitly.
     """
+    warn_if_pyav_is_unsupported()
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
     # The extractor is pickled as the call `restore`, which rebuilds it from its settings and these `LoadArguments`.

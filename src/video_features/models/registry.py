@@ -18,6 +18,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, cast, overload
 
 from .. import models
+from .._utils.hints import names_unsupported_libraries
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from .._utils.printable import PrintableDict
 from .._utils.signals import signals_blocked
@@ -141,6 +142,7 @@ def _get_module_name(name: str) -> str:
 def list_models(feature: None = None) -> dict[str, list[str]]: ...
 @overload
 def list_models(feature: str) -> list[str]: ...
+@names_unsupported_libraries
 def list_models(feature: str | None = None) -> list[str] | dict[str, list[str]]:
     """List the available models.
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tqdm import tqdm
 
+from .._utils.hints import names_unsupported_libraries
 from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
@@ -39,6 +40,7 @@ log = logging.getLogger(__name__)
 
 
 @legacy_keywords({"output_path": "folder", "to": "format", "into": "output"})
+@names_unsupported_libraries
 def convert(
     folder: str | PathLike[str],
     format: str,

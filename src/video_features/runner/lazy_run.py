@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
-from .._utils.hints import make_plain
+from .._utils.hints import make_plain, names_unsupported_libraries
 from ..messages import ALIASES
 from ..results import NOT_APPLICABLE, Features, Outcome
 from ..storage.paths.locations import Location
@@ -124,6 +124,7 @@ class Run(Generator[Outcome, None, None]):
             self._summary = self._summarize(unsaved)
         return self._summary
 
+    @names_unsupported_libraries
     def send(self, value: None) -> Outcome:
         """Return the next outcome, as `next` does."""
         try:

@@ -11,7 +11,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from .._utils.hints import EXTRACT, make_plain, render
+from .._utils.hints import EXTRACT, make_plain, names_unsupported_libraries, render
 from .._utils.legacy_names import legacy_fields, legacy_keywords
 from .._utils.printable import PrintableList
 from ..errors import (
@@ -125,6 +125,7 @@ class Status:
 
 
 @legacy_keywords({"output_path": "folder"})
+@names_unsupported_libraries
 def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]:
     """Return the progress of the runs in an output folder, latest run first.
 

@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 
+from .._installation import explain_unsupported
 from .._utils.capture_lock import gpu_work
+from .._utils.log_once import warn_if_unsupported
 from ..errors import SettingsError, missing_extra_message
 from ..messages import Hint, Message, Setting, either
 from .base import Array, ModelSpec, Placement, Runtime, Session, StartConversion
@@ -220,7 +222,7 @@ def concatenate_outputs(outputs: Sequence[tuple[Array, Array | None]]) -> tuple[
 
 def create_runtime(spec: ModelSpec, placement: Placement) -> Runtime:
     """Create the requested runtime. Raises WeightsError if the weights do not match."""
-    name = resolve_runtime(placement)
+    name = resolve_runtime(placement, warns=True)
     if name == "openvino":
         from .openvino import OpenVinoRuntime
 
@@ -233,11 +235,11 @@ def create_runtime(spec: ModelSpec, placement: Placement) -> Runtime:
     return create_torch_runtime(spec, placement, compiled=name == "compile")
 
 
-def resolve_runtime(placement: Placement) -> str:
+def resolve_runtime(placement: Placement, *, warns: bool = False) -> str:
     """Return "torch", "compile" or "openvino". Raises SettingsError if OpenVINO is selected but cannot be used.
 
-    `auto` selects OpenVINO, if installed, for fp32 and bf16 on the CPU, unless a parent process used OpenVINO before
-    forking. Otherwise it selects PyTorch.
+    `auto` selects OpenVINO, if a supported version is installed, for fp32 and bf16 on the CPU, unless a parent process
+    used OpenVINO before forking. Otherwise it selects PyTorch.
     """
     device, name, precision = placement.device, placement.runtime, placement.precision
     if name in ("auto", "openvino") and is_openvino_disabled():
@@ -245,6 +247,10 @@ def resolve_runtime(placement: Placement) -> str:
     if name == "auto":
         can_use_openvino = device.type == "cpu" and precision != "fp16" and not is_openvino_inherited()
         name = "openvino" if can_use_openvino and has_openvino() else "torch"
+        if name == "openvino" and explain_unsupported("openvino"):
+            if warns:  # only when a model is loaded: some features use no runtime
+                warn_if_unsupported("openvino", "using PyTorch instead of OpenVINO")
+            name = "torch"
     if name == "openvino":
         _check_openvino_is_usable(device, precision)
         get_cache_limit()  # report an invalid limit before any work is done
@@ -294,7 +300,7 @@ def list_native_formats(device: Device) -> tuple[str, ...]:
     if device.type == "cuda":
         gpus, index = query_gpus(), device.index or 0
         return gpus[index].tensor_core_formats if index < len(gpus) else ()
-    return ("bf16",) if has_native_bf16(device) else ()
+    return ("bf16",) if not explain_unsupported("openvino") and has_native_bf16(device) else ()
 
 
 def has_native_bf16(device: Device) -> bool:

@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from os import PathLike
 from typing import TYPE_CHECKING
 
+from .._utils.log_once import warn_if_unsupported
 from .._utils.signals import POLL_SECONDS, raise_on_interrupt
 from ..errors import SettingsError, describe_os_error, missing_extra_message
 from ..messages import Hint
@@ -76,6 +77,7 @@ def prepare_server(
         from .app import create_app
     except ImportError as error:
         raise SettingsError(f"{missing_extra_message('view', 'view')} ({error})") from None
+    warn_if_unsupported("starlette", "seeking in videos may not work")
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     api = ViewerApi(FolderContents(folder, limit=INITIAL_OUTPUTS, feature=feature), segments, column_map)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)

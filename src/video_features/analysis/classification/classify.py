@@ -13,6 +13,7 @@ from typing import Literal, get_args
 
 import numpy as np
 
+from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...messages import Hint, Message, Setting, either, to_message
@@ -74,6 +75,7 @@ class _EvaluatedClassifier:
 
 
 @legacy_keywords({"output_path": "folder"})
+@names_unsupported_libraries
 def classify(
     folder: str | os.PathLike[str],
     labels: LabelSource | Sequence[LabelSource] | None = None,

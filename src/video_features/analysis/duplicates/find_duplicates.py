@@ -13,6 +13,7 @@ from typing import Literal
 
 import numpy as np
 
+from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
@@ -42,6 +43,7 @@ DEFAULT_SHARE = 0.8
 
 
 @legacy_keywords({"output_path": "folder", "save_to": "output"})
+@names_unsupported_libraries
 def find_duplicates(
     folder: str | PathLike[str],
     threshold: float | None = None,

@@ -11,6 +11,7 @@ from os import PathLike, fspath
 
 import numpy as np
 
+from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message
@@ -51,6 +52,7 @@ MAX_LENGTH_RATIO = 1.5  # warn if one set has over this many times as many embed
 
 
 @legacy_keywords({"scores": "metrics", "save_summary": "output"})
+@names_unsupported_libraries
 def compare(
     reference: str | PathLike[str],
     generated: str | PathLike[str] | None = None,

@@ -12,6 +12,7 @@ from itertools import chain, islice, takewhile
 from os import PathLike, fspath
 from typing import Literal, TypeVar
 
+from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
 from ...messages import Hint, Message, Setting, either, to_message
@@ -80,6 +81,7 @@ class _Options:
 
 
 @legacy_keywords({"output_path": "folder", "save_to": "output"})
+@names_unsupported_libraries
 def search(
     folder: str | PathLike[str],
     text: str | Sequence[str] | None = None,

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Literal, NamedTuple, get_args
 
+from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import build_segment_table
@@ -51,6 +52,7 @@ class OpenTable(NamedTuple):
 
 @legacy_keywords({"output_path": "folder"})
 @legacy_keywords({"save_to": "output"}, adapter="analysis:save_table")
+@names_unsupported_libraries
 def table(
     folder: PathLike,
     *,

@@ -7,7 +7,6 @@ import platform
 from collections.abc import Callable, Iterator
 
 from ... import __version__
-from ..._installation import PROJECT, list_requirements
 from ..._utils.logs import log_traceback
 from ...errors import format_exception
 from ...runtimes.base import import_torch
@@ -16,7 +15,7 @@ from ...runtimes.devices import available_devices, describe_device, unusable_gpu
 from ...runtimes.memory_budget import format_gigabytes, machine_memory
 from ...storage.caches.disk_cache import cache_folder, torch_hub_folder
 from ...weights.hub_cache import hub_cache_root
-from .extras import describe_extras, describe_versions
+from .extras import describe_core, describe_extras
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +28,7 @@ def describe_environment() -> Iterator[tuple[str, str]]:
         "version": lambda: [f"video_features {__version__}"],
         "python": lambda: [f"{platform.python_version()} ({platform.python_implementation()})"],
         "system": lambda: [f"{platform.platform()}, {format_gigabytes(machine_memory())} of memory"],
-        "packages": lambda: [describe_versions(list_requirements(PROJECT))],
+        "packages": describe_core,
         "pytorch": _describe_pytorch,
         "devices": _describe_devices,
         "decoders": _describe_decoders,

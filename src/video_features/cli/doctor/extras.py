@@ -1,4 +1,4 @@
-"""Reports which extras work: their packages are installed, recent enough, and can be imported."""
+"""Reports which core libraries and extras work: they are installed, recent enough, and can be imported."""
 
 from __future__ import annotations
 
@@ -9,27 +9,30 @@ from collections.abc import Iterator
 
 from packaging.requirements import Requirement
 
-from ..._installation import PROJECT, list_requirements
+from ..._installation import (
+    OPENCV,
+    OPENCV_PACKAGES,
+    PROJECT,
+    UNLISTED_EXTRAS,
+    explain_unsupported,
+    find_version,
+    get_module_name,
+    is_in_range,
+    list_requirements,
+    suggest_install,
+)
 from ..._utils.logs import log_traceback
 from ..._utils.signals import signals_blocked
 from ...errors import format_exception
 
 log = logging.getLogger(__name__)
 
-UNLISTED_EXTRAS = ("dev", "docs", "index")  # `index` needs no packages
-OPENCV = "opencv-contrib-python-headless"
-# Any of these packages provides `cv2`. Only the extra `tvl1` needs a contrib build.
-OPENCV_PACKAGES = (OPENCV, "opencv-contrib-python", "opencv-python-headless", "opencv-python")
-# {package: module name} for packages that are imported under another name. None means that only data files are used.
-MODULES = {
-    "matplotlib": "matplotlib.figure",
-    "pyarrow": "pyarrow.parquet",
-    "pylance": "lance",
-    "scikit-learn": "sklearn",
-    "scikit-video": None,
-    "silero-vad": None,
-    **dict.fromkeys(OPENCV_PACKAGES, "cv2"),
-}
+
+def describe_core() -> list[str]:
+    """Return the versions of the core libraries, and a line for each that is unsupported or cannot be imported."""
+    requirements = list_requirements(PROJECT)
+    problems = [explain_unsupported(one.name) or _find_import_error([one], extra="") for one in requirements]
+    return [describe_versions(requirements), *dict.fromkeys(filter(None, problems))]
 
 
 def describe_extras() -> list[str]:
@@ -55,13 +58,6 @@ def describe_extras() -> list[str]:
     return lines
 
 
-def find_version(package: str) -> str | None:
-    try:
-        return importlib.metadata.version(package)
-    except importlib.metadata.PackageNotFoundError:
-        return None
-
-
 def describe_versions(requirements: list[Requirement]) -> str:
     packages = dict.fromkeys(requirement.name for requirement in requirements)
     return ", ".join(f"{package} {find_version(package) or 'missing'}" for package in packages)
@@ -72,7 +68,7 @@ def _choose_opencv(requirement: Requirement, extra: str) -> Requirement:
     if requirement.name != OPENCV:
         return requirement
     candidates = [name for name in OPENCV_PACKAGES if extra != "tvl1" or "contrib" in name]
-    return Requirement(next(filter(find_version, candidates), OPENCV))
+    return Requirement(next(filter(find_version, candidates), OPENCV) + str(requirement.specifier))
 
 
 def _with_own_extras(requirement: Requirement) -> Iterator[Requirement]:
@@ -86,13 +82,14 @@ def _with_own_extras(requirement: Requirement) -> Iterator[Requirement]:
 def _find_old_version(requirements: list[Requirement]) -> str | None:
     for requirement in requirements:
         version = str(find_version(requirement.name))
-        if not requirement.specifier.contains(version, prereleases=True):
-            return f"it needs {requirement.name}{requirement.specifier}, found {version}"
+        if not is_in_range(version, str(requirement.specifier)):
+            needed = f"{requirement.name}{requirement.specifier}"
+            return f"it needs {needed}, found {version}: {suggest_install(needed)}"
     return None
 
 
 def _find_import_error(requirements: list[Requirement], extra: str) -> str | None:
-    modules = [MODULES.get(requirement.name, requirement.name.replace("-", "_")) for requirement in requirements]
+    modules = [get_module_name(requirement.name) for requirement in requirements]
     for module in filter(None, modules):
         try:
             with signals_blocked():  # an interrupt while a native library is being imported may abort the process

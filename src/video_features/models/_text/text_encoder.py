@@ -173,7 +173,7 @@ class TextEncoder:
     @cached_property
     def _tokenizer(self) -> PortableTokenizer | TextTower:
         """The converted tokenizer if OpenVINO runs the model, and otherwise the library's own."""
-        if resolve_runtime(self._placement) == "openvino":
+        if resolve_runtime(self._placement, warns=True) == "openvino":
             try:
                 return self._convert_tokenizer()
             except ConversionError as error:

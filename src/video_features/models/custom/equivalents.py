@@ -61,9 +61,12 @@ def _as_released(version: str, revision: str, value: Any) -> object:
     if isinstance(value, ModelIdentity):
         return replace(value, aliases=[], aliases_without_paths=[], details={}, checkpoints="", covers_weights=False)
     is_record = isinstance(value, dict) and {"feature", "versions", "shapes"} <= value.keys()
-    if not is_record or value["versions"] != get_library_versions():  # only fresh `Features` change with the release
+    if not is_record or not isinstance(value["versions"], dict):
         return value
-    record = value | {"versions": value["versions"] | {"video_features": version, REVISION_KEY: revision}}
+    versions = {name: text for name, text in value["versions"].items() if name != "opencv"}  # added since
+    if versions != get_library_versions():  # only fresh `Features` change with the release
+        return value
+    record = value | {"versions": versions | {"video_features": version, REVISION_KEY: revision}}
     if "code" in record:
         released = ("digest", "digest_without_paths", "tensors", "time_steps", "part_hashes")
         record["code"] = {name: item for name, item in record["code"].items() if name in released}

@@ -13,6 +13,7 @@ from operator import attrgetter
 from os import PathLike, fspath
 from pathlib import Path
 
+from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.timeline.segments import Segment
@@ -40,6 +41,7 @@ MAX_SINGLE_LOOKUPS = 100  # for more names than this, indexing all videos is fas
 
 
 @legacy_keywords({"path": "folder"})
+@names_unsupported_libraries
 def open_index(folder: str | PathLike[str]) -> OutputIndex:
     """List the videos and features in an output folder, as every command sees them. No arrays are read.
 

@@ -12,6 +12,7 @@ from os import PathLike, fspath
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Literal, get_args, overload
 
+from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, short_repr
 from ...messages import Message, Setting
@@ -64,6 +65,7 @@ def load_features(
     to: Literal["torch"],
 ) -> Features[torch.Tensor]: ...
 @legacy_keywords({"path": "folder"})
+@names_unsupported_libraries
 def load_features(
     folder: str | PathLike[str],
     *,

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from os import PathLike
 from typing import Any, Literal, Protocol, get_args, runtime_checkable
 
+from ..._utils.hints import names_unsupported_libraries
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.sources.image_folders import to_natural_key
 from ...messages import Hint, to_message
@@ -58,6 +59,7 @@ class FinishedRun(Protocol):
     def skipped(self) -> int: ...
 
 
+@names_unsupported_libraries
 def stack_features(
     source: str | PathLike[str] | OutputIndex | FinishedRun | Iterable[Features[Any] | Outcome],
     feature: str | None = None,

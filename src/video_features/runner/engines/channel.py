@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from queue import Empty
 from typing import Any
 
+from ..._utils.log_once import log_once
 from ..._utils.logs import PACKAGE, get_record_message, route_hub_logs
 from ..._utils.message_queue import MessageQueue
 from ..._utils.process import on_fork
@@ -75,6 +76,8 @@ class LogRelay:
         # Debug messages are not deduplicated, because it matters which worker sent them.
         if entry.level < logging.INFO:
             logger.log(entry.level, "[%s] %s", worker, entry.message)
+        elif entry.logger == log_once.__module__:  # the parent may have logged it too
+            log_once(entry.message)
         elif key not in self._history:
             self._history.append(key)
             logger.log(entry.level, "%s", entry.message)

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
+from ..._installation import explain_unsupported
 from ..._utils.signals import signals_blocked
 from ...runtimes.cache_limit import OPENVINO_CACHE_FOLDER
 from ...runtimes.devices import has_openvino, may_have_gpu
@@ -43,7 +44,8 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
     # themselves. The first run after installation needs PyTorch. In that run, the cache has neither model metadata (the
     # "facts" folder) nor converted models.
     is_first_run = not any((cache_folder() / name).exists() for name in ("facts", OPENVINO_CACHE_FOLDER))
-    uses_openvino = not is_first_run and has_openvino() and (on_cpu or not may_have_gpu())
+    can_use_openvino = has_openvino() and not explain_unsupported("openvino")
+    uses_openvino = not is_first_run and can_use_openvino and (on_cpu or not may_have_gpu())
     runtime = "runtimes.openvino" if uses_openvino else "runner.engines.preload_pytorch"
     modules = [f"{PACKAGE}.runner.engines.worker_loop"]
     if set(features) != {FEATURE_WITHOUT_MODEL}:

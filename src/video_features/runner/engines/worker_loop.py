@@ -36,6 +36,7 @@ from ..._utils.signals import unblock_signals
 from ...errors import (
     UnexpectedError,
     VideoFeaturesError,
+    add_version_hints,
     error_message,
     escape_unprintable,
     format_exception,
@@ -272,6 +273,7 @@ def _get_probe_device(device: Device) -> str:
 
 
 def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesError:
+    add_version_hints(error)
     if isinstance(error, VideoFeaturesError):
         return error
     where = "" if device_name is None else f" on {device_name}"
@@ -298,6 +300,7 @@ def _probe_models(config: WorkerConfig) -> ProbeDone:
             device = _claim_device(config.run.device_names[0], num_sharing=1)  # no other worker has started yet
             return ProbeDone(findings=collect_findings(config.build(_get_probe_device(device))))
         except VideoFeaturesError as error:
+            add_version_hints(error)
             return ProbeDone(error)
     return ProbeDone()
 

@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from filelock import lock_descriptor, unlock_descriptor
-
 from ..._utils.logs import log_and_ignore
 from .claims import ClaimManager
 from .leases import Lease, Wait, read_lease
@@ -103,13 +101,15 @@ class _Lock:
         An OS lock is tried first. If the file system does not support locks, this call and all later calls use lock
         files (`_claims`) instead.
         """
+        from filelock import lock_descriptor, unlock_descriptor  # old versions lack them, and `doctor` must still start
+
         if self._claims is None:
             self._resources.close()  # open the file again, in case a user has removed it
             file = self._resources.enter_context(self.path.open("ab"))
             try:
                 is_locked = lock_descriptor(file.fileno(), blocking=False)
                 if is_locked:
-                    self._resources.callback(self._unlock, file.fileno())
+                    self._resources.callback(self._unlock, unlock_descriptor, file.fileno())
                 return is_locked
             except OSError as error:
                 if error.errno not in LOCKS_UNSUPPORTED_ERRNOS:
@@ -121,7 +121,7 @@ class _Lock:
             self._resources.enter_context(claim)
         return claim is not None
 
-    def _unlock(self, descriptor: int) -> None:
+    def _unlock(self, unlock_descriptor: Callable[[int], None], descriptor: int) -> None:
         """Unlock explicitly: closing the file is not enough while a forked child still has it open."""
         with log_and_ignore(OSError, log, "Cannot unlock %s before closing it", self.path):
             unlock_descriptor(descriptor)

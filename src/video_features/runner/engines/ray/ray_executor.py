@@ -311,4 +311,4 @@ def _describe_error(error: BaseException | None) -> str:
     if isinstance(cause, VideoFeaturesError):
         return to_message(cause)
     lines = [line.strip() for line in str(cause).splitlines() if line.strip()]
-    return lines[-1] if lines else type(error).__name__
+    return to_message(lines[-1] if lines else type(error).__name__, hints=getattr(cause, "vf_hints", ()))

@@ -12,6 +12,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from ...._utils.hints import names_unsupported_libraries
 from ...._utils.logs import PACKAGE, log_and_ignore, route_hub_logs
 from ...._utils.process import mark_as_own_process
 from ....errors import OutputError
@@ -103,6 +104,7 @@ class RayWorker:
         name = f"{socket.gethostname()}:{os.getpid()}"
         return WorkerReady(ray.get_runtime_context().get_node_id(), self._take_logged(), name, self._observer.key)
 
+    @names_unsupported_libraries
     def _initialize(self) -> None:
         """Set up logging and the working directory, check the output folder, and create the executor."""
         mark_as_own_process()
