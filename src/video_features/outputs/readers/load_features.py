@@ -261,6 +261,7 @@ def iter_features(
 def iter_features(
     folder: str | PathLike[str], feature: str | None = ..., *, to: Literal["torch"]
 ) -> Iterator[Features[torch.Tensor]]: ...
+@names_unsupported_libraries
 def iter_features(
     folder: str | PathLike[str], feature: str | None = None, *, to: ArrayLibrary = "numpy"
 ) -> Iterator[Features[Any]]:

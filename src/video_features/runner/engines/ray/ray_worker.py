@@ -12,7 +12,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from ...._utils.hints import names_unsupported_libraries
+from ...._utils.hints import naming_unsupported_libraries
 from ...._utils.logs import PACKAGE, log_and_ignore, route_hub_logs
 from ...._utils.process import mark_as_own_process
 from ....errors import OutputError
@@ -100,11 +100,11 @@ class RayWorker:
         import ray
 
         self._config = replace(self._config, has_conversion_failed=has_conversion_failed)
-        self._initialize()
+        with naming_unsupported_libraries():
+            self._initialize()
         name = f"{socket.gethostname()}:{os.getpid()}"
         return WorkerReady(ray.get_runtime_context().get_node_id(), self._take_logged(), name, self._observer.key)
 
-    @names_unsupported_libraries
     def _initialize(self) -> None:
         """Set up logging and the working directory, check the output folder, and create the executor."""
         mark_as_own_process()
@@ -144,7 +144,8 @@ class RayWorker:
     def extract(self, tasks: list[Task]) -> BundleDone:
         """Extract a bundle of videos, and return their outcomes in order, with the worker's timings and logs."""
         if self._processor is None:  # Ray restarted the worker, which died while it was idle
-            self._initialize()
+            with naming_unsupported_libraries():
+                self._initialize()
         started_at = time.monotonic()
         executor = self._executor
         waiting = deque(tasks)
