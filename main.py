@@ -13,9 +13,12 @@ except ModuleNotFoundError as error:
 
 if __name__ == "__main__":
     exit_on_interrupt()  # the imports below take a moment
-    from video_features._utils.logs import quiet_pytorch_unless_verbose
-    from video_features._utils.process import mark_as_own_process
-    from video_features.cli.reference import main
+    from video_features._utils.hints import naming_unsupported_libraries
+
+    with naming_unsupported_libraries():
+        from video_features._utils.logs import quiet_pytorch_unless_verbose
+        from video_features._utils.process import mark_as_own_process
+        from video_features.cli.reference import main
 
     mark_as_own_process()
     quiet_pytorch_unless_verbose(sys.argv[1:])

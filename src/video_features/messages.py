@@ -19,6 +19,7 @@ a file name, as an argument for a `{}`. Arguments are never parsed, so they may 
   of a suggested command with `shell_quote`, which also supports Windows.
 - Validate a function's numbers with `check_number`, raise `MissingInputError` for a missing input, wrap a fallback in
   `log_and_ignore`, and write JSON for users with `dump_json`.
+- Decorate a public function with `names_unsupported_libraries`.
 """
 
 from __future__ import annotations
