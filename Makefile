@@ -13,11 +13,13 @@ INSTALL := $(INSTALLER) install --no-compile --constraint constraints.txt
 # Further environments: the newest releases, the oldest that pyproject.toml allows, and other platforms.
 NEWEST := .venv-newest
 NEWEST_PYTHON ?= 3.15
-NEWEST_TESTS ?= tests/weights tests/runtimes tests/models
+NEWEST_TESTS ?= tests/weights tests/runtimes tests/models tests/media tests/cutting
 # Loading checkpoints and converting models: that is what new releases of PyTorch break.
 NEWEST_SMOKE_TESTS := -m "not sweep" tests/weights/test_weights.py tests/weights/test_checkpoint_formats.py \
 	tests/runtimes/test_runtimes.py tests/runtimes/test_winograd.py tests/models/test_model_parity.py::test_resnet \
 	tests/models/test_warm_runs.py::test_warm_run_imports_no_model_library
+# Decoding: the newest PyAV needs a newer Python than `make test` may have.
+NEWEST_SMOKE_TESTS += tests/media/test_pyav_versions.py
 LOWEST := .venv-lowest
 LOWEST_PYTHON ?= 3.10
 USER_EXTRAS := classify,datasets,demo,heif,lance,otio,quality,ray,remote,speech,tvl1,view,xlsx

@@ -137,7 +137,8 @@ def test_a_wrong_copy_is_not_published(fault: str, tmp_path: Path, monkeypatch: 
         source = write_numbered(tmp_path / "a.mov", 20, 10, "-f lavfi -i sine=d=2 -c:v mjpeg -c:a aac")
     else:
         source = trim_with_edit_list(write_numbered(tmp_path / "a.mp4", 30, 10, B_FRAMES), 1.4)
-    (clip,) = cut([SegmentRow(str(source))], output=tmp_path / "clips", copy=True)
+    start = 1.0 if fault == "move frames" else None  # at 0 s, Matroska can hide the audio encoder's delay
+    (clip,) = cut([SegmentRow(str(source), start)], output=tmp_path / "clips", copy=True)
     assert clip.status == "failed" and fault in clip.reason and "remove copy=True" in clip.reason
     assert not [path for path in (tmp_path / "clips").rglob("*") if path.suffix == ".mkv"]
 

@@ -22,6 +22,7 @@ int cuDeviceGetAttribute(int *alignment, int attribute, int device) { *alignment
 int cuGetErrorName(int error, const char **text) { *text = ""; return 0; }
 int cuGetErrorString(int error, const char **text) { *text = ""; return 0; }
 int cuMemAlloc_v2(void **memory, size_t size) { *memory = malloc(size); return 0; }
+int cuMemHostAlloc(void **memory, size_t size, unsigned flags) { *memory = malloc(size); return 0; }
 
 int cuMemcpy2DAsync_v2(const CUDA_MEMCPY2D *copy, void *stream) {
     char *target = copy->dstMemoryType == CU_MEMORYTYPE_HOST ? copy->dstHost : (char *)copy->dstDevice;

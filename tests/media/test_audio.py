@@ -101,7 +101,9 @@ def test_frames_are_converted_by_the_chunk_and_aligned_once(tmp_path: Path, name
         found = read_waveform(path)
     assert conversions.call_count == 8 and shifts.call_count == 1
     with av.open(str(path)) as container:
-        assert np.array_equal(found.T, np.hstack([frame.to_ndarray() for frame in container.decode(audio=0)]))
+        expected = np.hstack([frame.to_ndarray() for frame in container.decode(audio=0)]).T
+    assert np.array_equal(found[: len(expected)], expected)
+    assert len(found) == (87 * 1024 if name == "a.m4a" else len(expected))  # PyAV 19 drops an MP4's end padding
 
 
 def test_plain_wav_is_not_probed_for_compressed_audio(tmp_path: Path) -> None:

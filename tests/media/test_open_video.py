@@ -20,11 +20,11 @@ from video_features import MediaError, Video, open_video
 from video_features.media.audio.audio_track import AudioFileTrack
 
 FORMS = {
-    "h264.mp4": ("libx264", {"b-adapt": "0"}),
+    "h264.mp4": ("libx264", {}),
     "open_gop.mp4": ("libx264", {"x264-params": "open-gop=1:b-adapt=0:scenecut=0"}),
-    "h264.mkv": ("libx264", {"b-adapt": "0"}),
-    "h264.ts": ("libx264", {"b-adapt": "0"}),
-    "h264.avi": ("libx264", {"b-adapt": "0"}),
+    "h264.mkv": ("libx264", {}),
+    "h264.ts": ("libx264", {}),
+    "h264.avi": ("libx264", {}),
     "hevc.mp4": ("libx265", {"x265-params": "log-level=none", "preset": "ultrafast"}),
     "mpeg4.avi": ("mpeg4", {}),
     "mpeg2.mkv": ("mpeg2video", {}),

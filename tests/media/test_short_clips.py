@@ -88,7 +88,7 @@ def test_small_frame_has_the_pixels_of_a_plain_conversion(format):
     noise = np.random.default_rng(0).integers(0, 256, (48, 64), np.uint8)
     frame = av.VideoFrame.from_ndarray(noise, format=format)
     converted = to_rgb_bt601(frame, VideoReformatter())
-    np.testing.assert_array_equal(converted.to_ndarray(), frame.to_ndarray(format="rgb24"))
+    np.testing.assert_array_equal(converted.to_ndarray(), frame.to_ndarray(format="rgb24", threads=0))
 
 
 def test_open_video_keeps_no_frames_because_a_dataset_may_hold_many_readers(clip, decoded):

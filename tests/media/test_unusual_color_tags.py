@@ -50,6 +50,11 @@ def read(path: Path, **options: Any) -> npt.NDArray[np.uint8]:
         return np.stack([sample.rgb for sample in iter_samples(source, source.frame_track(ReadOptions(**options)))])
 
 
+def test_bt601_ignores_a_logarithmic_transfer(tmp_path: Path) -> None:
+    plain, tagged = (write(tmp_path / f"{value}.mkv", "color_trc", value, "ffv1") for value in (1, 9))
+    np.testing.assert_array_equal(read(tagged), read(plain))
+
+
 @needs_ffmpeg
 @pytest.mark.parametrize(("tag", "value"), TAGS.values(), ids=TAGS)
 def test_frames_match_the_ffmpeg_command(tag: str, value: int, tmp_path: Path) -> None:

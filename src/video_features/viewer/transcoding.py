@@ -17,6 +17,7 @@ from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped, set_stop_condition
 from ..errors import MediaError, VideoFeaturesError, one_line_message
 from ..media import AudioChunk, Frame, iter_samples, open_source
+from ..media.containers.ffmpeg_calls import LENIENT_TAGS
 from ..media.encoding.audio_encoder import FALLBACK_SAMPLE_RATE, AudioEncoder
 from ..media.encoding.video_encoder import VideoEncoder, open_output
 from ..media.source import PLAYBACK_READ_OPTIONS
@@ -44,14 +45,14 @@ def get_browser_media_type(path: Path) -> str | None:
     if split_member_path(str(path)) is not None:  # a video inside an archive cannot be served as a file
         return None
     try:
-        with av.open(f"file:{path}") as container:
+        with av.open(f"file:{path}", **LENIENT_TAGS) as container:
             video, audio = container.streams.video, container.streams.audio
             format = next((name for name in container.format.name.split(",") if name in BROWSER_VIDEO_CODECS), None)
             is_playable = (
                 format is not None
                 and bool(video)
                 and all(stream.codec_context is not None for stream in (*video, *audio))
-                and video[0].codec.canonical_name in BROWSER_VIDEO_CODECS[format]
+                and video[0].codec_context.codec.canonical_name in BROWSER_VIDEO_CODECS[format]
                 and video[0].codec_context.pix_fmt in BROWSER_PIXEL_FORMATS
                 and all(stream.codec_context.name in BROWSER_AUDIO_CODECS for stream in audio)
             )
@@ -63,8 +64,8 @@ def get_browser_media_type(path: Path) -> str | None:
 def has_universal_codec(path: Path) -> bool:
     """Return whether a playable file is H.264. Other codecs may be missing, as AV1 is in Safari on M1 and M2."""
     try:
-        with av.open(f"file:{path}") as container:
-            return container.streams.video[0].codec.canonical_name == "h264"
+        with av.open(f"file:{path}", **LENIENT_TAGS) as container:
+            return container.streams.video[0].codec_context.codec.canonical_name == "h264"
     except (av.FFmpegError, OSError):  # transcoding the file reports the cause
         return False
 

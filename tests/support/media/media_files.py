@@ -59,7 +59,7 @@ def write_video(
                 stream.pix_fmt = pix_fmt
                 stream.bit_rate = 4_000_000
                 if b_frames:
-                    stream.codec_context.options = {"bf": str(b_frames), "b-adapt": "0"}
+                    stream.codec_context.options = {"bf": str(b_frames)}
                 stream.codec_context.time_base = 1 / fps
                 stream.time_base = 1 / fps
                 make_reproducible(stream)

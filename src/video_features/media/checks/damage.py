@@ -147,7 +147,7 @@ class DamagedFrameHandler:
 def _decode_single_threaded(track: VideoFileTrack, since: Fraction) -> Generator[Frame | MediaError, None, None]:
     """Decode a track from the beginning, and yield the frames that end after `since` seconds."""
     with track.reopen() as reopened:
-        reopened.stream.thread_type = "NONE"
+        reopened.stream.codec_context.thread_type = "NONE"
         reopened.stream.codec_context.thread_count = 1
         if reopened.options.gpu is not None:
             reopened.decoder = reopened.stream.codec_context

@@ -86,7 +86,7 @@ class FileTrack(Generic[S, StreamT_co]):
 
     @property
     def start_seconds(self) -> Fraction:
-        start = self.stream.start_time
+        start = self.container.get_first_pts(self.stream)
         # If the container has no start, the stream's start is FFmpeg's guess. In Matroska with B-frames, that guess is
         # a few frames late, which can be many seconds in a slideshow.
         return Fraction(0) if start is None or self.container.handle.start_time is None else self._to_seconds(start)

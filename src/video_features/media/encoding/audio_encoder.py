@@ -72,9 +72,9 @@ class AudioEncoder:
             rate = FALLBACK_SAMPLE_RATE
         self._stream: AudioStream = container.add_stream(codec, rate=rate, layout=self._layout)
         if codec == "aac":
-            self._stream.bit_rate = AAC_BITS_PER_CHANNEL * channels
+            self._stream.codec_context.bit_rate = AAC_BITS_PER_CHANNEL * channels
         elif codec == "flac":
-            self._stream.format = "s32"  # stored with 24 bits
+            self._stream.codec_context.format = "s32"  # stored with 24 bits
         self._values_over_full_scale = self._values_seen = 0
 
     @property

@@ -19,6 +19,7 @@ from av.packet import Packet
 from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import ColorRange
 
+from ..rendering.frame_filters import CENTERED_CHROMA
 from ..rendering.scaler_tags import YUV_MATRICES, FrameTags, create_hiding_filter
 from ..source import DecodedFrame, Frame
 
@@ -224,7 +225,8 @@ class FrameFormatter:
         if not self.keeps_fields:
             filters.append(("setfield", "prog"))
         # interl=-1 converts the chroma of each field separately if the frame is interlaced.
-        filters.append(("scale", f"{width}:{height}:interl=-1:flags=bicubic+accurate_rnd:{self._colors}"))
+        options = f"interl=-1:flags=bicubic+accurate_rnd:{CENTERED_CHROMA}:{self._colors}"
+        filters.append(("scale", f"{width}:{height}:{options}"))
         filters.append(("format", self._format))
         if has_bars:
             filters.append(("pad", "{}:{}:(ow-iw)/2:(oh-ih)/2".format(*self.size)))

@@ -79,6 +79,20 @@ def iter_sample_entry_boxes(file: IO[bytes], track: Element) -> Iterator[Element
             yield from iter_boxes(file, entry.start + SAMPLE_ENTRY_BYTES, entry.end)
 
 
+def read_last_sample_ticks(file: IO[bytes], track_id: int) -> int:
+    """Return the duration of an MP4 track's last sample in decoding order, or 0 if its table is empty or damaged."""
+    track = find_mp4_track(file, track_id)
+    if track is None:
+        return 0
+    try:
+        table = next(find_boxes(file, b"mdia", b"minf", b"stbl", b"stts", within=track))
+        (count,) = unpack_at(file, table.start, ">4xI")
+        (ticks,) = unpack_at(file, table.start + 8 * count, ">4xi")  # the header and each entry have 8 bytes
+    except (StopIteration, struct.error):
+        return 0
+    return max(0, ticks) if count else 0
+
+
 def find_matroska_track(file: IO[bytes], index: int, *path: bytes) -> Element | None:
     """Return the first element at a path of IDs in a stream's `TrackEntry`. Without a path, return the entry."""
     tracks = _find(file, parse_ebml_element, MATROSKA_TRACKS, None)

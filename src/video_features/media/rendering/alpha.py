@@ -51,9 +51,10 @@ def find_heif_alpha(container: Container, stream: VideoStream) -> VideoStream | 
     """Return the stream with the alpha channel of an AVIF or HEIC stream, or None."""
     if not container.is_heif or not HEIF_ALPHA.search(container.read_first_bytes(HEADER_BYTES)):
         return None
+    shape = stream.codec_context.width, stream.codec_context.height, stream.frames
     for other in container.handle.streams.video:
         if other.index > stream.index and other.codec_context is not None:
-            has_same_shape = (other.width, other.height, other.frames) == (stream.width, stream.height, stream.frames)
+            has_same_shape = (other.codec_context.width, other.codec_context.height, other.frames) == shape
             if has_same_shape:
                 return other
     return None

@@ -21,12 +21,13 @@ from ...errors import MediaError
 from ...messages import Message
 from ..checks.dolby_vision import warn_about_dolby_vision
 from ..containers.container import Container
+from ..containers.ffmpeg_calls import HAS_FFMPEG_9_1
 from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
 from .container_crop import choose_crop
-from .frame_filters import BT601, COLOR_MATRICES, Cropper, Scaler, create_scaler
+from .frame_filters import BT601, CHROMA_BY_FIELD, COLOR_MATRICES, Cropper, Scaler, create_scaler
 from .renderer import TRANSFER_NAMES, ColorTags, Renderer
-from .scaler_tags import UNSPECIFIED
+from .scaler_tags import UNSPECIFIED, FrameTags
 
 if TYPE_CHECKING:
     from av.video.stream import VideoStream
@@ -56,7 +57,8 @@ class FrameConverter:
 
     def __init__(self, container: Container, stream: VideoStream, options: ReadOptions) -> None:
         self._scaler = create_scaler(stream, options, container.location)
-        self._hdr_scaler = self._scaler or Scaler(Fraction(1), None, container.location)
+        self._frame_scaler = self._scaler or Scaler(Fraction(1), None, container.location)
+        self._field_scaler = Scaler(Fraction(1), None, container.location, chroma_options=CHROMA_BY_FIELD)
         margins = choose_crop(container, stream, apply=options.container_crop)
         self._cropper = None if margins is None else Cropper(margins, container.location)
         self._renderer = Renderer(options, container.warnings)
@@ -138,7 +140,7 @@ class FrameConverter:
                 decoded.make_writable()  # the decoder may still use its buffer as a reference
             self._renderer.apply_bit_depth(_color_samples(decoded))  # modifies the frame in place
         if self._renderer.needs_tone_mapping(tags):
-            rgb48 = self._hdr_scaler.to_rgb(decoded, is_transposed=is_transposed, format="rgb48le", is_hdr=True)
+            rgb48 = self._frame_scaler.to_rgb(decoded, is_transposed=is_transposed, format="rgb48le", is_hdr=True)
             rgb = self._renderer.render(rgb48.to_ndarray(), tags)
         else:
             rgb = self._convert(decoded, "rgb24", is_transposed=is_transposed)
@@ -151,8 +153,14 @@ class FrameConverter:
 
     def _convert(self, decoded: VideoFrame, format: str, *, is_transposed: bool) -> npt.NDArray[Any]:
         """Convert a frame to a packed RGB format, through the scaler if the options need one."""
-        if self._scaler is not None:
-            scaled = self._scaler.to_rgb(decoded, is_transposed=is_transposed, format=format)
+        scaler = self._scaler
+        if scaler is None and decoded.interlaced_frame and HAS_FFMPEG_9_1:
+            # PyAV 19.2's reformatter mixes the colors of the two fields. FFmpeg refuses fields that share a chroma row.
+            chroma_rows = decoded.format.chroma_height()
+            shares_row = chroma_rows % 2 == 1 and chroma_rows <= decoded.height // 2
+            scaler = self._frame_scaler if shares_row else self._field_scaler
+        if scaler is not None:
+            scaled = scaler.to_rgb(decoded, is_transposed=is_transposed, format=format)
             return _fill_odd_column(scaled, decoded).to_ndarray()
         try:
             reformatter = self._reformatters.pop()
@@ -212,9 +220,7 @@ def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str
     needs_no_threads = decoded.width * decoded.height <= MAX_SINGLE_THREAD_PIXELS or get_cpu_share() == 1
     # With 0, FFmpeg chooses. The pixels of other formats, such as Bayer, may depend on the number of threads.
     threads = 1 if needs_no_threads and decoded.format.name in YUV420_FORMATS else 0
-    converted = reformatter.reformat(
-        decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601, threads=threads
-    )
+    converted = _reformat_bt601(decoded, reformatter, format=format, threads=threads)
     return _fill_odd_column(converted, decoded)
 
 
@@ -230,10 +236,20 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
         return None
     if decoded.is_transposed:
         width, height = height, width
-    small = VideoReformatter().reformat(
-        decoded.pixels, width, height, "rgb24", Colorspace.ITU601, Colorspace.ITU601, "BICUBIC", threads=1
-    )
+    options = {"width": width, "height": height, "format": "rgb24", "interpolation": "BICUBIC", "threads": 1}
+    small = _reformat_bt601(decoded.pixels, VideoReformatter(), **options)
     return _orient(small.to_ndarray(), (decoded.is_transposed, decoded.mirrored)).copy()
+
+
+def _reformat_bt601(frame: VideoFrame, reformatter: VideoReformatter, **options: Any) -> VideoFrame:
+    """Reformat a frame without the color tags that FFmpeg's scaler may refuse. PyAV 17 does not hide them."""
+    tags = FrameTags.read(frame)
+    frame.color_primaries = frame.color_trc = UNSPECIFIED
+    matrix = Colorspace.ITU601
+    try:
+        return reformatter.reformat(frame, src_colorspace=matrix, dst_colorspace=matrix, **options)
+    finally:
+        tags.restore(frame)
 
 
 def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:

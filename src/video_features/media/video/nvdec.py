@@ -42,8 +42,9 @@ def create_gpu_decoder(gpu: int, container: Container, stream: VideoStream) -> G
     AV1 decoder does not see the container's rotation.
     """
     codec = stream.codec_context.codec.canonical_name
+    pixel_format = stream.codec_context.pix_fmt
     reason = "the GPU cannot decode them, or not to the same values"
-    if codec in EXACT_CODECS and stream.pix_fmt in YUV420_FORMATS:
+    if codec in EXACT_CODECS and pixel_format in YUV420_FORMATS:
         try:
             decoder = GpuDecoder(create_gpu_context(gpu, container, stream))
         except (MediaError, *FFMPEG_ERRORS):
@@ -57,7 +58,7 @@ def create_gpu_decoder(gpu: int, container: Container, stream: VideoStream) -> G
                     "NVIDIA_DRIVER_CAPABILITIES=compute,utility,video"
                 )
     log_once(
-        Message("{decoder}: the CPU decodes some videos in {} ({}): {}", codec, stream.pix_fmt, reason, decoder="nvdec")
+        Message("{decoder}: the CPU decodes some videos in {} ({}): {}", codec, pixel_format, reason, decoder="nvdec")
     )
     return None
 
