@@ -1,4 +1,4 @@
-"""Without `overwrite`, no command destroys a file that still opens and is not what we wrote.
+"""No command destroys a file that still opens and is not what we wrote.
 
 The property is tested for each kind of file, each edit that its format allows, and each second command.
 """
@@ -37,8 +37,6 @@ from video_features.outputs.provenance import REVISION_KEY, get_library_versions
 from video_features.storage import local_storage
 from video_features.storage.caches.disk_cache import read_cache_entry, write_cache_entry
 
-h5py = pytest.importorskip("h5py")  # not available for Python 3.15
-
 __all__ = ["s3"]  # a fixture
 pytestmark = pytest.mark.usefixtures("installed_families", "two_videos")
 
@@ -60,6 +58,10 @@ def two_videos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("v").mkdir()
     write_video(Path("v/a.mp4"), gray_frames(2))
     write_video(Path("v/b.mp4"), gray_frames(3))
+
+
+def open_hdf5(path: Path | str, mode: str = "r") -> Any:
+    return pytest.importorskip("h5py").File(path, mode)
 
 
 def change_a_value(path: Path) -> None:
@@ -94,7 +96,7 @@ def add_json_key(path: Path) -> None:
 
 def add_dataset(name: str) -> Callable[[Path], None]:
     def edit(path: Path) -> None:
-        with h5py.File(path, "a") as file:
+        with open_hdf5(path, "a") as file:
             file[name] = [1, 2]
 
     return edit
@@ -102,7 +104,7 @@ def add_dataset(name: str) -> Callable[[Path], None]:
 
 def add_attribute(name: str) -> Callable[[Path], None]:
     def edit(path: Path) -> None:
-        with h5py.File(path, "a") as file:
+        with open_hdf5(path, "a") as file:
             file[name].attrs["label"] = 3
 
     return edit
@@ -144,7 +146,12 @@ class Files:
     format: str
     pattern: str
 
+    def skip_if_unsupported(self) -> None:
+        if self.format in ("h5", "hdf5"):
+            pytest.importorskip("h5py")  # not available for Python 3.15
+
     def write(self, videos: str = "v", **settings: Any) -> None:
+        self.skip_if_unsupported()
         if self.kind == "recipe":
             if not Path("mine.yaml").exists():
                 Path("mine.yaml").write_text(f"feature: colour\nfiles: [{RECIPE_FILES[self.format]}]")
@@ -260,7 +267,7 @@ def touch(path: Path) -> None:
 
 def test_labels_stay_in_place_until_a_video_is_added(caplog: pytest.LogCaptureFixture) -> None:
     def read_names(name: str) -> dict[str, list[str]]:
-        with h5py.File(f"out/mine/{name}") as file:
+        with open_hdf5(f"out/mine/{name}") as file:
             return {video: list(file[video]) for video in file}
 
     files = recipe("h5")
@@ -275,7 +282,16 @@ def test_labels_stay_in_place_until_a_video_is_added(caplog: pytest.LogCaptureFi
     assert_warnings(get_warnings(caplog), "keeping your changes to all.h5", "is kept as all.h5.edited")
 
 
-@pytest.mark.sample(quick=5, ci=40)
+@pytest.mark.sample(
+    quick=[
+        "copy-npy-value-verify",
+        "copy-sidecar-key-move",
+        "recipe-npy-value-again",
+        "parquet-column-prune",
+        "recipe-h5-dataset-new-video",
+    ],
+    ci=40,
+)
 @pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize("edit", EDITS)
 def test_edit_survives(edit: str, command: str, caplog: pytest.LogCaptureFixture) -> None:
@@ -382,7 +398,7 @@ def test_file_that_does_not_open_is_written_again(name: str, caplog: pytest.LogC
 
 
 @pytest.mark.parametrize("edit", ["recipe-npz-key", "copy-npy-column"])
-def test_each_edit_gets_its_own_name_unless_overwritten(edit: str) -> None:
+def test_each_edit_gets_its_own_name(edit: str) -> None:
     files, change = EDITS[edit]
     files.write()
     path = files.find()
@@ -392,7 +408,46 @@ def test_each_edit_gets_its_own_name_unless_overwritten(edit: str) -> None:
         files.write(**settings)
         assert path.read_bytes() == original
     kept = sorted(other.name for other in path.parent.glob("*.edited*"))
-    assert kept == [f"{path.name}.edited", f"{path.name}.edited-2"]
+    assert kept == [f"{path.name}.edited", f"{path.name}.edited-2", f"{path.name}.edited-3"]
+
+
+@pytest.mark.sample(quick=2, ci=6)
+@pytest.mark.parametrize("settings", [{"fps": 5}, {"fps": 5, "format": "pickle"}, {"prune": True}], ids=str)
+@pytest.mark.parametrize(
+    ("name", "change"),
+    [("mine/b.npz", add_to_npz), ("colour/b_colour.npy", change_a_value), ("colour/b_colour.json", add_json_key)],
+)
+def test_overwrite_sets_only_edits_aside(name: str, change: Callable[[Path], None], settings: dict[str, Any]) -> None:
+    recipe("npz").write()
+    change(path := Path("out", name))
+    content = path.read_bytes()
+    if "prune" in settings:
+        Path("v/b.mp4").unlink()
+    recipe("npz").write(overwrite=True, **settings)
+    assert [kept.read_bytes() for kept in Path("out").rglob("*.edited*")] == [content]
+
+
+def test_edit_that_cannot_be_renamed_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+    files, change = EDITS["recipe-npz-key"]
+    files.write()
+    change(path := files.find())
+    content = path.read_bytes()
+    monkeypatch.setattr(local_storage.LocalStorage, "add_suffix", lambda *arguments: None)  # it ignores errors
+    with pytest.raises(OutputError, match="cannot be renamed"):
+        files.write(verify=True)
+    assert path.read_bytes() == content
+
+
+@pytest.mark.sample(quick=1, ci=6)
+@pytest.mark.parametrize("format", RECIPE_FILES)
+def test_confirmed_copy_of_a_legacy_recipe_file_is_unedited(format: str, caplog: pytest.LogCaptureFixture) -> None:
+    files = recipe(format)
+    files.write()
+    make_legacy()
+    touch(files.find())
+    files.write()
+    files.write(fps=5, overwrite=True)
+    assert get_warnings(caplog) == [] and not list(Path("out").rglob("*.edited*"))
 
 
 def test_copy_without_its_sidecar_is_kept() -> None:
@@ -425,7 +480,7 @@ def test_interrupted_write_of_a_recipe_file_is_no_edit(
         add_video(files)
     write_video(Path("v/d.mp4"), gray_frames(5))
     files.write()
-    with h5py.File(files.find()) as file:
+    with open_hdf5(files.find()) as file:
         assert list(file) == ["a", "b", "c", "d"]
     assert get_warnings(caplog) == []
 
@@ -515,6 +570,7 @@ def test_compacting_a_lance_table_is_no_edit(caplog: pytest.LogCaptureFixture) -
 @pytest.mark.parametrize("edit", ["copy-pt-key", "copy-hdf5-dataset"])
 def test_edit_survives_in_object_storage(edit: str, s3: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     files, change = EDITS[edit]
+    files.skip_if_unsupported()
     store, url, local = s3fs.S3FileSystem(use_listings_cache=False), f"{s3}/{tmp_path.name}", Path("downloaded")
     extract_colour(output="originals")
     list(convert("originals", files.format, url))

@@ -48,7 +48,7 @@ class FileSink:
     """A `Sink` that writes `{root}/{feature}/{model}/{name}_{key}.npy`, the layout of v-iashin/video_features.
 
     Args:
-        overwrite: When writing an output, also replace edited files, and remove its arrays in other formats.
+        overwrite: When writing an output, also remove its arrays in other formats.
         verify: Read existing outputs in full when they are opened.
         cache_listings: List object storage once, instead of requesting each file.
         writes_copies: Whether the same output always gives the same bytes, as in `convert`. An edit can then be
@@ -134,14 +134,14 @@ class FileSink:
         metadata = _with_sizes_and_checksums(metadata, staged, paths)
         staged[paths.sidecar] = staging.write_text(metadata.as_text())
 
-        if not self._overwrite:
-            self._set_aside_edits(paths, staged, metadata, previous)
+        replaced = self._list_replaced_files(paths, metadata, previous) - staged.keys()
+        self._set_aside_edits(paths, [*staged, *replaced], metadata, previous)
 
         # Publish first the arrays that v-iashin/video_features never writes. If this write is interrupted, the next run
         # can then tell the partial output from a finished output of that tool, which has no sidecar either.
         native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
         native = {file: staged[file] for file in native_files if file in staged}
-        self.storage.publish(native | staged, self._list_replaced_files(paths, metadata, previous) - staged.keys())
+        self.storage.publish(native | staged, replaced)
         if isinstance(self.root, Path):  # local files were renamed, so there is nothing to clean up
             staging.forget(staged.values())
         if streamed:
@@ -152,11 +152,11 @@ class FileSink:
     def _set_aside_edits(
         self, paths: OutputPaths, names: Iterable[str], metadata: OutputMetadata, previous: OutputMetadata | None
     ) -> None:
-        """Rename the edited files that publishing `names` would replace or remove."""
+        """Rename the edited files among `names`, which are about to be replaced or removed."""
         versions = [metadata] if self._writes_copies else []
         if previous is not None:
             versions.append(previous)
-        for name in sorted({*names, paths.predictions}):
+        for name in sorted(names):
             if is_edited(self.storage, name, *versions):
                 set_aside_edited(self.storage, name)
         if previous is not None:
@@ -267,8 +267,7 @@ class FileSink:
             raise DamagedError.at(display_location(self.storage.location(paths.sidecar)), "the metadata cannot be read")
         paths = self._keep_spelling(paths, metadata)
         source = source.with_relative_path(self.storage.local_path(paths.folder))
-        if not self._overwrite:
-            set_aside_if_extended(self.storage, paths.sidecar, metadata)
+        set_aside_if_extended(self.storage, paths.sidecar, metadata)
         self.storage.write(paths.sidecar, metadata.updated(source, provenance).as_text().encode())
 
     def stored(self, name: str, features: Features) -> Features:

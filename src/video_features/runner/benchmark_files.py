@@ -275,7 +275,8 @@ class _VideoFile:
 
     def is_complete(self) -> bool:
         """Return True if there is nothing to write and nothing to remove."""
-        return self.folder.is_up_to_date(self.input_digest, self.name, self.crop_names)
+        files = {name: partial(self._compare, crop) for crop, name in enumerate(self.crop_names)}
+        return self.folder.is_up_to_date(self.input_digest, self.name, files)
 
     def remove(self, keep: int = 0) -> None:
         """Remove the files that were written, but keep the files of the first `keep` crops."""
@@ -339,7 +340,7 @@ class _SharedFile:
         return next(iter(self.folder.get_sizes(self.file.path)), None)
 
     def is_complete(self) -> bool:
-        return self.folder.is_up_to_date(self.input_digest, self.file.path, [self.file.path])
+        return self.folder.is_up_to_date(self.input_digest, self.file.path, {self.file.path: self._compare})
 
     def update(self) -> int:
         """Write the HDF5 file with all videos, and return the number of files written, which is always 1."""

@@ -72,7 +72,7 @@ def convert(
             ("edl", "otio"). An existing table or timeline is rewritten only if `convert` wrote it.
         output: The folder or URL to write to.
         overwrite: Replace outputs in `output` that come from other settings or another video, and subtitle files with
-            different content. Without it, an edited copy is renamed to `NAME.edited` before it is converted again.
+            different content. An edited copy is renamed to `NAME.edited` before it is converted again.
         verify: Read the outputs in `output` in full, and convert damaged ones again.
         per: Export one row or cue per "shot", "sentence" or "word". With `per`, "parquet" writes a segment table.
 

@@ -31,13 +31,15 @@ log = logging.getLogger(__name__)
 
 
 def check_can_prune(given_paths: Iterable[str], folders: Sequence[Location]) -> None:
-    """Raise SettingsError if a local input is missing, if no input is a folder, or if a folder is remote."""
+    """Raise SettingsError if a local input is missing, or unless there are `folders`, all of them local."""
     for path in given_paths:
         is_glob = "*" in path or "?" in path
         if not URL_PREFIX.match(path) and not is_glob and not Path(path).exists():
             raise MissingInputError(f"{path}: no such folder, so nothing is pruned; is its disk mounted?")
     if not folders or not all(isinstance(folder, Path) for folder in folders):
-        raise SettingsError(Message("{prune} needs local folders of videos as its inputs, such as videos/"))
+        raise SettingsError(
+            Message("{prune} needs local folders of videos as its inputs, such as videos/, or a LeRobot dataset")
+        )
 
 
 def check_folders_have_videos(folders: Sequence[Location], videos: Sequence[Video]) -> None:
@@ -71,7 +73,7 @@ def remove_outputs(
                 if isinstance(output, DatasetOutput):
                     by_dataset[output.dataset.format, output.model_label].append((removal, output))
                 elif isinstance(output, SidecarOutput):
-                    _remove_files(output, storage, claims, overwrite=run.overwrite)
+                    _remove_files(output, storage, claims)
     # Outputs in sharded datasets share their files, so they are removed together, once per dataset.
     for (format, _), entries in by_dataset.items():
         _remove_from_dataset(DatasetSink(run.output_path, format), entries, is_gone, run.claim_seconds)
@@ -94,7 +96,7 @@ def _has_intact_replacements(removal: Removal) -> bool:
     return True
 
 
-def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager | None, *, overwrite: bool) -> None:
+def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager | None) -> None:
     """Claim an output, so that no other job writes it, and remove its files, except for edited files.
 
     The sidecar file is removed last, so that the next run can find the output and complete an interrupted removal.
@@ -114,11 +116,10 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
         paths = [path for path in map(folder.path, sorted(data_files)) if not is_foreign_bundle(storage, path)]
         metadata = current.to_metadata()
         for path in paths:
-            if not overwrite and is_edited(storage, path, metadata):
+            if is_edited(storage, path, metadata):
                 set_aside_edited(storage, path)
         _remove_and_confirm(storage, paths)
-        if not overwrite:
-            set_aside_if_extended(storage, sidecar, metadata)
+        set_aside_if_extended(storage, sidecar, metadata)
         _remove_and_confirm(storage, [sidecar])
 
 

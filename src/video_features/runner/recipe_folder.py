@@ -5,7 +5,7 @@ from __future__ import annotations
 import filecmp
 import json
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -14,7 +14,7 @@ from typing import Any
 
 from .._utils.logs import log_and_ignore
 from ..errors import DamagedError, WriteError, describe_os_error, pluralize
-from ..messages import Hint, Message
+from ..messages import Message
 from ..outputs.edited_files import can_open, set_aside_edited
 from ..outputs.readers.layouts.array_files import translate_read_errors
 from ..settings import RunSettings
@@ -36,7 +36,8 @@ MAX_NAMED_FILES = 3
 class RecipeFolder:
     """The folder `root / recipe.name`. An edited file stays in place while it is up to date, and is then set aside.
 
-    The journal identifies each version of a file that we wrote. Legacy files are only in the index.
+    The journal identifies each version of a file that we wrote. Legacy files are only in the index, until a run has
+    confirmed their content.
 
     Attributes:
         index: {file name: [digest of the inputs, size in bytes, ...]}. If each crop has its own file, the key is the
@@ -52,7 +53,7 @@ class RecipeFolder:
         self._index_path = root / ".video_features" / "recipes" / f"{recipe.name}.json"
         self._journal = Journal(self._index_path.with_suffix(".jsonl"), WrittenFile)
         self._edited = set[str]()  # the edited files that stay in place
-        self._touched: list[WrittenFile] = []  # unedited files with a new time, as after copying the folder
+        self._touched: list[WrittenFile] = []  # unedited files whose time the journal lacks, as in a copied folder
         self._read()
 
     def _read(self) -> None:
@@ -78,22 +79,31 @@ class RecipeFolder:
     def add_to_index(self, input_digest: str, key: str, names: Sequence[str]) -> None:
         self.index[key] = [input_digest, *(self._versions[name][-1].size_bytes for name in names)]
 
-    def is_up_to_date(self, input_digest: str, key: str, names: Sequence[str]) -> bool:
+    def is_up_to_date(self, input_digest: str, key: str, files: Mapping[str, Comparison]) -> bool:
         """Return whether exactly these files were written from these inputs, and still open."""
         if key not in self.index:
-            return not names
+            return not files
         digest, *sizes = self.index[key]
-        return digest == input_digest and len(sizes) == len(names) and all(map(self._can_stay, names, sizes))
+        if digest != input_digest or len(sizes) != len(files):
+            return False
+        return all(map(self._can_stay, files, sizes, files.values()))
 
-    def _can_stay(self, name: str, size: int) -> bool:
+    def _can_stay(self, name: str, size: int, compare: Comparison) -> bool:
         """Return whether a file needs no rewriting. An unchanged file costs one `stat`."""
         try:
             status = (self.path / name).stat()
         except OSError:  # writing the file reports the cause
             return False
-        if status.st_size == size:
-            if name not in self._versions:  # a legacy file
-                return can_open(self.storage, name)
+        if status.st_size == size and name not in self._versions:  # a legacy file
+            if not can_open(self.storage, name):
+                return False
+            version = WrittenFile(name, size_bytes=size, modified_ns=status.st_mtime_ns, sha256=self._hash(name))
+            has_our_content = _try_to_compare(compare, self.path / name)
+            if has_our_content:
+                self._touched.append(version)
+            if has_our_content is not False:
+                return True
+        elif status.st_size == size:
             latest = self._versions[name][-1]
             if status.st_mtime_ns == latest.modified_ns:
                 return True
@@ -117,7 +127,7 @@ class RecipeFolder:
     def set_aside_if_edited(self, name: str, old_size: int | None, compare: Comparison) -> None:
         """Rename a file that still opens and is not what we wrote. `old_size` is its size in the index."""
         self._edited.discard(name)
-        if self._run.overwrite or not can_open(self.storage, name) or self._is_in_journal(name):
+        if not can_open(self.storage, name) or self._is_in_journal(name):
             return
         if name in self._versions or not self._is_legacy_file_unedited(self.path / name, old_size, compare):
             set_aside_edited(self.storage, name)
@@ -126,9 +136,7 @@ class RecipeFolder:
         status = path.stat()
         if status.st_size != old_size:
             return False
-        has_our_content = None
-        with log_and_ignore(DamagedError, log, "%s cannot be compared with its features", path):
-            has_our_content = compare(path)
+        has_our_content = _try_to_compare(compare, path)
         if has_our_content is None:
             return bool(status.st_mtime_ns <= self.index[LEGACY_TIME_KEY][0])  # the index was written last
         return has_our_content
@@ -143,9 +151,8 @@ class RecipeFolder:
         with WriteGuard().write(path) as temporary:
             yield temporary
             is_same = partial(filecmp.cmp, temporary, path, shallow=False)
-            if old_size is None and name not in self._versions:
-                if not self._run.overwrite:
-                    WriteGuard().check_replaceable(path, "extract", is_same)
+            if old_size is None and name not in self._versions and not self._run.overwrite:
+                WriteGuard().check_replaceable(path, "extract", is_same)
             elif path.exists() and not is_same():
                 self.set_aside_if_edited(name, old_size, compare)
             self._journal.path.parent.mkdir(parents=True, exist_ok=True)
@@ -170,12 +177,17 @@ class RecipeFolder:
         names = ", ".join(sorted(self._edited)[:MAX_NAMED_FILES])
         if len(self._edited) > MAX_NAMED_FILES:
             names += f" and {pluralize(len(self._edited) - MAX_NAMED_FILES, 'other file')}"
-        hints = [Hint("save your changes under another name"), Hint("{overwrite} discards them", overwrite=True)]
         log.warning(
             Message(
                 "{}: keeping your changes to {}, but a run that has to update a changed file renames it to NAME.edited",
                 self.path,
                 names,
-                hints=hints,
+                hints=["save your changes under another name"],
             )
         )
+
+
+def _try_to_compare(compare: Comparison, path: Path) -> bool | None:
+    with log_and_ignore(DamagedError, log, "%s cannot be compared with its features", path):
+        return compare(path)
+    return None
