@@ -48,7 +48,7 @@ def test_overlapping_series_must_be_chosen(templates: str, tmp_path: Path) -> No
 def test_continued_numbers_and_times_are_one_video(stems: str, tmp_path: Path) -> None:
     write_images(tmp_path, (f"{stem}.png" for stem in stems.split()))
     with open_source(tmp_path, fps=1) as source:
-        assert source.video.end_seconds == 4
+        assert source.video.end_seconds == 4 and not source.warnings.texts()
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_continued_numbers_and_times_are_one_video(stems: str, tmp_path: Path) -
 def test_frames_named_by_their_time_are_one_video(form: str, tmp_path: Path) -> None:
     write_images(tmp_path, (form.format(major, minor) + ".png" for major in (1, 2, 3) for minor in (250, 500, 750)))
     with open_source(tmp_path, fps=1) as source:
-        assert source.video.end_seconds == 9
+        assert source.video.end_seconds == 9 and not source.warnings.texts()
 
 
 @pytest.mark.parametrize(
@@ -100,3 +100,36 @@ def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:
         assert [outcome.status for outcome in outcomes] == [status, status]
     videos = open_index(tmp_path / "out").videos
     assert {video.name for video in videos if not video.is_missing} == {"run", "walk", "run_flow", "walk_flow"}
+
+
+@pytest.mark.parametrize(
+    ("form", "videos", "frames"),
+    [
+        ("{}-%d.png", (1, 2, 3), (1, 2)),
+        ("{}-%d.png", (99, 100, 101), (1, 2)),
+        ("{:02d}_%02d.png", (1, 2), (0, 1, 2)),
+        ("{:04d}_%04d.png", (7, 31), (0, 30, 60)),
+        ("video{}_frame%d.png", (100, 101, 102), (1, 2)),
+        ("item_{}_%03d.png", (5001, 7002), (1, 2, 3)),
+    ],
+)
+def test_frames_of_many_videos_offer_the_last_number(
+    form: str, videos: tuple[int, ...], frames: tuple[int, ...], tmp_path: Path
+) -> None:
+    write_images(tmp_path, (form.format(video) % frame for video in videos for frame in frames))
+    try:
+        with open_source(tmp_path, fps=1) as source:
+            (message,) = source.warnings.texts()
+    except MediaError as error:
+        message = str(error)
+    assert f"{tmp_path}/{form.format(videos[0])}" in message
+
+
+@pytest.mark.parametrize(
+    "form",
+    ["2024050{}_000{}", "2024-05-0{}_{}", "12-0{}-0{}", "IMG_20240501_12000{}_00{}", "171455000{}_00{}", "day{}_{}"],
+)
+def test_counters_after_dates_and_times_are_quiet(form: str, tmp_path: Path) -> None:
+    write_images(tmp_path, (form.format(major, minor) + ".png" for major in (1, 2) for minor in (1, 2, 3)))
+    with open_source(tmp_path, fps=1) as source:
+        assert not source.warnings.texts()

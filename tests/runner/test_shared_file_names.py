@@ -63,3 +63,9 @@ def test_same_id_replaces_the_outputs() -> None:
     extract_list("run1/a.avi")
     extract_list("run2/a.avi,a", header="path,id")
     assert to_content(load_features("out").embeddings[0]) == 2
+
+
+def test_two_naming_rules_in_one_list_are_reported(caplog: pytest.LogCaptureFixture) -> None:
+    extract_list("run1/a.avi", "run2/a.avi", "run1/b.avi")
+    assert {video.name for video in open_index("out").videos} == {"a", "run2/a", "b"}
+    assert_warnings(get_warnings(caplog), "id=COLUMN")

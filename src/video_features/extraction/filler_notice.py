@@ -1,7 +1,7 @@
 """The warning that the user's settings fill much of a model's input with repeated frames or silence.
 
 Padding at the ends of a video does not count, nor does a video that is shorter than its only clip, nor do the repeats
-of a default frame rate.
+of a default frame rate. A second warning is about time steps that are closer together than the sampled frames.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from fractions import Fraction
 from weakref import WeakKeyDictionary
 
 from ..errors import escape_unprintable, pluralize
+from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioWindow
 from ..messages import AnyHint, Hint, Message, Setting, either, join_messages
 from ..settings.lengths import Length
@@ -23,6 +24,8 @@ from .sampling.visual_sampler import VisualSampler
 from .stream import ModelSlot, Stream, flatten_streams
 
 MAX_FILLER_SHARE = Fraction(1, 4)
+RATE_TOLERANCE = Fraction(1, 100)  # 29.97 fps count as 30
+DENSE_STEPS = "dense steps"  # a topic of `warn_once`
 
 _notices: WeakKeyDictionary[ModelSlot, FillerNotice] = WeakKeyDictionary()
 
@@ -37,6 +40,7 @@ class FillerNotice:
         choices: The extractor's sampling settings.
         stack_size: The setting of that name, or None for a model without it.
         has_chosen_fps: Whether the frame rate is the user's, and not the model's default or a built-in recipe's.
+        has_chosen_frame_step: Likewise for `frame_step`.
         audio: The input of an audio model.
         audio_rate: The sample rate of an audio-visual model.
     """
@@ -46,6 +50,7 @@ class FillerNotice:
     choices: SamplingChoices
     stack_size: int | None
     has_chosen_fps: bool
+    has_chosen_frame_step: bool
     audio: AudioWindow | None
     audio_rate: int | None
 
@@ -90,6 +95,23 @@ class FillerNotice:
         if stream.over is not None and stream.over.is_frame_sized:
             cause += ", so flow is computed between repeated frames"
         return Message("{}", cause, hints=[self._suggest_full_clip(stream, sampler, clip_length, positions)])
+
+    def describe_dense_steps(self, video_fps: Fraction) -> Message | None:
+        """Return the warning if the user has lowered the rate of the frames below the rate of the time steps."""
+        choices = self.choices
+        if choices.every is None:
+            return None
+        if choices.fps is not None and self.has_chosen_fps:
+            setting, interval = Setting("extraction_fps"), Length(1 / as_fraction(choices.fps))
+        elif choices.frame_step is not None and self.has_chosen_frame_step:
+            setting, interval = Setting("frame_step"), Length(Fraction(choices.frame_step), in_frames=True)
+        else:
+            return None
+        if choices.every.to_seconds(video_fps) >= (1 - RATE_TOLERANCE) * interval.to_seconds(video_fps):
+            return None
+        hint = Hint("for one time step per sampled frame, give {}", Setting(f"{self.prefix}every", str(interval)))
+        template = "{}: {} samples a frame every {}, but there is still a time step every {}"
+        return Message(template, self.name, setting, str(interval), str(choices.every), hints=[hint])
 
     def _find_spacing(self, sampler: VisualSampler, clip_length: int) -> Fraction:
         """Return the distance between a clip's consecutive frames, in frames of the video. Below 1, frames repeat."""
@@ -160,6 +182,9 @@ def warn_if_mostly_filler(streams: Sequence[Stream], sampler: Sampler, location:
     if notice is None:
         return
     if isinstance(sampler, VisualSampler):
+        dense_steps = notice.describe_dense_steps(sampler.track.fps)
+        if dense_steps is not None and not sampler.track.is_picture:
+            warn_once(streams[0], DENSE_STEPS, dense_steps)
         problem = notice.describe_repeats(streams[-1], sampler)  # I3D's last stream takes flow
     else:
         problem = notice.describe_silence(streams[0], sampler)

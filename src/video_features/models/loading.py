@@ -176,12 +176,15 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
         recipe_fps = presets.get(f"{extractor.feature}.extraction_fps", presets.get("extraction_fps"))
         fps = read_shared(requested).extraction_fps
         is_default = fps == getattr(type(requested), "extraction_fps", None)
+        recipe_step = presets.get(f"{extractor.feature}.frame_step", presets.get("frame_step"))
+        preset_step = int(recipe_step) if recipe_step else getattr(type(requested), "frame_step", None)
         FillerNotice(
             name=extractor.name,
             prefix=f"{extractor.name}." if len(extractors) > 1 else "",
             choices=SamplingChoices.from_settings(extractor.settings),
             stack_size=read_shared(extractor.settings).stack_size,
             has_chosen_fps=not is_default and (recipe_fps is None or fps != float(recipe_fps)),
+            has_chosen_frame_step=read_shared(requested).frame_step not in (None, preset_step),
             audio=extractor.audio,
             audio_rate=extractor.audio_rate,
         ).attach(extractor.streams[0])

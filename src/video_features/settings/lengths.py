@@ -21,6 +21,9 @@ class Length:
     amount: Fraction
     in_frames: bool = False
 
+    def to_seconds(self, fps: Fraction) -> Fraction:
+        return self.amount / fps if self.in_frames else self.amount
+
     def __str__(self) -> str:
         """Return a canonical form, so that a run with `1.0s` can resume a run with `1s`."""
         if self.in_frames:

@@ -44,7 +44,7 @@ from ..source import (
     TrackMetadata,
 )
 from ..sources.image_folders import FolderImages, list_images
-from ..sources.image_series import find_overlapping_series, find_samples
+from ..sources.image_series import find_overlapping_series, find_restarting_series, find_samples
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import Segment
 from ..timeline.timestamps import FrameTimes
@@ -197,9 +197,9 @@ class ImageFolder(Stills):
     def _warn_about_contents(self, names: list[str], listed: FolderImages) -> None:
         """Warn about files that are left out, and about images that may not be the frames of one video."""
         _, empty_files, other_media, hint = listed
-        if samples := find_samples(names):  # name templates of WebDataset samples, such as `KEY.%03d.jpg`
+        if samples := find_samples(names) or find_restarting_series(names):  # templates, such as `KEY.%03d.jpg`
             self.warnings.add(
-                f"reading the series {samples[0]}, {samples[1]} and so on as the seconds of one video",
+                f"reading the series {samples[0]}, {samples[1]} and so on as parts of one video",
                 hints=[f"if each series is a separate video, choose one as {self.location}/{samples[0]}"],
             )
         if other_media:
@@ -262,6 +262,9 @@ def _check_no_other_media(listed: FolderImages, location: str) -> None:
 def _check_one_series(names: list[str], location: str) -> None:
     templates = find_overlapping_series(names)
     if templates:
+        along_last_number = find_restarting_series(names)
+        if along_last_number and set(along_last_number).isdisjoint(templates):  # either number may count the frames
+            templates = [*along_last_number[:2], "…", f"or else {templates[0]}", templates[1], "…"]
         example = templates[0]
         hint = either(
             f"choose one, as in {location}/{example}", Hint("for all folders with {pattern}", pattern=example)

@@ -45,6 +45,9 @@ POSSIBLE_TIME = re.compile(
     """,
     re.VERBOSE | re.IGNORECASE,
 )
+COMPACT_DATE = re.compile(r"(19|20)\d\d[01]\d[0-3]\d(\d\d){0,3}|1\d{9}(\d{3})?")  # 20240501, or Unix time
+COMPACT_TIME = re.compile(r"[0-2]\d([0-5]\d){1,2}")  # 0930, 093059
+CAMERA_LABEL = re.compile(r"(?i)(?<![a-z])(c|ch|cam|camera|view)[-_]?$")
 
 
 class _Series(NamedTuple):
@@ -105,6 +108,33 @@ def find_samples(names: Sequence[str]) -> list[str]:
     return templates[:MAX_LISTED_SAMPLES] if len(templates) > 1 else []
 
 
+def find_restarting_series(names: Sequence[str]) -> list[str]:
+    """If the last number of the names restarts, as in VIDEO-FRAME.jpg, return the first few templates along it."""
+    similar = max(_group_by_text(names), key=len, default=[[""]])
+    first = similar[0]
+    varying = [index for index in range(1, len(first), 2) if any(parts[index] != first[index] for parts in similar)]
+    if len(varying) < 2:
+        return []
+    *_, video, frame = varying
+    if first[frame - 1] == "." or CAMERA_LABEL.search(first[frame - 1]) or _is_date_or_time(similar, video, frame):
+        return []
+    series = [candidate for candidate in _split_into_series(similar, frame) if len(candidate.numbers) > 1]
+    restarts = any(min(earlier.numbers) == min(later.numbers) for earlier, later in pairwise(series))
+    return [candidate.template for candidate in series[:MAX_LISTED_SAMPLES]] if restarts else []
+
+
+def _is_date_or_time(names: list[list[str]], major: int, minor: int) -> bool:
+    """Like `_is_time`, but the larger unit may have any length, and the smaller unit may count up in steps of 1."""
+    first = names[0]
+    has_unit = re.search(rf"(?ix)(?<![a-z])(?!s$){TIME_WORD}[-_=]?$", first[major - 1])
+    if has_unit or any(map(COMPACT_DATE.fullmatch, first[max(0, major - 2) : minor])) or _is_time(names, major, minor):
+        return True
+    numbers = {parts[minor] for parts in names}
+    if 1 in map(int, numbers):
+        return numbers == {f"{second:02d}" for second in range(60)}
+    return all(map(COMPACT_TIME.fullmatch, numbers)) and max(map(int, numbers)) >= 100  # at least 01:00
+
+
 def _format_template(prefix: str, width: int, suffix: str) -> str:
     return f"{prefix}%0{width}d{suffix}" if width > 1 else f"{prefix}%d{suffix}"
 
@@ -118,22 +148,30 @@ def _overlap(longer: _Series, shorter: _Series) -> bool:
 
 def _iter_series(names: Sequence[str]) -> Iterator[_Series]:
     """Group the names into series, within which only the frame number differs."""
+    for similar in _group_by_text(names):
+        position = _find_frame_number(similar)
+        if position is not None:
+            yield from _split_into_series(similar, position)
+
+
+def _group_by_text(names: Sequence[str]) -> list[list[list[str]]]:
+    """Split the names into text and numbers, and group the names that differ only in their numbers."""
     by_text = defaultdict[tuple[str, ...], list[list[str]]](list)
     for name in names:
         parts = re.split(r"(\d+)", name)  # the numbers are at the odd positions
         by_text[tuple(parts[::2])].append(parts)
-    for similar in by_text.values():
-        position = _find_frame_number(similar)
-        if position is None:
-            continue
-        by_affixes = defaultdict[tuple[str, str], list[str]](list)
-        for parts in similar:
-            before_number = "".join(parts[:position])
-            after_number = "".join(parts[position + 1 :])
-            by_affixes[before_number, after_number].append(parts[position])
-        for (prefix, suffix), numbers in by_affixes.items():
-            width = min(map(len, numbers))
-            yield _Series(prefix, _format_template(prefix, width, suffix), set(map(int, numbers)))
+    return list(by_text.values())
+
+
+def _split_into_series(names: list[list[str]], position: int) -> Iterator[_Series]:
+    by_affixes = defaultdict[tuple[str, str], list[str]](list)
+    for parts in names:
+        before_number = "".join(parts[:position])
+        after_number = "".join(parts[position + 1 :])
+        by_affixes[before_number, after_number].append(parts[position])
+    for (prefix, suffix), numbers in by_affixes.items():
+        width = min(map(len, numbers))
+        yield _Series(prefix, _format_template(prefix, width, suffix), set(map(int, numbers)))
 
 
 def _find_frame_number(names: list[list[str]]) -> int | None:

@@ -16,6 +16,7 @@ from ...media.identification.fingerprint import is_same_content
 from ...media.sources.image_folders import is_series_path
 from ...media.sources.image_series import NUMBER_FIELD
 from ...media.video_spec import Video
+from ...messages import Hint, Message, either
 from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names
 from ...outputs.readers.videos.name_origins import find_given_id
 from ...outputs.readers.videos.saved_videos import SavedSource
@@ -110,8 +111,16 @@ class OutputNames:
 
     def _warn_about_taken_name(self, task: Task, taken: str, name: str) -> None:
         """Warn, once per run, that a video is saved as `name` because another video has outputs named `taken`."""
-        # Repeated file names within one list are normal. Warn only if an earlier run took the name.
-        if not self._warns or taken.casefold() in self._assigned_names:
+        if not self._warns:
+            return
+        if taken.casefold() in self._assigned_names:
+            self._warns = False
+            names = escape_unprintable(f"the first is saved as {taken}, but {task.location} as {name}")
+            hint = either(
+                Hint("to name all alike, use a new output folder with {column_map}", column_map="id=COLUMN"),
+                Hint("with {layout} and {input_root}", layout="mirror", input_root="DIR"),
+            )
+            log.warning(Message("listed videos share a file name: {}", names, hints=[hint]))
             return
         holders = self._known.list_holders(taken)
         if holders:
