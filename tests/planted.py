@@ -601,6 +601,28 @@ FAULTS = [
         "if False else value",
         "outputs/test_segment_table.py",
     ),
+    # Edited files and episodes
+    Fault(
+        "an edit of the same size is overlooked",
+        "outputs/edited_files.py",
+        "metadata.checksums.get(file_name) == checksum",
+        "True",
+        "outputs/test_edited_files.py -k test_edit_survives",
+    ),
+    Fault(
+        "a failed rename of an edited file is ignored",
+        "outputs/edited_files.py",
+        "if storage.size(name) is not None:",
+        "if False:",
+        "outputs/test_edited_files.py -k cannot_be_renamed",
+    ),
+    Fault(
+        "a changed episode keeps its cached length",
+        "inputs/tables/episode_lengths.py",
+        "identity.address, identity.size_bytes, identity.modified_ns",
+        "identity.address",
+        "inputs/test_lerobot.py -k changed",
+    ),
     # Moved videos
     Fault(
         "an edit between the samples goes unnoticed",

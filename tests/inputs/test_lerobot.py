@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import pickle
+import random
+import shutil
 from fractions import Fraction
 from pathlib import Path
+from unittest.mock import Mock
 
-import pyarrow as pa
-import pyarrow.parquet as pq
+import av
 import pytest
 
 import video_features as vf
-from support.media.lerobot import TOP, WRIST, write_v2, write_v3
+from support.media.lerobot import TOP, WRIST, change_table, write_joined, write_v2, write_v3
 from support.mocks.dataset_hub import NAME, serve_fake_hub
 from support.running import check_line, extract_colour
 from support.warning_lists import assert_warnings, get_warnings
@@ -56,9 +58,7 @@ def test_videos_with_too_many_or_too_few_frames(rate: Fraction, caplog: pytest.L
 @pytest.mark.parametrize(("starts", "ends"), [([0, 0.22], [0.22, 0.5]), ([0, 0.18], [0.18, 0.4])])
 def test_times_between_frames_mean_the_nearest_frame(starts: list[float], ends: list[float]) -> None:
     write_v3(ROBOT, [[2, 3]])
-    file = ROBOT / "meta/episodes/chunk-000/file-000.parquet"
-    times = {f"videos/{TOP}/from_timestamp": starts, f"videos/{TOP}/to_timestamp": ends}
-    pq.write_table(pa.table(pq.read_table(file).to_pydict() | times), file)
+    change_table(ROBOT, {f"videos/{TOP}/from_timestamp": starts, f"videos/{TOP}/to_timestamp": ends})
     extract_colour(vf.read_list(ROBOT), pattern=TOP)
     assert read_frames() == {0: [0, 1], 1: [2, 3, 4]}
 
@@ -170,3 +170,140 @@ def test_dataset_on_the_hub(layout: str, monkeypatch: pytest.MonkeyPatch, caplog
         check_line(f"extract colour --from-list hf://datasets/{NAME} --pattern '*top' -o out")
     assert read_frames() == ({0: [0, 1], 1: [0, 1, 2]} if layout == "v2" else FRAMES)
     assert_warnings(get_warnings(caplog))
+
+
+def test_changed_video_is_measured_again() -> None:
+    write_v2(ROBOT, [2])
+    vf.read_list(ROBOT)
+    write_v2(ROBOT, [2], num_frames=[5])
+    extract_colour(vf.read_list(ROBOT))
+    assert read_frames() == {0: [0, 1]}
+
+
+def test_images_are_found_by_their_episode_index() -> None:
+    write_v3(ROBOT, FILES, dtype="image")
+    change_table(ROBOT, {"data/file_index": [1, 7]})
+    extract_colour(vf.read_list(ROBOT), pattern=TOP)
+    assert read_frames() == FRAMES
+
+
+@pytest.mark.sample(quick=1, ci=4)
+@pytest.mark.parametrize("format", ["npy", "parquet"])
+@pytest.mark.parametrize("dtype", ["video", "image"])
+@pytest.mark.parametrize("files", [[[2, 3, 4]], FILES])
+def test_deleted_episode_is_named_and_pruned(
+    files: list[list[int]], dtype: str, format: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    command = f"{EXTRACT} --format {format}"
+    write_v3(ROBOT, files, dtype=dtype)
+    check_line(command)
+    shutil.rmtree(ROBOT)
+    write_v3(ROBOT, [[2, 4]], dtype=dtype)
+    check_line(f"{command} --overwrite")
+    assert_warnings(get_warnings(caplog), f"episode_000002_{TOP}, episode_000002_{WRIST}")
+    assert f"episode_000002_{TOP}" in check_line(f"{command} --prune --dry-run")
+    check_line(f"{command} --prune --pattern {TOP}")
+    assert (list(read_frames(TOP)), list(read_frames(WRIST))) == ([0, 1], [0, 1, 2])
+    caplog.clear()
+    check_line(f"{command} --prune")
+    assert read_frames(TOP) == read_frames(WRIST) == {0: [0, 1], 1: [2, 3, 4, 5]}
+    assert [(status.done, status.videos) for status in vf.status("out")] == [(4, 4)]
+    assert_warnings(get_warnings(caplog))
+
+
+def test_episodes_that_are_left_out_are_not_deleted(caplog: pytest.LogCaptureFixture) -> None:
+    write_v3(ROBOT, FILES)
+    check_line(EXTRACT)
+    check_line(f"{EXTRACT} --shard 1/2")
+    extract_colour(vf.read_list(ROBOT)[:2], pattern=TOP, prune=True)
+    (ROBOT / "meta/episodes/chunk-000/file-001.parquet").unlink()
+    check_line(f"{EXTRACT} --prune")
+    assert read_frames(TOP) == read_frames(WRIST) == FRAMES
+    assert_warnings(get_warnings(caplog), "list 2 episodes", "no episode is pruned")
+
+
+def test_only_features_of_a_renumbered_episode_are_kept() -> None:
+    write_v2(ROBOT, [2, 3])
+    check_line(EXTRACT)
+    first, second = sorted(ROBOT.rglob("*.mp4"))
+    write_v2(ROBOT, [3])
+    second.replace(first)
+    extract_colour(vf.read_list(ROBOT), prune=True)
+    assert read_frames()[1] == [0, 1, 2]
+    check_line(f"{EXTRACT} --prune --overwrite")
+    assert [path.name for path in Path("out/colour").glob("*.json")] == [f"episode_000000_{TOP}_colour.json"]
+    assert read_frames() == {0: [0, 1, 2]}
+
+
+def test_episodes_of_another_dataset_are_not_pruned(caplog: pytest.LogCaptureFixture) -> None:
+    write_v2(Path("other"), [2, 3])
+    extract_colour(vf.read_list("other")[1:])
+    write_v2(ROBOT, [4])
+    check_line(f"{EXTRACT} --prune")
+    assert list(read_frames()) == [0, 1]
+    assert_warnings(get_warnings(caplog), "episode_000001")
+
+
+@pytest.mark.sample(quick=1, ci=2)
+@pytest.mark.parametrize("dtype", ["video", "image"])
+def test_outputs_of_an_earlier_scan_are_named(dtype: str, caplog: pytest.LogCaptureFixture) -> None:
+    write_v3(ROBOT, [[2, 3]], dtype=dtype)
+    check_line("extract colour robot -r -o out")
+    caplog.clear()
+    check_line(f"{EXTRACT} --prune")
+    assert_warnings(get_warnings(caplog), "from a scan")
+
+
+@pytest.mark.sample(quick=4, ci=30)
+@pytest.mark.parametrize("b_frames", [0, 2])
+@pytest.mark.parametrize("error", [0, 0.01, 0.45])  # of `from_timestamp`, in frames
+@pytest.mark.parametrize("gap", [0, 0.05, 0.7, 40])  # in frames
+@pytest.mark.parametrize("fps", [Fraction(5), Fraction(30), Fraction(30_000, 1001), Fraction(240)], ids=float)
+def test_episode_is_length_frames_from_the_nearest_one(fps: Fraction, gap: float, error: float, b_frames: int) -> None:
+    rng = random.Random(str((fps, gap, error)))
+    times: list[Fraction] = []
+    episodes, expected, start = [], {}, Fraction(0)
+    for episode, length in enumerate(rng.sample([1, 2, 5, 7, 9, 12], 6)):
+        expected[episode] = list(range(len(times), len(times) + length))
+        times += [start + index / fps for index in range(length)]
+        listed_start = round(start + rng.uniform(-error, error) / fps, 6)
+        episodes.append((listed_start, listed_start + (length + rng.choice([-1, 0, 0, 2])) / fps, length))
+        start += (length + Fraction(rng.uniform(0, gap))) / fps
+    write_joined(ROBOT, times, episodes, float(fps), b_frames)
+    extract_colour(vf.read_list(ROBOT))
+    assert read_frames() == expected
+    extract_colour(vf.read_list(ROBOT), frame_step=3, overwrite=True)
+    assert read_frames() == {episode: frames[::3] for episode, frames in expected.items()}
+
+
+def write_episodes_with_gaps() -> tuple[Path, list[float]]:
+    """Write four episodes of nine frames at 10 fps, and return the video and their starts."""
+    starts = [0, 0.9, 1.8, 2.7101]
+    times = [Fraction(start) + Fraction(index, 10) for start in starts for index in range(9)]
+    return write_joined(ROBOT, times, [(start, start + 0.9, 9) for start in starts], 10), starts
+
+
+@pytest.mark.parametrize("source", ["robot", "robot/meta/episodes/chunk-000/file-000.parquet"])
+def test_ranges_at_the_average_rate_resume_if_their_frames_are_right(source: str) -> None:
+    """Release 0.10.0 saved such ranges."""
+    path, starts = write_episodes_with_gaps()
+    with av.open(str(path)) as container:
+        fps = float(container.streams.video[0].average_rate or 0)
+    snapped = enumerate(round(start * fps) / fps for start in starts)
+    extract_colour([vf.Video(path, start, start + 9 / fps, f"episode_{k:06d}_{TOP}") for k, start in snapped])
+    assert list(map(len, read_frames().values())) == [10, 9, 8, 9]
+    plans = vf.plan(vf.read_list(source), "colour", output="out")
+    assert [plan.actions["colour"] for plan in plans] == ["fail"] * 3 + ["skip"]
+    assert [outcome.status for outcome in extract_colour(vf.read_list(source))] == ["failed"] * 3 + ["skipped"]
+    extract_colour(vf.read_list(source), overwrite=True)
+    assert read_frames() == {k: list(range(9 * k, 9 * k + 9)) for k in range(4)}
+    assert [(status.done, status.videos) for status in vf.status("out")] == [(4, 4)]
+
+
+def test_right_ranges_stay_and_are_planned_with_one_open_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    _, starts = write_episodes_with_gaps()
+    videos = vf.read_list(ROBOT)
+    assert [(video.start_seconds, video.end_seconds) for video in videos] == [(start, start + 0.9) for start in starts]
+    monkeypatch.setattr(av, "open", open_file := Mock(wraps=av.open))
+    assert [plan.frames["colour"] for plan in vf.plan(videos, "colour")] == [9] * 4
+    assert open_file.call_count == 1

@@ -388,9 +388,11 @@ def test_segments_are_extracted_under_their_ids(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("start", ["-2.5", "-00:00:02.5", "-2.5s", "-00:00:02:12"])
-def test_negative_start_is_refused_in_every_notation(start: str, tmp_path: Path) -> None:
+def test_negative_start_counts_from_zero_in_every_notation(start: str, tmp_path: Path) -> None:
     write_video(tmp_path / "a.mp4", gray_frames(2))
     table = tmp_path / "list.csv"
     table.write_text(f"path,start,end,fps\na.mp4,{start},5,24\n")
+    assert [(video.start_seconds, video.end_seconds) for video in read_list(table)] == [(0, 5)]
+    table.write_text(f"path,start,end,fps\na.mp4,{start},0,24\n")
     with pytest.raises(SettingsError, match="start"):
         list(read_list(table))

@@ -35,7 +35,7 @@ from ..media.containers.start_timecode import MediaRange, probe_range
 from ..media.sources.lerobot_info import is_dataset
 from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video, create_listed_video, has_empty_range, is_file_name
-from ..messages import Hint, Message
+from ..messages import Hint, Message, to_message
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
 from ..settings.column_map import NO_ID_HINT, ColumnMap, parse_column_map
 from ..storage import open_storage
@@ -86,7 +86,15 @@ from .tables.label_files import CONVERT_HINT, video_stems
 from .tables.lerobot import EpisodeCells, EpisodeSelector, convert_episodes, read_episode_tables, to_absolute_location
 from .tables.limits import check_path_length
 from .tables.parquet_videos import read_embedded_rows
-from .tables.path_resolution import VideoRoot, decode_cp1252, find_video_by_stem, match_spelling_on_disk
+from .tables.path_resolution import (
+    FRAME_GLOB,
+    VideoRoot,
+    decode_cp1252,
+    find_video_by_stem,
+    match_spelling_on_disk,
+    may_be_video,
+    suggest_pattern,
+)
 from .tables.precut import PrecutDetector, Verdict, may_be_precut
 from .tables.table_readers import (
     PARQUET_SIGNATURE,
@@ -208,10 +216,8 @@ def iter_list(
             video = entry.video
         else:  # also if it is unknown, because the caller may pass the videos to a model that reads the columns
             video = _with_columns(entry)
-        if reader.dataset is not None:
-            cells = entry.row.cells
-            relative_path = cells.get("path", video.path).removeprefix(f"{reader.dataset}/")
-            video = replace(video, columns=EpisodeCells(video.columns or {}, relative_path, cells.get("camera", "")))
+        if reader.dataset is not None or entry.row.legacy_range is not None:
+            video = replace(video, columns=EpisodeCells(video.columns or {}, entry.row, reader.dataset))
         yield video
 
 
@@ -405,6 +411,7 @@ class _ListReader:
                 Message("{source_fps} must be a number of frames per second, got {}", short_repr(source_fps))
             )
         self._has_decimal_commas = False
+        self._negative_starts: list[Decimal] = []
         where = escape_unprintable(file)
         # The cache makes each distinct warning appear only once.
         self._warn = functools.cache(lambda text: log.warning(Message("{}: {}", where, text)))
@@ -427,10 +434,24 @@ class _ListReader:
     def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         """Yield each row with its video."""
         entries = self._follow_moves(self._parse_rows(rows))
+        if not self._allow_names and not self.fields and self.dataset is None:
+            entries = self._report_missing_files(entries)
         if self._precut:
             return map(_drop_range, entries)
         entries = self._report_empty_ranges(entries)
         return self._detect_clips(entries) if self._precut is None else entries
+
+    def _report_missing_files(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
+        """Yield the entries unchanged. If none is a video, warn that a pattern can use the table's other columns."""
+        entry = None
+        for entry in entries:
+            yield entry
+            if not (self.has_root or FRAME_GLOB.fullmatch(entry.video.path)) or may_be_video(entry.video.path):
+                yield from entries
+                return
+        if entry is not None and entry.get_other_cells():
+            hint = suggest_pattern(entry.row.cells, self._root)
+            self._warn(Message("no row leads to a video or a folder of frames", hints=[hint]))
 
     def _report_empty_ranges(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
         """Yield the entries unchanged, and then warn about those whose start equals their end."""
@@ -518,6 +539,9 @@ class _ListReader:
         for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
             yield from self._parse_group(group, sample_size)
+        if self._negative_starts and not self._precut:
+            count, lowest = pluralize(len(self._negative_starts), "range"), float(min(self._negative_starts))
+            self._warn(f"reading {count} with a negative start from 0 s; the lowest start is {lowest:g} s")
 
     def _parse_group(self, rows: Iterator[TableRow], sample_size: int) -> Iterator[_Entry]:
         """Convert rows that have the same columns. The columns' roles are inferred from the first rows."""
@@ -533,7 +557,10 @@ class _ListReader:
                     self._has_decimal_commas = _uses_decimal_commas(sample, columns)
                 video = self._to_video(columns, row)
             except ColumnError as error:
-                raise SettingsError(Message("{}: {}", row.place, error.explain(row.cells, self.column_map))) from None
+                message = error.explain(row.cells, self.column_map)
+                if "path" in error.keys and len(row.cells) > 1 and not self.fields and not self._needs_times:
+                    message = to_message(message, hints=[suggest_pattern(row.cells, self._root)])
+                raise SettingsError(Message("{}: {}", row.place, message)) from None
             except SettingsError as error:
                 raise SettingsError(Message("{}: {}", row.place, error)) from None
             if nested_column:  # as in ActivityNet's annotations, whose features cover entire videos
@@ -732,6 +759,10 @@ class _ListReader:
             elif "end" not in columns:  # if both the start and the end are empty, the row means the entire video
                 end = times["length"]
         self._check_missing_times(row, columns, start, end)
+        ends_after_zero = start != NO_TIME if end is None else end > 0
+        if start is not None and start < 0 and ends_after_zero:
+            self._negative_starts.append(start)
+            start = Decimal(0)
         return _to_float(start), _to_float(end)
 
     def _convert_times(
@@ -806,8 +837,9 @@ def _check_no_folder_column(cells: dict[str, Any], path_column: str) -> None:
     for name in cells:
         if column_words(name) & {"folder", "dir", "directory"}:
             pattern = f"{{{name}}}/{{{path_column}}}"
-            hint = Hint("give {} as {video_root} if it is", pattern)
-            raise ColumnError(Message("{!r} may be the folder of {!r}", name, path_column, hints=[hint]), PATH_KEYS)
+            is_glob = FRAME_GLOB.fullmatch(cell_text(cells[name]))  # `suggest_pattern` has the advice for it
+            hints = [] if is_glob else [Hint("give {} as {video_root} if it is", pattern)]
+            raise ColumnError(Message("{!r} may be the folder of {!r}", name, path_column, hints=hints), PATH_KEYS)
 
 
 def _get_time_cells(row: TableRow, columns: dict[str, str]) -> dict[str, Any]:

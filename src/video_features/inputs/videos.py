@@ -99,7 +99,7 @@ def iter_videos(
         later_parts = set[str]()  # the parts after the first of each split archive, which are not separate inputs
         episodes, notice = EpisodeSelector(pattern), DatasetNotice()
         for index, item in enumerate(items):
-            if isinstance(item, Video) and isinstance(item.columns, EpisodeCells):
+            if isinstance(item, Video) and isinstance(item.columns, EpisodeCells) and item.columns.file is not None:
                 is_pattern_unused = False
                 if episodes.select(item.columns.file, item.columns.camera):
                     yield item

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -22,8 +24,9 @@ from ..errors import (
 from ..extraction import Extractor
 from ..extraction.flow_notices import has_side_size, warn_if_flow_is_large
 from ..extraction.output_spec import FirstFrames, SamplingEstimate
-from ..inputs.tasks import Task, flatten_tasks
+from ..inputs.tasks import Task, flatten_tasks, select_shard
 from ..media import MediaSource
+from ..media.video_spec import Video
 from ..messages import Message, to_message
 from ..models.loading import has_several_videos, match_labels_by_stem, watch_for_filler
 from ..outputs.readers.index import OutputIndex
@@ -45,10 +48,13 @@ from .resume.known_videos import count_missing
 from .resume.mixed_settings import MixedSettingsNotice
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
+from .resume.saved_episodes import SurplusOutputs, keep_saved_ranges, list_datasets
 from .resume.unverified_outputs import UnverifiedOutputsNotice
-from .resume.update_decision import Removal, Verb, decide_outdated_removals, decide_removals
+from .resume.update_decision import Removal, Verb, count_removed_videos, decide_outdated_removals, decide_removals
 
 log = logging.getLogger(__name__)
+
+MAX_OPEN_SOURCES = 32
 
 FileShapes = dict[str, dict[str, tuple[int, ...]]]  # {path: {array name: shape}}
 
@@ -171,6 +177,35 @@ def _with_keys(plan: Plan, keys: dict[str, str]) -> Plan:
     return replace(plan, **changes)
 
 
+class _SharedSources:
+    """Keeps a file open until its last time range is planned, because opening it reads its whole index."""
+
+    def __init__(self, videos: Iterable[Video], source_fps: float | None) -> None:
+        self._source_fps = source_fps
+        self._remaining = Counter(video.path for video in videos if video.is_part and not video.is_in_memory)
+        self._open: dict[str, tuple[MediaSource, FirstFrames, ExitStack]] = {}
+
+    @contextmanager
+    def open(self, task: Task) -> Iterator[tuple[MediaSource, FirstFrames]]:
+        path = task.video.path
+        if path in self._open:
+            source, first_frames, stack = self._open.pop(path)
+            source.segment = task.video.segment
+        else:
+            stack = ExitStack()
+            source = stack.enter_context(task.open(self._source_fps))
+            first_frames = FirstFrames(source)
+        self._remaining[path] -= 1
+        with stack:
+            yield source, first_frames
+            if self._remaining[path] > 0 and len(self._open) < MAX_OPEN_SOURCES:
+                self._open[path] = source, first_frames, stack.pop_all()
+
+    def close(self) -> None:
+        for _, _, stack in self._open.values():
+            stack.close()
+
+
 class DryRun:
     """Plans a run, and compares its videos with the output folder. No output is written.
 
@@ -194,6 +229,7 @@ class DryRun:
             match_labels_by_stem(self._extractors)
         self._request = request
         self._folder = PredictedFolder(self._extractors, self._run, self._features, request.origins)
+        self._videos = list(keep_saved_ranges(self._videos, self._folder.context))
         self._mixed_settings = MixedSettingsNotice(self._folder.context)
         self._unverified = UnverifiedOutputsNotice(self._folder.context)
 
@@ -203,13 +239,17 @@ class DryRun:
 
     def iter_plans(self) -> Iterator[Plan]:
         """Yield a plan for each video. An extractor whose weights are unusable fails in every plan."""
+        with closing(_SharedSources(select_shard(self._videos, self._run), self._run.source_fps)) as sources:
+            yield from self._iter_plans(sources)
+
+    def _iter_plans(self, sources: _SharedSources) -> Iterator[Plan]:
         groups = iter_named_tasks(self._videos, self._request, self._folders, self._folder.context.known)
         for task in flatten_tasks(groups):
             if task.error is not None:
                 reasons = dict.fromkeys(self._names, task.failed_outcome("", task.error).reason)
                 plan = Plan(task.location, reasons=reasons)
             else:
-                plan = self._plan_task(task)
+                plan = self._plan_task(task, sources)
             # `reasons` says why each failing extractor fails. Its action becomes `CONFLICT`, whose value is "fail".
             reasons = {**plan.reasons, **self._weights_errors}
             actions = {**plan.actions, **dict.fromkeys(reasons, Verb.CONFLICT.value)}
@@ -218,12 +258,12 @@ class DryRun:
             make_plain(plan, "reasons", "not_applicable", "explanations")
             yield plan
 
-    def _plan_task(self, task: Task) -> Plan:
+    def _plan_task(self, task: Task, sources: _SharedSources) -> Plan:
         """Plan one video: decide what a run would do about each output, and predict the shapes from the header."""
         decision = self._folder.decider.decide(task)
         self._mixed_settings.add(decision)  # for the notice about outputs with different settings
         self._unverified.add(decision)
-        plan = _plan_video(decision.task, self._extractors, self._run, self._recipe)
+        plan = _plan_video(decision.task, sources, self._extractors, self._run, self._recipe)
         known_outcomes = self._folder.decider.to_outcomes(decision)
         failure_reasons, names_to_write, changes = {}, [], []
         for name, action in decision.actions.items():
@@ -266,7 +306,13 @@ class DryRun:
         if self._run.prune:
             pruned = decide_removals(index, PruneScope(index, self._folders, self._run))
             index = self._simulate_removals(pruned, index)
-        num_pruned = len({removal.source.path for removal in pruned})
+        if datasets := list_datasets(self._videos):
+            surplus = SurplusOutputs(datasets, index, self._run)
+            episodes = surplus.decide_removals() if self._run.prune else []
+            surplus.warn(episodes)
+            index = self._simulate_removals(episodes, index)
+            pruned += episodes
+        num_pruned = count_removed_videos(pruned)
         return [removal.reason for removal in (*outdated, *pruned)], count_missing(index, self._features), num_pruned
 
     def _simulate_removals(self, removals: list[Removal], index: OutputIndex) -> OutputIndex:
@@ -306,11 +352,14 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
     return extractors, weights_errors
 
 
-def _plan_video(task: Task, extractors: list[Extractor], run: RunSettings, recipe: Recipe | None) -> Plan:
+def _plan_video(
+    task: Task, sources: _SharedSources, extractors: list[Extractor], run: RunSettings, recipe: Recipe | None
+) -> Plan:
     location = task.location
     try:
-        with task.open(run.source_fps) as source:
-            plan = _plan_source(location, source, extractors, _load_segmenting_outputs(task, extractors, run))
+        with sources.open(task) as (source, first_frames):
+            segmenting_outputs = _load_segmenting_outputs(task, extractors, run)
+            plan = _plan_source(location, source, first_frames, extractors, segmenting_outputs)
             if recipe is not None:
                 by_feature = _with_keys(plan, {extractor.name: extractor.feature for extractor in extractors})
                 plan.files.update(_plan_recipe_files(recipe, run.output_path, task.name, by_feature))
@@ -355,13 +404,16 @@ def _plan_recipe_files(recipe: Recipe, root: Location | None, output_name: str, 
 
 
 def _plan_source(
-    location: str, source: MediaSource, extractors: list[Extractor], segmenting_outputs: dict[str, Features]
+    location: str,
+    source: MediaSource,
+    first_frames: FirstFrames,
+    extractors: list[Extractor],
+    segmenting_outputs: dict[str, Features],
 ) -> Plan:
     """Predict each extractor's output shapes from the video's header.
 
     `segmenting_outputs` has the video's saved `shots` and `speech` outputs, which some extractors use as segments.
     """
-    first_frames = FirstFrames(source)
     plan = Plan(location)
     for extractor in extractors:
         name = extractor.name

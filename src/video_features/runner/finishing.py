@@ -13,7 +13,8 @@ from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
 from .resume.known_videos import count_missing, open_run_index
 from .resume.prune_scope import PruneScope, is_file_gone
-from .resume.update_decision import Removal, decide_outdated_removals, decide_removals
+from .resume.saved_episodes import SurplusOutputs
+from .resume.update_decision import Removal, count_removed_videos, decide_outdated_removals, decide_removals
 
 log = logging.getLogger(__name__)
 
@@ -23,7 +24,18 @@ def prune_outputs(prepared: PreparedRun) -> int:
     index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
     removed = _remove(prepared, decide_removals(index, scope), scope.is_gone)
-    return len({removal.source.path for removal in removed})
+    return count_removed_videos(removed)
+
+
+def prune_or_report_episodes(prepared: PreparedRun) -> int:
+    """Prune the outputs of deleted episodes or warn about them, and return the number of pruned videos."""
+    index = open_run_index(prepared.run, prepared.features, with_unfinished=prepared.run.prune)
+    surplus = SurplusOutputs(prepared.inputs.datasets, index, prepared.run)
+    removed = []
+    if prepared.run.prune:
+        removed = _remove(prepared, surplus.decide_removals(), lambda source: True)  # the tables were just read
+    surplus.warn(removed)
+    return count_removed_videos(removed)
 
 
 def remove_outdated_outputs(prepared: PreparedRun) -> None:

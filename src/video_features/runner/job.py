@@ -23,7 +23,13 @@ from ..storage.paths.locations import Location
 from .engines.base import Executor, Observer
 from .engines.executor_factory import choose_executor
 from .engines.process_executor import stop_probe_process
-from .finishing import count_missing_videos, prune_outputs, remove_outdated_outputs, write_recipe_files
+from .finishing import (
+    count_missing_videos,
+    prune_or_report_episodes,
+    prune_outputs,
+    remove_outdated_outputs,
+    write_recipe_files,
+)
 from .notices import RunNotices
 from .preparing.prepared_run import PreparedRun, prepare_run
 from .request import Request
@@ -191,6 +197,8 @@ class Job:
             remove_outdated_outputs(prepared)
         if run.prune:
             self.num_pruned = prune_outputs(prepared)
+        if prepared.inputs.datasets and prepared.root is not None:
+            self.num_pruned += prune_or_report_episodes(prepared)
         if self._has_outcomes:
             write_recipe_files(prepared)
         is_alone = not run.shard and not scheduler.shares_folder

@@ -63,7 +63,9 @@ class RunSettings:
     )
     show_pred: bool = setting(False, "Print the top-5 predictions for each time step, and save them as JSON lines.")
     overwrite: bool = setting(
-        False, "Replace outputs that were computed with different settings or weights, or from a different video."
+        False,
+        "Replace outputs that were computed with different settings or weights, or from a different video. Edited "
+        "files are first renamed to NAME.edited.",
     )
     assume_unchanged: bool = setting(
         False,
@@ -82,7 +84,7 @@ class RunSettings:
     )
     prune: bool = setting(
         False,
-        "After the run, remove all outputs of videos that no longer exist in the folders passed as PATH.",
+        "After the run, remove all outputs of videos that no longer exist in the input folders or LeRobot dataset.",
     )
     batch_across_videos: bool = setting(True, "Fill batches with inputs from several videos.")
     source_fps: float | None = setting(

@@ -13,6 +13,7 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
+import av
 import PIL.Image
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -20,6 +21,7 @@ import pyarrow.parquet as pq
 from support.media.media_files import gray_frames, write_video
 
 FPS = 10
+TIME_BASE = Fraction(1, 90_000)
 TOP, WRIST = "observation.images.top", "observation.images.wrist"
 TEMPLATES = {
     "v2.1": {
@@ -85,10 +87,40 @@ def write_v3(
         first += len(lengths)
 
 
-def _write_info(root: Path, version: str, num_episodes: int, cameras: Sequence[str], dtype: str) -> None:
+def change_table(root: Path, columns: dict[str, Any]) -> None:
+    """Replace columns of the first episode table of version 3."""
+    file = root / "meta/episodes/chunk-000/file-000.parquet"
+    pq.write_table(pa.table(pq.read_table(file).to_pydict() | columns), file)
+
+
+def write_joined(
+    root: Path, times: Sequence[Fraction], episodes: Sequence[tuple[float, float, int]], fps: float, b_frames: int = 0
+) -> Path:
+    """Write one video with these frame times, and episodes as (start, end, length). Return the video's path."""
+    _write_info(root, "v3.0", len(episodes), [TOP], "video", fps)
+    path = _make_parent(root / f"videos/{TOP}/chunk-000/file-000.mp4")
+    with av.open(str(path), "w") as container:
+        stream = container.add_stream("libx264", round(fps), {"qp": "1", "g": "6", "bf": str(b_frames)})
+        stream.width, stream.height, stream.codec_context.time_base = 64, 48, TIME_BASE
+        for seconds, pixels in zip(times, gray_frames(len(times)), strict=True):
+            frame = av.VideoFrame.from_ndarray(pixels, "rgb24")
+            frame.pts, frame.time_base = round(seconds / TIME_BASE), TIME_BASE
+            container.mux(stream.encode(frame))
+        container.mux(stream.encode())
+    rows = []
+    for episode, (start, end, length) in enumerate(episodes):
+        cells = {"chunk_index": 0, "file_index": 0, "from_timestamp": start, "to_timestamp": end}
+        rows.append({"episode_index": episode, "length": length} | {f"videos/{TOP}/{k}": v for k, v in cells.items()})
+    pq.write_table(pa.Table.from_pylist(rows), _make_parent(root / "meta/episodes/chunk-000/file-000.parquet"))
+    return path.absolute()
+
+
+def _write_info(
+    root: Path, version: str, num_episodes: int, cameras: Sequence[str], dtype: str, fps: float = FPS
+) -> None:
     features = {camera: {"dtype": dtype, "shape": [48, 64, 3]} for camera in cameras}
     features["action"] = {"dtype": "float32", "shape": [1]}
-    info = {"codebase_version": version, "total_episodes": num_episodes, "chunks_size": 1000, "fps": FPS}
+    info = {"codebase_version": version, "total_episodes": num_episodes, "chunks_size": 1000, "fps": fps}
     _make_parent(root / "meta/info.json").write_text(json.dumps({**info, **TEMPLATES[version], "features": features}))
 
 

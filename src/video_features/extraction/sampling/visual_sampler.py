@@ -11,6 +11,7 @@ from itertools import islice
 from ...errors import MediaError, pluralize
 from ...media import Frame, FramePredicate, FrameTrack
 from ...media.rendering.box import Box, crop_to_box
+from ...media.seeking.frame_spacing import estimate_frame_start
 from ...media.source import ExactPredicate
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import as_fraction
@@ -207,7 +208,7 @@ class VisualSampler(Sampler):
         track = self.track
         if not track.has_constant_rate:
             return None
-        return self.frame_range.indices(count, lambda index: track.start_seconds + index / track.fps)
+        return self.frame_range.indices(count, lambda index: estimate_frame_start(track, index))
 
     def _get_coverage(self, count: int | None = None) -> Fraction:
         """Return the fraction of the track that lies in the segment."""

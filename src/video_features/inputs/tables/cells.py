@@ -35,10 +35,10 @@ SECONDS_PER_UNIT: dict[str, Decimal | int] = {"d": 86400, "h": 3600, "m": 60, "s
 # In a time column, these words mean that the time is missing. Letter case is ignored.
 NO_TIME_WORDS = frozenset(("-", "na", "n/a", "<na>", "nan", "nat", "none", "null"))
 # Two times in one cell: [1.5, 4], [1.5 4. ] or 00:00:01,500 --> 00:00:04,000.
-BRACKETED_TIME = r"['\"]?(\d[\d:.]*|\.\d+)['\"]?"
+BRACKETED_TIME = r"['\"]?(-?\d[\d:.]*|-?\.\d+)['\"]?"
 DASHED_TIME = r"(\d[\d:.]*(?:,\d+)? ?[a-z]{0,7}|\.\d+)"
 TIME_PAIR = re.compile(
-    rf"(?i)[\[(]?\s*(?:{BRACKETED_TIME}[,;\s]\s*{BRACKETED_TIME}|{DASHED_TIME}\s*(?:-+>?|[–—~]|to|bis)\s*{DASHED_TIME})\s*[\])]?"
+    rf"(?i)[\[(]?\s*(?:{BRACKETED_TIME}[,;\s]\s*(?!-){BRACKETED_TIME}|{DASHED_TIME}\s*(?:-+>?|[–—~]|to|bis)\s*{DASHED_TIME})\s*[\])]?"
 )
 LENIENT_FPS = Decimal(1000)  # so high that the frames field of any timecode is valid
 
@@ -57,6 +57,7 @@ class TableRow(NamedTuple):
     separator: str = ""  # the CSV delimiter
     is_event: bool = False  # an EDL event, whose times are source timecodes
     origin: Timecode | None = None  # the timecode of the video's first frame, if the table declares it
+    legacy_range: tuple[float, float] | None = None  # of a LeRobot episode; see `EpisodeCells`
 
 
 def cell_text(cell: Any) -> str:

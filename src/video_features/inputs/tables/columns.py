@@ -351,10 +351,10 @@ def _repeats_time(rows: Sequence[Mapping[str, Any]], column: str, other: str) ->
     if min_ratio is None:  # there is no rule for this pair of units
         return False
     for row in rows:
-        time = try_parse_time(row[column]) or 0
+        time = try_parse_time(row[column]) or Decimal(0)
         # An empty cell or 0 in `other` is tolerated if the time in `column` is at most 10 s.
         other_time = try_parse_time(row[other]) or 10 * min_ratio
-        if other_time < min_ratio * time:
+        if abs(other_time) < min_ratio * abs(time):
             return False
     return True
 
@@ -502,6 +502,9 @@ def _holds_ranges(column: str, cells: list[str]) -> bool:
 
 
 def _all_parse_as_times(cells: list[str]) -> bool:
+    pairs = filter(None, map(parse_time_pair, cells))
+    if any(start.startswith("-") for start, _ in pairs):  # more likely coordinates
+        return False
     return bool(cells) and all(parse_time_pair(cell) or try_parse_time(cell) is not None for cell in cells)
 
 

@@ -1,7 +1,6 @@
-"""Gives each LeRobot episode as many frames as its `length`, which is its number of actions.
+"""Gives each LeRobot episode `length` consecutive frames, from the frame whose time is nearest to `from_timestamp`.
 
-LeRobot reads the frame nearest to `from_timestamp + k / fps`. It ignores `to_timestamp` and the end of the file, so
-there are datasets in which these are wrong:
+LeRobot ignores `to_timestamp` and the end of the file, so there are datasets in which these are wrong:
 
     frames         | 0 | 1 | 2 | 3 | 4 |      length 4
     to_timestamp   [           )              the time of the last frame
@@ -14,15 +13,18 @@ The time range identifies a saved output, so a range that already selects the ri
 from __future__ import annotations
 
 import logging
-import math
 import threading
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from fractions import Fraction
+from functools import cache, lru_cache
 from typing import NamedTuple
 
-from ...errors import MediaError, escape_unprintable, pluralize
+from ...errors import MediaError, SettingsError, escape_unprintable, pluralize
 from ...media import ReadOptions, identify, open_source
-from ...media.timeline.frame_ranges import NTSC_DRIFT, ROUNDING_SECONDS
+from ...media.timeline.frame_ranges import FrameRange, RangePosition
+from ...media.timeline.segments import Segment, make_segment
 from ...storage.atomic_write import short_hash
 from ...storage.caches.disk_cache import cache_folder
 from ...storage.caches.table_cache import TableCache
@@ -34,6 +36,7 @@ from .cells import TableRow, path_exists
 log = logging.getLogger(__name__)
 
 RATE_TOLERANCE = 0.01  # 29.97 fps count as 30
+MAX_TIMED_FILES = 64  # whose frame times stay in memory; consecutive episodes alternate between their cameras' files
 
 TOO_SHORT = "the video has fewer frames than `length`, so there are fewer embeddings than actions"
 OVERLAPS = "the next episode starts within `length` frames, so the last frames are that episode's, as in LeRobot"
@@ -55,103 +58,145 @@ class Episode(NamedTuple):
     length: int | None
 
 
-class _Extent(NamedTuple):
-    key: int  # a hash of the file's path, size and modification time
-    num_frames: int
-    seconds: float
-    fps: float
+class _Fit(NamedTuple):
+    """The frames of an episode, and the time range that selects them."""
+
+    key: int  # a hash of the file's version, and of what the dataset declares about the episode
+    first_frame: int
+    start_seconds: float | None
+    end_seconds: float | None
+    legacy_range: tuple[float, float] | None  # see `EpisodeCells`
+    problems: list[str]
+
+
+class _Frames(NamedTuple):
+    """The real frame times of a video, and the rate that its header declares."""
+
+    total: int
+    start_of: Callable[[int], Fraction]  # `start_of(total)` is the end of the video
+    fps: Fraction
     has_constant_rate: bool
+
+    def find_nearest(self, seconds: float) -> int:
+        """Return the frame that starts nearest to a time, or `total` for the end of the video."""
+        later = bisect_left(range(self.total), Fraction(seconds), key=self.start_of)
+        return min(max(0, later - 1), later, key=lambda index: abs(self.start_of(index) - seconds))
+
+    def is_range_of(self, frames: range, start: float | None, end: float | None) -> bool:
+        """Return whether a time range selects exactly these frames."""
+        try:
+            rule = FrameRange(make_segment(start, end) or Segment(), self.fps)
+        except SettingsError:  # an empty range, or a negative start
+            return False
+        return all(
+            (rule.position(self.start_of(index), self.start_of(index + 1)) is RangePosition.INSIDE) == (index in frames)
+            for index in (frames.start - 1, frames.start, frames.stop - 1, frames.stop)
+            if 0 <= index < self.total
+        )
 
 
 class EpisodeFitter:
-    """Compares episodes with the headers of their videos, which it caches on disk. `fps` is the dataset's rate."""
+    """Finds the frames of episodes in their videos, and caches the results on disk. `fps` is the dataset's rate."""
 
     def __init__(self, dataset: str, fps: float | None) -> None:
         self._dataset = dataset
         self._fps = fps
-        self._cache = TableCache(cache_folder() / "durations" / short_hash(dataset), "episodes", _Extent)
-        self._extents: dict[str, _Extent | None] = {}
+        self._cache = TableCache(cache_folder() / "durations" / short_hash(dataset), "ranges", _Fit)
+        self._identify = cache(identify)
+        self._get_frames = lru_cache(MAX_TIMED_FILES)(self._read_frames)
+        self._unreadable = set[str]()
         self._locks = defaultdict[str, threading.Lock](threading.Lock)  # by video
-        self._latest: dict[str, tuple[str, float, float]] = {}  # {video: its latest episode's ID, start and end}
+        self._latest: dict[str, tuple[str, range]] = {}  # {video: its latest episode's ID and frames}
         self._problems = defaultdict[str, list[str]](list)  # {problem: IDs}
 
     def fit(self, episodes: Iterable[Episode]) -> Iterator[TableRow]:
         """Yield each episode's row with the right time range, and then warn once about each kind of problem."""
         self._cache.read_new_files()
-        for episode, extent in map_concurrently(self._measure_once, episodes, get_concurrency(self._dataset)):
-            yield self._fit_row(episode, extent)
+        for episode, fit in map_concurrently(self._try_to_fit, episodes, get_concurrency(self._dataset)):
+            yield self._fit_row(episode, fit)
         self._cache.save()
         for problem, ids in self._problems.items():
             place = f"{display_location(self._dataset)}: in {pluralize(len(ids), 'episode')}, such as {ids[0]}"
             log.warning("%s, %s", escape_unprintable(place), problem)
 
-    def _fit_row(self, episode: Episode, extent: _Extent | None) -> TableRow:
+    def _fit_row(self, episode: Episode, fit: _Fit | None) -> TableRow:
         row, video, length = episode
-        fps = self._fps
-        if extent is not None and (extent.has_constant_rate or fps is None):
-            fps = extent.fps
-        if length is None or not fps:
+        if length is None:
             return row
-        name, listed_start, listed_end = row.cells["id"], row.cells["start_seconds"] or 0.0, row.cells["end_seconds"]
-        start = listed_start
-        if extent is not None and extent.has_constant_rate:
-            start = round(listed_start * fps) / fps  # the nearest frame
-        end = start + length / fps
-        self._check_overlap(video, name, start, end - 0.5 / fps)
+        name = row.cells["id"]
+        if fit is None:
+            if is_remote(video) or path_exists(video):  # a missing file gets its own error
+                self._problems[UNCHECKED].append(name)
+            return self._fit_to_declared_rate(row, length)
+        previous_name, previous_frames = self._latest.get(video, ("", range(0)))
+        if fit.first_frame in previous_frames[1:]:
+            self._problems[OVERLAPS].append(previous_name)
+        self._latest[video] = name, range(fit.first_frame, fit.first_frame + length)
+        for problem in fit.problems:
+            self._problems[problem].append(name)
+        times = {"start_seconds": fit.start_seconds, "end_seconds": fit.end_seconds}
+        return row._replace(cells=row.cells | times, legacy_range=fit.legacy_range)
 
-        num_available = math.inf
-        if extent is not None:
-            num_available = round((extent.seconds - start) * fps) if start else extent.num_frames
-        elif is_remote(video) or path_exists(video):  # a missing file gets its own error
-            self._problems[UNCHECKED].append(name)
-        if num_available < length:
-            self._problems[TOO_SHORT].append(name)
-
-        num_listed = num_available
-        if listed_end is not None:
-            num_listed = min(num_available, _count_frames(start, listed_end, fps))
-        skips_first_frame = _count_frames(start, listed_start, fps) > 0
-        if num_listed in (min(length, num_available), math.inf) and not skips_first_frame:
+    def _fit_to_declared_rate(self, row: TableRow, length: int) -> TableRow:
+        start, end = row.cells["start_seconds"] or 0.0, row.cells["end_seconds"]
+        if end is None or self._fps is None or round((end - start) * self._fps) == length:
             return row
-        if self._fps is not None and not math.isclose(fps, self._fps, rel_tol=RATE_TOLERANCE):
-            self._problems[OTHER_RATE].append(name)
-        return row._replace(cells=row.cells | {"start_seconds": start, "end_seconds": end})
+        return row._replace(cells=row.cells | {"end_seconds": start + length / self._fps})
 
-    def _check_overlap(self, video: str, name: str, start: float, end: float) -> None:
-        if video in self._latest:
-            previous_name, previous_start, previous_end = self._latest[video]
-            if previous_start < start < previous_end:
-                self._problems[OVERLAPS].append(previous_name)
-        self._latest[video] = name, start, end
-
-    def _measure_once(self, episode: Episode) -> tuple[Episode, _Extent | None]:
-        video = episode.video
-        if episode.length is None:
-            return episode, None
+    def _try_to_fit(self, episode: Episode) -> tuple[Episode, _Fit | None]:
+        row, video, length = episode
         with self._locks[video]:  # the episodes of one file share a request
-            if video not in self._extents:
+            if length is not None and video not in self._unreadable:
                 try:
-                    self._extents[video] = self._measure(video)
+                    return episode, self._look_up(video, row.cells["start_seconds"], row.cells["end_seconds"], length)
                 except (MediaError, OSError) as error:
-                    log.debug("The number of frames is unknown: %s", error)
-                    self._extents[video] = None
-        return episode, self._extents[video]
+                    log.debug("The frame times are unknown: %s", error)
+                    self._unreadable.add(video)
+        return episode, None
 
-    def _measure(self, video: str) -> _Extent:
-        identity = identify(video)
-        key = int(short_hash(repr((identity.address, identity.size_bytes, identity.modified_ns)), 16), 16)
-        extent = self._cache.get(key)
-        if extent is None:
-            with open_source(video, identity=identity) as source:
-                track = source.frame_track(ReadOptions())
-                count = track.frame_count()
-                seconds = track.end_seconds or count / track.fps
-                extent = _Extent(key, count, float(seconds), float(track.fps), track.has_constant_rate)
-            self._cache.add(extent)
-        return extent
+    def _look_up(self, video: str, start: float | None, end: float | None, length: int) -> _Fit:
+        identity = self._identify(video)
+        version = identity.address, identity.size_bytes, identity.modified_ns
+        key = int(short_hash(repr((version, start, end, length, self._fps)), 16), 16)
+        fit = self._cache.get(key)
+        if fit is None:
+            fit = self._compute_fit(key, self._get_frames(video), start, end, length)
+            self._cache.add(fit)
+        return fit
 
+    def _compute_fit(self, key: int, frames: _Frames, start: float | None, end: float | None, length: int) -> _Fit:
+        first = frames.find_nearest(start or 0)
+        own = range(first, min(first + length, frames.total))
+        problems = [TOO_SHORT] if len(own) < length else []
+        if not own:  # the extraction reports that the range starts after the video
+            return _Fit(key, first, start, end, None, problems)
+        legacy_range = self._compute_legacy_range(frames, start or 0.0, length)
+        if not frames.is_range_of(own, start, end):
+            since, last, until = map(frames.start_of, (first, own[-1], own.stop))
+            if last > since:
+                interval = (last - since) / (len(own) - 1)
+                until = min(until, last + interval)  # without a gap that follows
+                if self._fps is not None and abs((until - since) * self._fps - len(own)) > RATE_TOLERANCE * len(own):
+                    problems.append(OTHER_RATE)
+            start, end = max(0.0, float(since)), float(until)
+        return _Fit(key, first, start, end, legacy_range if frames.is_range_of(own, *legacy_range) else None, problems)
 
-def _count_frames(start: float, end: float, fps: float) -> int:
-    """Return how many frames start before `end`, from the frame at `start` on, with the tolerance of `FrameRange`."""
-    drift = 0 if fps == round(fps) else NTSC_DRIFT * end
-    return math.ceil((end - start - ROUNDING_SECONDS - drift) * fps)
+    def _compute_legacy_range(self, frames: _Frames, start: float, length: int) -> tuple[float, float]:
+        """Return the range that release 0.10.0 derived from the file's average rate."""
+        if not frames.has_constant_rate:
+            return start, start + length / (self._fps or float(frames.fps))
+        fps = float(frames.fps)
+        start = round(start * fps) / fps
+        return start, start + length / fps
+
+    def _read_frames(self, video: str) -> _Frames:
+        from ...media.seeking.frame_spacing import has_even_frames  # imports the FFmpeg libraries
+
+        with open_source(video, identity=self._identify(video)) as source:
+            source.warnings.is_quiet = True  # the extraction reports them
+            track = source.video
+            count, start, fps = track.frame_count(), track.start_seconds, track.fps
+            if has_even_frames(track):  # a scan would download a remote file
+                return _Frames(count, lambda index: start + index / fps, fps, track.has_constant_rate)
+            times = source.read_frame_times(ReadOptions())
+            return _Frames(len(times.starts), times.start_of, fps, track.has_constant_rate)

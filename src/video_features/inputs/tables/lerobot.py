@@ -14,18 +14,24 @@ import logging
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import chain
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
 
-from ...errors import SettingsError, escape_unprintable, format_exception, pluralize
-from ...media.archives.parquet import name_frame_folder
+from ..._utils.log_once import log_once
+from ..._utils.logs import log_and_ignore
+from ...errors import MediaError, OutputError, SettingsError, escape_unprintable, format_exception, pluralize
+from ...media.archives.archive import open_archive
+from ...media.archives.base import translate_damage
+from ...media.archives.parquet import ParquetReader, name_frame_folder
 from ...media.sources.image_folders import to_natural_key
 from ...media.sources.lerobot_info import INFO_FILE, get_fps, read_info
 from ...messages import Hint, Message
 from ...outputs.segments import is_missing
 from ...storage import open_storage
+from ...storage.concurrency import map_concurrently
+from ...storage.filesystems import get_concurrency
 from ...storage.paths.locations import absolute_path, display_location, is_remote, is_system_file, parse_location
 from ..scanning.globbing import Glob
 from .cells import TableRow
@@ -45,12 +51,23 @@ DEFAULT_EPISODES_PER_CHUNK = 1000
 
 
 class EpisodeCells(dict[str, Any]):
-    """The `Video.columns` of an episode from a dataset's folder, with the arguments of `EpisodeSelector.select`."""
+    """The `Video.columns` of an episode.
 
-    def __init__(self, cells: Mapping[str, Any], file: str, camera: str) -> None:
+    Attributes:
+        dataset: The dataset's folder, or None if the episode comes from a single table.
+        file: The path within that folder, for `EpisodeSelector`. None for a single table.
+        legacy_range: Another time range with the same frames, which the episode's saved outputs may have.
+    """
+
+    dataset: str | None = None  # legacy pickles lack these two attributes
+    legacy_range: tuple[float, float] | None = None
+
+    def __init__(self, cells: Mapping[str, Any], row: TableRow, dataset: str | None) -> None:
         super().__init__(cells)
-        self.file = file
-        self.camera = camera
+        self.dataset = dataset
+        self.file: str | None = None if dataset is None else row.cells.get("path", "").removeprefix(f"{dataset}/")
+        self.camera: str = row.cells.get("camera", "")
+        self.legacy_range = row.legacy_range
 
 
 class EpisodeSelector:
@@ -77,7 +94,7 @@ class EpisodeSelector:
             raise SettingsError(cause, hints=[f"its cameras are {', '.join(self._cameras)}", hint])
 
 
-def read_episode_tables(dataset: str) -> Iterator[TableRow]:
+def read_episode_tables(dataset: str, *, warns: bool = True) -> Iterator[TableRow]:
     """Yield the rows of all episode tables in a dataset's folder. Warn if they lack episodes."""
     storage = open_storage(parse_location(dataset))
     info = read_info(dataset)
@@ -95,11 +112,21 @@ def read_episode_tables(dataset: str) -> Iterator[TableRow]:
         except SettingsError as error:
             raise SettingsError(Message("{}: {}", table, error)) from None
     total = info.get("total_episodes")
-    if isinstance(total, int) and count < total:
+    if warns and isinstance(total, int) and count < total:
         text = (
             f"{display_location(dataset)}: its tables list {pluralize(count, 'episode')}, but {INFO_FILE} has {total}"
         )
         log.warning("%s", escape_unprintable(text))
+
+
+def list_all_episodes(dataset: str) -> list[Episode]:
+    """Return each episode and camera as the tables declare it. Raises SettingsError if the tables are incomplete."""
+    info = read_info(dataset)
+    rows = list(read_episode_tables(dataset, warns=False)) if "codebase_version" in info else []
+    total = info.get("total_episodes")
+    if not rows or (isinstance(total, int) and len(rows) < total):
+        raise SettingsError(f"{display_location(dataset)}: its episode tables are incomplete")
+    return list(_iter_episodes(rows, info, f"{dataset}/", str, None, _DataFiles(dataset)))
 
 
 def _is_parquet_table(name: str) -> bool:
@@ -142,7 +169,8 @@ def convert_episodes(
             raise SettingsError(f"its {INFO_FILE} declares no camera")
         yield from rows
         return
-    episodes = _iter_episodes(rows, info, "" if video_root else f"{dataset}/", find_video, selector)
+    prefix = "" if video_root else f"{dataset}/"
+    episodes = _iter_episodes(rows, info, prefix, find_video, selector, _DataFiles(video_root or dataset))
     yield from EpisodeFitter(video_root or dataset, get_fps(info)).fit(episodes)
     if selector is not None:
         selector.check_any_selected()
@@ -177,11 +205,12 @@ def _iter_episodes(
     prefix: str,
     find_video: Callable[[str], str],
     selector: EpisodeSelector | None,
+    data_files: _DataFiles,
 ) -> Iterator[Episode]:
     """Yield each selected camera of each row. `prefix` precedes the paths within the dataset."""
     for row in rows:
         try:
-            views = [*_iter_video_views(row.cells, info), *_iter_image_views(row.cells, info)]
+            views = [*_iter_video_views(row.cells, info), *_iter_image_views(row.cells, info, data_files)]
             index = int(row.cells["episode_index"])
         except (LookupError, TypeError, ValueError, AttributeError, ZeroDivisionError) as error:
             cause = f"does not fit LeRobot's {INFO_FILE} ({format_exception(error)})"
@@ -222,12 +251,49 @@ def _iter_video_views(cells: dict[str, Any], info: dict[str, Any]) -> Iterator[_
         yield _View(camera, file, start, end, length)
 
 
-def _iter_image_views(cells: dict[str, Any], info: dict[str, Any]) -> Iterator[_View]:
+class _DataFiles:
+    """Finds an episode's data file by the column `episode_index`, because `data/file_index` may be wrong."""
+
+    def __init__(self, dataset: str) -> None:
+        self._dataset = dataset
+
+    def find(self, episode: int, listed_file: str) -> str:
+        files = self._files_by_episode.get(episode, [listed_file])
+        if len(files) > 1:
+            cause = f"{files[0]} and {files[1]} share an episode, but only its frames in one file are read"
+            log_once(escape_unprintable(f"{display_location(self._dataset)}: {cause}"))
+        return listed_file if listed_file in files else files[0]
+
+    @cached_property
+    def _files_by_episode(self) -> dict[int, list[str]]:
+        files = []
+        with log_and_ignore((OSError, OutputError), log, "The data files cannot be listed"):
+            files = sorted(filter(_is_parquet_table, open_storage(parse_location(self._dataset)).stat_files("data")))
+        contents = map_concurrently(self._read_episodes, files, get_concurrency(self._dataset))
+        by_episode: dict[int, list[str]] = {}
+        for file, episodes in zip(files, contents, strict=True):
+            for episode in episodes:
+                by_episode.setdefault(episode, []).append(file)
+        return by_episode
+
+    def _read_episodes(self, file: str) -> set[int]:
+        with (
+            log_and_ignore((OSError, MediaError), log, "%s cannot be read, so its episodes fail", file),
+            translate_damage(),
+            open_archive(f"{self._dataset}/{file}").file.open() as opened,
+        ):
+            return set(ParquetReader(opened).read_episodes())
+        return set()
+
+
+def _iter_image_views(cells: dict[str, Any], info: dict[str, Any], data_files: _DataFiles) -> Iterator[_View]:
     """Yield the cameras whose frames share their rows with the actions, so that their number is always right."""
     cameras = _list_cameras(info, "image")
     template = info.get("data_path") or (V3_DATA_TEMPLATE if "data/file_index" in cells else V2_DATA_TEMPLATE)
     for camera in cameras:
         file = template.format(**_get_path_fields(cells, info, "data/"))
+        if "data/file_index" in cells:
+            file = data_files.find(int(cells["episode_index"]), file)
         folder = name_frame_folder(int(cells["episode_index"]), camera if len(cameras) > 1 else None)
         yield _View(camera, f"{file}/{folder}")
 

@@ -7,22 +7,24 @@ import os
 import re
 import string
 import unicodedata
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import product
 from pathlib import Path
 
 from ...errors import SettingsError, escape_unprintable
-from ...media.file_kinds import AUDIO_SUFFIXES, VIDEO_SUFFIXES
+from ...media.file_kinds import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ...messages import Hint, Message, to_message
 from ...storage.paths.locations import NOT_UTF8, URL_PREFIX, display_location, is_absolute_anywhere
 from ...storage.paths.member_paths import split_member_path
-from .cells import has_media_suffix, path_exists
+from .cells import cell_text, has_media_suffix, path_exists
+from .columns import PATH_ROLES, column_role, column_words
 from .root_listing import RootListing
 
 log = logging.getLogger(__name__)
 
 # Tried when a table lists names without extensions.
 IMPLIED_SUFFIXES = (".mp4", ".mkv", ".webm", ".avi", ".mov", ".MP4", ".AVI", ".MOV", ".wav", ".flac", ".mp3", ".m4a")
+FRAME_GLOB = re.compile(r"(.+)/[^/]*\*[^/]*\.\w+")  # FOLDER/*.png
 
 
 def decode_cp1252(text: str) -> str:
@@ -154,6 +156,31 @@ class VideoRoot:
             cause = escape_unprintable(f"{name} may be {files[0]} or {files[1]}, so neither is used")
             log.warning(to_message(cause, hints=["list such videos with their folders and suffixes"]))
         return files[0] if len(files) == 1 else None
+
+
+def may_be_video(path: str) -> bool:
+    """Return False for a local path that is missing, or is a folder without images."""
+    if not os.path.isdir(path) or not os.access(path, os.R_OK):  # noqa: PTH112  # never raises
+        return bool(URL_PREFIX.match(path)) or path_exists(path)
+    return any(file.suffix.lower() in IMAGE_SUFFIXES for file in Path(path).iterdir())
+
+
+def suggest_pattern(cells: Mapping[str, object], root: VideoRoot | None) -> Hint:
+    """Return a hint that shows the syntax of a `video_root` pattern with the columns of a table's row."""
+    folder = "DIR" if root is None else display_location(root.text).rstrip("/")
+    field_by_text = {cell_text(cell): f"{{{name}}}" for name, cell in cells.items()}
+    for glob in filter(None, map(FRAME_GLOB.fullmatch, field_by_text)):
+        parts = glob[1].split("/")
+        while root is not None and len(parts) > 1 and not path_exists("/".join([root.text, *parts])):
+            parts.pop()  # some tables list a subfolder that the download lacks
+        if any(part in field_by_text for part in parts):
+            pattern = "/".join([folder, *(field_by_text.get(part, part) for part in parts)])
+            return Hint("give the folders of frames as a pattern, such as {video_root}", video_root=pattern)
+    names = [name for name in cells if column_role(name) in PATH_ROLES or "id" in column_words(name)]
+    names += [name for name in cells if name and name not in names and not column_role(name)]
+    has_subfolders = bool(names) and path_exists(f"{folder}/{cell_text(cells[names[0]])}")
+    stem = ("/" if has_subfolders else "_").join(f"{{{name}}}" for name in names[:2] or ["COLUMN"])
+    return Hint("if columns make up the file names, adapt the pattern {video_root}", video_root=f"{folder}/{stem}.mp4")
 
 
 def find_video_by_stem(stems: Sequence[str], folder: str) -> str | None:

@@ -183,9 +183,13 @@ class ParquetReader(ArchiveReader):
             target = path if path and not content else None  # a cell without bytes links to an external file
             yield Member(folder + name, len(content), row, target=target, is_optional=not is_main)
 
+    def read_episodes(self) -> list[Any]:
+        """Return the episode of each row."""
+        return self._read_first_of(EPISODE_COLUMNS)
+
     def _iter_frames(self, column: str) -> Iterator[Member]:
         """Yield a member for each image, such as `episode_000007/000012.png`. The names sort in frame order."""
-        episodes = self._read_first_of(EPISODE_COLUMNS)
+        episodes = self.read_episodes()
         ranks = self._rank_frames(episodes)
         for row, episode in enumerate(episodes):
             folder = name_frame_folder(episode, column if len(self._columns) > 1 else None)

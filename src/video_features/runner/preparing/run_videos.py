@@ -26,12 +26,13 @@ from ...models.loading import check_segment_tables, get_label_files, has_several
 from ...outputs.run_log import RunLog
 from ...results import Outcome
 from ...settings import RunSettings
-from ...storage.paths.locations import Location
+from ...storage.paths.locations import Location, parse_location
 from ...storage.paths.member_paths import get_holding_file
 from ..prune import check_can_prune, check_folders_have_videos
 from ..request import Request
 from ..resume.known_videos import KnownVideos
 from ..resume.output_names import OutputNames
+from ..resume.saved_episodes import keep_saved_ranges, list_datasets
 from ..run_context import RunContext
 
 
@@ -43,6 +44,7 @@ class RunVideos:
         shard: The videos of this run's shard, or None if the list is streamed.
         total: The number of videos in the shard, if it is known before the run.
         folders: The folders of videos among the inputs.
+        datasets: The folders of the LeRobot datasets among the inputs that have been listed so far.
         has_unlisted_members: Whether the inputs include archives whose videos become known only during the run.
         matches_labels_by_stem: Whether each label file applies only to the video with the same stem.
     """
@@ -54,6 +56,7 @@ class RunVideos:
         self._context = context
         self._run_log = run_log
         self.folders = folders
+        self.datasets = set[str]()
         self.shard: list[Video] | None = None
         self.total: int | None = None
         self.has_unlisted_members = False
@@ -102,6 +105,7 @@ class RunVideos:
         videos: Iterable[Video] = _reject_arrays(
             iter_videos(inputs, run.pattern, run.output_path, recursive=run.recursive, warns=not run.prune)
         )
+        videos = self._watch_episodes(videos)
         if self._request.uses_columns:
             videos = check_distinct_rows(videos)
         if get_label_files(self._context.extractors):
@@ -111,7 +115,7 @@ class RunVideos:
 
     def _list_videos(self) -> list[Video]:
         """Return the videos to process: all inputs or, with `retry_failed`, the failed videos. Updates `folders`."""
-        videos = collect_request_videos(self._request, self.folders)
+        videos = list(self._watch_episodes(collect_request_videos(self._request, self.folders)))
         # A folder of frames is itself one video, so remove it from the folders of videos.
         if self.folders:
             possible_frame_folders = {video.key()[0] for video in videos if not video.path.endswith(VIDEO_SUFFIXES)}
@@ -124,6 +128,12 @@ class RunVideos:
         failed = self._run_log.list_failed_videos(self._context.provenance.values())
         self.has_unlisted_members = any(map(is_whole_archive, failed))
         return _select_retried(videos, failed, self._run)
+
+    def _watch_episodes(self, videos: Iterable[Video]) -> Iterator[Video]:
+        for video in keep_saved_ranges(videos, self._context):
+            if video.columns is not None:
+                self.datasets |= list_datasets([video])
+            yield video
 
     def _match_labels(self, videos: Iterable[Video]) -> None:
         """With several videos, apply each label file only to the video with the same stem."""
@@ -165,7 +175,8 @@ def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
         request = replace(request, videos=list(request.videos))
     folders = list_given_folders(request.videos, recursive=run.recursive)
     if run.prune:
-        check_can_prune(list_given_paths(request.videos), folders)
+        datasets = list_datasets(request.videos) if isinstance(request.videos, list | tuple) else ()
+        check_can_prune(list_given_paths(request.videos), [*folders, *map(parse_location, datasets)])
     return request, folders
 
 

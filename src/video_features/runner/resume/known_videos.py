@@ -33,6 +33,7 @@ log = logging.getLogger(__name__)
 MAX_STREAMED_OUTPUTS = 500_000
 # How many outputs of identical videos are remembered for reuse. Several are kept in case some are damaged.
 MAX_COPIES = 3
+MAX_RECENT_FILES = 64  # whose look-up tables are kept, because a file may have outputs for thousands of time ranges
 # A cheap key for a video's content: its size in bytes, a digest of some of its bytes, and the time range.
 SampleKey = tuple[int | None, str | None, str]
 
@@ -81,6 +82,8 @@ class KnownVideos:
         # The sample keys whose saved outputs have already been added to `_names`.
         self._listed_samples = set[Hashable]()
         self._get_gone_sources = lru_cache(maxsize=MAX_STREAMED_OUTPUTS)(self._find_gone_sources)
+        self._get_nearby_sources = lru_cache(MAX_RECENT_FILES)(self._find_nearby_sources)
+        self._get_sources_by_key = lru_cache(MAX_RECENT_FILES)(self._group_sources_by_key)
         self._moved = set[SavedSource]()  # found at a new path during this run
         self._spellings = StoredSpellings()
 
@@ -133,7 +136,7 @@ class KnownVideos:
         """Return whether the user has copied outputs to this name, as to keep a backup."""
         return any(map(is_users_copy, self.list_named_outputs(name)))
 
-    def _get_nearby_sources(self, name: str) -> _SourceTables:
+    def _find_nearby_sources(self, name: str) -> _SourceTables:
         """Return look-up tables that include at least the videos with this path or output name."""
         listing = self.list_outputs().listing
         videos = [] if listing.is_complete else listing.list_videos(listing.lookup.find_names([name]))
@@ -266,13 +269,18 @@ class KnownVideos:
 
     def _list_sources_with_sample(self, key: SampleKey) -> list[SavedSource]:
         """Return the recorded files with this sample key and a known SHA-256. A renamed video's latest file is last."""
+        return self._get_sources_by_key(key[1]).get(key, [])
+
+    def _group_sources_by_key(self, sample_digest: str | None) -> dict[SampleKey, list[SavedSource]]:
         listing = self.list_outputs().listing
-        videos = sorted(listing.list_videos(listing.lookup.find_sample(key[1])), key=lambda video: video.path)
+        videos = sorted(listing.list_videos(listing.lookup.find_sample(sample_digest)), key=lambda video: video.path)
         sources = [source for video in videos for source in video.sources if source.metadata.sha256]
-        sources = [source for source in sources if _get_sample_key(source.metadata, source.metadata.segment) == key]
         # Each rename adds a known path, so the file with the most paths is the latest.
         sources.sort(key=lambda source: -len(source.metadata.known_paths))
-        return sources[::-1]
+        by_key = defaultdict[SampleKey, list[SavedSource]](list)
+        for source in reversed(sources):
+            by_key[_get_sample_key(source.metadata, source.metadata.segment)].append(source)
+        return by_key
 
 
 class _SourceTables:

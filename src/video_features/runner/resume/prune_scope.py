@@ -74,10 +74,10 @@ class PruneScope:
     def is_gone(self, source: SavedSource) -> bool:
         """Return whether a file is missing from a place that the run scans. Each call checks the file system again."""
         is_member = split_member_path(source.path) is not None
-        return is_file_gone(source) and self._would_be_scanned(source, is_member=is_member)
+        return is_file_gone(source) and self.covers(source, is_member=is_member)
 
-    def _would_be_scanned(self, source: SavedSource, *, is_member: bool) -> bool:
-        """Return whether the run's scan covers the place where a missing file was, and its disk is mounted."""
+    def covers(self, source: SavedSource, *, is_member: bool = False) -> bool:
+        """Return whether the run's scan covers the place where a recorded file was, and its disk is mounted."""
         for root in self._roots:
             for relative_parts in self._list_places(source, root):
                 # For an archive member, the scan must cover the archive file.

@@ -607,20 +607,28 @@ class Removal:
         gone: The file that must still be missing when the outputs are removed. Usually this is `source`. If the video
             was renamed and then deleted, it is the file under the video's last name.
         replacements: Equivalent outputs that belong to existing copies of the video, and make `outputs` redundant.
+        is_episode: Whether an episode has left its dataset's tables. Its file may still exist.
     """
 
     source: SavedSource
     gone: SavedSource
     outputs: list[SavedOutput] = field(default_factory=list)
     replacements: list[SavedOutput] = field(default_factory=list)
+    is_episode: bool = False
 
     @property
     def reason(self) -> str:
         """A description for the log, such as `a (clip, shots): /videos/a.mp4 is gone`."""
         names = " and ".join(dict.fromkeys(output.name for output in self.outputs))
         features = ", ".join(dict.fromkeys(output.feature for output in self.outputs))
+        if self.is_episode:
+            return escape_unprintable(f"{names} ({features}): no longer in the dataset")
         verb = "has moved" if self.source.is_former else "is gone"
         return escape_unprintable(f"{names} ({features}): {self.source.path} {verb}")
+
+
+def count_removed_videos(removals: Iterable[Removal]) -> int:
+    return len({removal.outputs[0].name if removal.is_episode else removal.source.path for removal in removals})
 
 
 def decide_outdated_removals(
@@ -673,7 +681,7 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
             if not is_deleted:
                 copy_paths.add(video.path)  # the file under the new name counts as a copy
             outputs_by_copy = [_list_own_outputs(sources_by_path[path], source.metadata) for path in copy_paths]
-            _add_replaceable_outputs(removal, outputs_by_copy, is_renamed=not is_deleted)
+            add_replaceable_outputs(removal, outputs_by_copy, is_renamed=not is_deleted)
             if removal.outputs:
                 removals.append(removal)
     return removals
@@ -690,7 +698,7 @@ def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -
     return outputs
 
 
-def _add_replaceable_outputs(
+def add_replaceable_outputs(
     removal: Removal, outputs_by_copy: Sequence[Sequence[SavedOutput]], *, is_renamed: bool
 ) -> None:
     """Add each output of the gone file to the removal, if every existing copy of the file has an equivalent output."""

@@ -12,6 +12,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from ....media.sources.lerobot_info import guess_dataset
 from ....media.sources.source_paths import source_exists
 from ....media.timeline.segments import Segment
 from ....media.video_spec import Video, has_empty_range
@@ -236,6 +237,10 @@ class RunGroup:
         """
         if is_remote(video.path):
             return False
+        # A LeRobot episode that was pruned or renumbered leaves its file behind.
+        is_former_episode = video.id is not None and run is not self.runs[0] and guess_dataset(video.path)
+        if is_former_episode and _is_finished(self.get_latest_outcome(video)):
+            return True
         path = to_local_path(video.path)
         # A run may have rejected the folder as a sequence of frames, before a later run searched it for videos.
         if os.path.isdir(path):  # noqa: PTH112

@@ -1,0 +1,164 @@
+"""Compares the outputs of LeRobot episodes with their dataset, whose folder is a complete list of episodes."""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+from functools import cache, cached_property
+from pathlib import PurePath
+
+from ...errors import VideoFeaturesError, escape_unprintable, pluralize
+from ...inputs.tables.episode_lengths import Episode
+from ...inputs.tables.lerobot import EpisodeCells, EpisodeSelector, list_all_episodes
+from ...media.identification.fingerprint import may_be_same_content
+from ...media.sources.lerobot_info import guess_dataset
+from ...media.video_spec import Video
+from ...messages import Hint, Message
+from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.caching.catalog_entry import get_segment_key
+from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.videos.name_origins import may_have_default_name
+from ...outputs.readers.videos.saved_videos import SavedSource, get_fingerprint
+from ...settings import RunSettings
+from ...storage.paths.locations import is_remote
+from ..run_context import RunContext
+from .prune_scope import PruneScope
+from .update_decision import Removal, add_replaceable_outputs
+
+log = logging.getLogger(__name__)
+
+EPISODE_NAME = re.compile(r"episode_\d{6,}_(?P<camera>.+)")
+MAX_START_ERROR_SECONDS = 0.1  # a saved range starts within a frame of `from_timestamp`
+MAX_NAMED_OUTPUTS = 4
+
+
+def list_datasets(videos: Iterable[object]) -> set[str]:
+    """Return the folders of the datasets from which these inputs were listed."""
+    rows = (video.columns for video in videos if isinstance(video, Video))
+    return {cells.dataset for cells in rows if isinstance(cells, EpisodeCells) and cells.dataset is not None}
+
+
+def keep_saved_ranges(videos: Iterable[Video], context: RunContext) -> Iterator[Video]:
+    """Yield the videos. An episode gets its `legacy_range` if its outputs have that range, so that they resume."""
+    labels = {provenance.model_label for provenance in context.provenance.values()}
+    saved = None
+    for video in videos:
+        if context.known is None or not isinstance(video.columns, EpisodeCells) or not video.columns.legacy_range:
+            yield video
+            continue
+        if saved is None:
+            saved = _group_by_stem(context.known.list_outputs())
+        start, end = video.columns.legacy_range
+        legacy = replace(video, start_seconds=start, end_seconds=end)
+        outputs = saved.get(legacy.named(PurePath(video.path).stem), [])
+        outputs = [output for output in outputs if output.model_label in labels] or outputs
+        ranges = {output.entry.segment_key for output in outputs} - {get_segment_key(video.segment)}
+        yield legacy if get_segment_key(legacy.segment) in ranges else video
+
+
+def _group_by_stem(index: OutputIndex) -> dict[str, list[SavedOutput]]:
+    by_stem = defaultdict[str, list[SavedOutput]](list)
+    for output in index.listing.outputs:
+        by_stem[output.entry.stem].append(output)
+    return by_stem
+
+
+class SurplusOutputs:
+    """The outputs of deleted episodes, and of files that a scan has read whole.
+
+    The episode tables are read again, so an episode that the run has left out does not count as deleted.
+    """
+
+    def __init__(self, datasets: Collection[str], index: OutputIndex, run: RunSettings) -> None:
+        self._index = index
+        self._run = run
+        self._roots = {*datasets, *map(os.path.realpath, datasets)}
+        local = [dataset for dataset in datasets if not is_remote(dataset)]
+        self._scope = PruneScope(index, local, replace(run, pattern=None, recursive=True))
+        self._get_fingerprint = cache(get_fingerprint)
+        self._episodes: list[Episode] = []
+        try:
+            self._episodes = [episode for dataset in datasets for episode in list_all_episodes(dataset)]
+        except (VideoFeaturesError, OSError) as error:
+            log.log(logging.WARNING if run.prune else logging.DEBUG, "%s, so no episode is pruned", error)
+        self._names = {episode.row.cells["id"] for episode in self._episodes}
+        self._cameras = {episode.row.cells["camera"].replace("/", "_") for episode in self._episodes}
+
+    def decide_removals(self) -> list[Removal]:
+        """Return what `prune` removes. The only features of an episode that was merely renumbered are kept."""
+        selector, saved = EpisodeSelector(self._run.pattern), _group_by_stem(self._index)
+        removals = []
+        for source, output in self._deleted:
+            file = source.path.removeprefix(guess_dataset(source.path) or "").replace("\\", "/").lstrip("/")
+            if not self._scope.covers(source) or not selector.select(file, _parse_camera(output)):
+                continue
+            outputs_by_copy = [
+                [own for own in saved.get(name, []) if may_be_same_content(own.metadata.source, source.metadata)]
+                for name in self._list_new_names(source)
+            ]
+            removal = Removal(replace(source, outputs=[output]), gone=source, is_episode=True)
+            add_replaceable_outputs(removal, outputs_by_copy, is_renamed=False)
+            if removal.outputs:
+                removals.append(removal)
+        return removals
+
+    def warn(self, removals: Iterable[Removal]) -> None:
+        """Name the surplus outputs that remain after these removals."""
+        removed = {output for removal in removals for output in removal.outputs}
+        deleted = {output.name for _, output in self._deleted if output not in removed}
+        hint = Hint("delete their outputs")
+        if not self._run.prune and any(self._scope.covers(source) for source, _ in self._deleted):
+            hint = Hint("{prune} removes their outputs", prune=True)
+        _warn(deleted, "episodes that are no longer in the dataset", hint)
+        scanned = {output.name for source, output in self._unlisted if self._is_from_scan(source, output)} - deleted
+        _warn(scanned, "whole files of the dataset, from a scan", Hint("they repeat the episodes, so delete them"))
+
+    def _is_from_scan(self, source: SavedSource, output: SavedOutput) -> bool:
+        is_whole_file = source.metadata.segment is None and guess_dataset(source.path) in self._roots
+        return is_whole_file and may_have_default_name(output)
+
+    @cached_property
+    def _unlisted(self) -> list[tuple[SavedSource, SavedOutput]]:
+        if not self._names or all(output.name in self._names for output in self._index.listing.outputs):
+            return []
+        sources = [source for video in self._index.videos for source in video.sources]
+        return [(source, one) for source in sources for one in source.outputs if one.name not in self._names]
+
+    @cached_property
+    def _deleted(self) -> list[tuple[SavedSource, SavedOutput]]:
+        deleted = []
+        for source, output in self._unlisted:
+            if output.entry.stem in self._names:
+                continue
+            camera = _parse_camera(output)
+            if "/" in output.name and (self._run.input_root is None or not self._scope.covers(source)):
+                continue  # the user's copy, or another dataset in a mirrored layout
+            if camera in self._cameras or (camera in PurePath(source.path).parts and self._scope.covers(source)):
+                deleted.append((source, output))
+        return deleted
+
+    def _list_new_names(self, source: SavedSource) -> Iterator[str]:
+        """Yield the IDs of the episodes that start at the same time as `source`, in a file with the same content."""
+        start = 0.0 if source.metadata.segment is None else float(source.metadata.segment.start)
+        for row, video, _ in self._episodes:
+            if abs((row.cells["start_seconds"] or 0) - start) < MAX_START_ERROR_SECONDS:
+                file = self._get_fingerprint(video)
+                if file is not None and may_be_same_content(source.metadata, file):
+                    yield row.cells["id"]
+
+
+def _parse_camera(output: SavedOutput) -> str:
+    match = EPISODE_NAME.fullmatch(output.entry.stem)
+    return "" if match is None else match["camera"]
+
+
+def _warn(names: Collection[str], kind: str, hint: Hint) -> None:
+    if names:
+        listed = ", ".join(sorted(names)[:MAX_NAMED_OUTPUTS])
+        if len(names) > MAX_NAMED_OUTPUTS:
+            listed += f" and {pluralize(len(names) - MAX_NAMED_OUTPUTS, 'other')}"
+        log.warning(Message("the output folder has features of {}: {}", kind, escape_unprintable(listed), hints=[hint]))
