@@ -198,15 +198,16 @@ class StreamOutputSpec(OutputSpec):
             sampler = self.create_sampler(source)
             fps = float(sampler.fps)
             expected = count_embeddings(self.streams, sampler, sampler.expected_count())
-            read_size = partial(FirstFrames(source).read_size, sampler)
-            for output in list_outputs(self.streams):
-                if output.key not in stored.values:
-                    return f"there is no {output.key}"
-                if len(stored) == 0 and sampler.count_items(sampler.expected_count()) < output.frames_per_embedding:
-                    continue  # the reference tool saves an empty array for a video that is too short
-                shape, expected_shape = stored.shapes[output.key][1:], _step_shape(output, read_size)
-                if shape != expected_shape:
-                    return f"the embeddings of {output.key} have shape {shape}, and this run gives {expected_shape}"
+            num_items = sampler.count_items(sampler.expected_count())
+        for output in list_outputs(self.streams):
+            if output.key not in stored.values:
+                return f"there is no {output.key}"
+            if len(stored) == 0 and num_items < output.frames_per_embedding:
+                continue  # the reference tool saves an empty array for a video that is too short
+            shape = stored.shapes[output.key][1:]
+            # A callable shape depends on the frame size, and is not compared.
+            if not callable(output.output_shape) and shape != output.output_shape:
+                return f"the embeddings of {output.key} have shape {shape}, and this run gives {output.output_shape}"
         tolerance = REQUESTED_FPS_TOLERANCE if read_raw(self.settings).extraction_fps else HEADER_TOLERANCE
         if not math.isnan(stored.fps) and not math.isclose(stored.fps, fps, rel_tol=tolerance):
             return f"they are at {stored.fps:.4g} fps, and this run is at {fps:.4g} fps"

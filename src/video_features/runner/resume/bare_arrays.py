@@ -9,6 +9,7 @@ from functools import partial
 import numpy as np
 
 from ...extraction import Extractor
+from ...extraction.output_spec import FirstFrames
 from ...inputs.open_video import open_video
 from ...messages import Message, Setting
 from ...results import Features
@@ -18,12 +19,23 @@ from ..legacy import VideoProbe
 
 # These settings can be checked without metadata: they affect the file names, the frame rate or the array length.
 VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_total", "stack_size", "step_size"}
-REFERENCE_CHOICES = {"flow_type": ("raft", "pwc"), "finetuned_on": ("sintel", "kitti")}
+FLOW_FEATURES = ("raft", "pwc")
+REFERENCE_CHOICES = {"flow_type": FLOW_FEATURES, "finetuned_on": ("sintel", "kitti")}
 
 
 def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
     """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
     return probe.extractor.vf_output_spec.find_mismatch(stored, partial(probe.task.open, probe.source_fps))
+
+
+def find_other_flow_size(stored: Features, probe: VideoProbe) -> str | None:
+    spec, feature = probe.extractor.vf_output_spec, probe.extractor.feature
+    if feature not in FLOW_FEATURES or len(stored) == 0:
+        return None
+    with probe.task.open(probe.source_fps) as source:
+        expected = spec.predict_shapes(spec.estimate_sampling(source, {}), FirstFrames(source))[feature][1:]
+    shape = stored.shapes[feature][1:]
+    return None if shape == expected else f"their flow fields have shape {shape}, and this run gives {expected}"
 
 
 def find_other_i3d_clips(stored: Features, probe: VideoProbe) -> str | None:
@@ -69,7 +81,7 @@ def iter_unverifiable_settings(extractor: Extractor) -> Iterator[Setting]:
         value = getattr(settings, field.name)
         if not field.metadata["changes_values"] or field.name in VERIFIABLE_SETTINGS:
             continue
-        if field.name in ("side_size", "resize_to_smaller_edge") and extractor.streams[0].is_frame_sized:
+        if field.name in ("side_size", "resize_to_smaller_edge") and extractor.feature in FLOW_FEATURES:
             continue
         if extractor.feature == "i3d" and field.name == "flow_type":  # the reference tool has had two defaults
             if any(stream.key == "flow" for stream in extractor.streams):
