@@ -23,6 +23,7 @@ from video_features._installation import (
     read_supported_ranges,
 )
 from video_features._utils.logs import get_record_message
+from video_features.errors import add_version_hints
 from video_features.runner.engines.channel import LogMessage, LogRelay
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU
@@ -41,6 +42,8 @@ FRAMES = np.zeros((5, 64, 64, 3), np.uint8)
         ("3", ">=3.0", True),
         ("19.9", "<20,>=17.1", True),
         ("20.0.0rc1", "<20,>=17.1", False),
+        ("19.0.1", "!=19.0.*,<20", False),
+        ("19.1.0", "!=19.0.*,<20", True),
         ("0.0.0", ">=1", True),
         ("unknown", ">=1", True),
     ],
@@ -89,6 +92,18 @@ def test_a_missing_video_blames_no_library(replace_versions, tmp_path):
     replace_versions({"av": "15.1.0", "numpy": "1.24.4"})
     (outcome,) = extract_all(tmp_path / "a.mp4", "quality", None)
     assert outcome.reason.endswith("no such file")
+
+
+def test_a_failed_download_or_a_bug_in_a_script_blames_no_library(replace_versions, monkeypatch):
+    replace_versions({"transformers": "5.15.0", "numpy": "1.24.4"})
+    monkeypatch.setenv("HF_HUB_OFFLINE", "1")
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
+    with pytest.raises(video_features.WeightsError) as raised:
+        video_features.load("hf_image", model="nobody/nothing")
+    assert "is installed" not in str(raised.value)
+    with pytest.raises(KeyError) as raised:
+        exec("{}['typo']", {"__name__": "__main__", "np": np})
+    assert add_version_hints(raised.value) == []
 
 
 def test_only_pyav_warns_and_only_once(replace_versions, caplog):

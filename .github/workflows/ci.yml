@@ -27,7 +27,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
+          python-version: "3.11"  # newer Pythons get NumPy and PyAV releases with other type stubs
       - run: python -m pip install uv
       - run: make lint resolve
 

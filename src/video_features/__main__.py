@@ -2,6 +2,7 @@
 
 import gc
 import sys
+import traceback
 
 from ._utils.signals import exit_on_interrupt
 from .errors import error_message
@@ -27,20 +28,23 @@ def main() -> None:
         from .cli.main import main as run
     except Exception as error:  # a library is missing, broken or too old
         if sys.argv[1:2] == ["doctor"]:
-            _print_versions()
+            _print_versions(error)
         if "--verbose" in sys.argv:
             raise
         sys.exit(f"Error: cannot start: {error_message(error)}; --verbose shows the traceback")
     run()
 
 
-def _print_versions() -> None:
+def _print_versions(error: Exception) -> None:
     """Print the part of `doctor`'s report that needs no library."""
-    from ._installation import PROJECT, explain_unsupported, find_version, read_supported_ranges
+    from ._installation import PROJECT, explain_unsupported, find_version, get_module_name, read_supported_ranges
 
+    modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
     print(f"python {sys.version}")
     for package in filter(find_version, [PROJECT, *read_supported_ranges()]):
         print(explain_unsupported(package) or f"{package} {find_version(package)}")
+        if package != PROJECT and get_module_name(package) in modules:
+            print(f"{package} cannot be imported: reinstall it")
 
 
 if __name__ == "__main__":

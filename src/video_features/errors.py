@@ -326,12 +326,16 @@ def _uses_library(error: BaseException, library: str) -> bool:
     """Return whether the code that raised an error uses a library, given by the name of its top-level module."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     dependents = tuple(f"{__package__}.{module}" for module in DEPENDENT_MODULES.get(library, ()))
-    if any(module.startswith(dependents) for frame in frames for module in _list_owning_modules(frame)):
+    owners = [module for frame in frames for module in _list_owning_modules(frame)]
+    is_download = any(module.endswith(("weights.hub_download", "weights.resolve")) for module in owners)
+    if not is_download and any(module.startswith(dependents) for module in owners):
         return True
     if isinstance(error, (VideoFeaturesError, OSError)):
         return False
     for frame in reversed(frames):
         module = str(frame.f_globals.get("__name__"))
+        if module == "__main__":  # a script or a notebook imports many libraries that this work does not use
+            return False
         values = [*frame.f_globals.values(), *frame.f_locals.values()]
         names = [module, *frame.f_code.co_names, *map(_get_origin, values)]  # `co_names` includes a failed import
         if any(name.partition(".")[0] == library for name in names):

@@ -9,7 +9,7 @@ from itertools import islice
 from pathlib import PurePath
 from typing import Any, Literal, TypeGuard
 
-from .._utils.hints import is_command_running, names_keywords_as_written
+from .._utils.hints import is_command_running, names_keywords_as_written, names_unsupported_libraries
 from ..errors import MediaError, SettingsError
 from ..media import MediaSource, ReadOptions, Source, open_source
 from ..media.file_kinds import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
@@ -26,6 +26,7 @@ from ..storage.paths.locations import is_system_file
 
 
 @names_keywords_as_written
+@names_unsupported_libraries
 def open_video(
     source: Source | Frames | Video,
     *,

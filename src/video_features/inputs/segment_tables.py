@@ -22,6 +22,7 @@ from functools import cached_property
 from pathlib import PurePath
 from typing import Any
 
+from .._utils.hints import names_unsupported_libraries
 from ..errors import MediaError, SettingsError, escape_unprintable
 from ..media import MediaSource
 from ..media.sources.memory_sources import PIPE_LOCATION
@@ -48,6 +49,7 @@ log = logging.getLogger(__name__)
 ZERO_PADDED = re.compile(r"\s*0\d+\s*")
 
 
+@names_unsupported_libraries
 def read_segment_table(
     file: str | os.PathLike[str],
     source_fps: float | None = None,

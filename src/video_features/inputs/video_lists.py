@@ -20,6 +20,7 @@ from itertools import chain, groupby, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from .._utils.hints import names_unsupported_libraries
 from ..errors import (
     MediaError,
     MissingInputError,
@@ -148,6 +149,7 @@ class ListedVideos(list[Video]):
         self.root = root
 
 
+@names_unsupported_libraries
 def read_list(
     file: str | os.PathLike[str],
     video_root: str | os.PathLike[str] | None = None,
