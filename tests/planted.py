@@ -133,8 +133,8 @@ FAULTS = [
     Fault(
         "colors are converted with the wrong matrix",
         "media/rendering/frame_converter.py",
-        "format=format, src_colorspace=Colorspace.ITU601",
-        "format=format, src_colorspace=Colorspace.ITU709",
+        "matrix = Colorspace.ITU601",
+        "matrix = Colorspace.ITU709",
         "media/test_video.py",
     ),
     Fault(
@@ -175,7 +175,7 @@ FAULTS = [
     Fault(
         "the last frame is lost",
         "media/video/video_track.py",
-        "yield self.build_frame(*self._pending, self.decoded_until)",
+        "yield self.build_frame(decoded, start, self.decoded_until)",
         "pass",
         "media/test_video.py",
     ),
@@ -623,6 +623,21 @@ FAULTS = [
         "identity.address",
         "inputs/test_lerobot.py -k changed",
     ),
+    # Added workers
+    Fault(
+        "added workers get no GPU limit",
+        "runner/engines/worker_loop.py",
+        "limit_allocator(device, message.gpu_bytes)",
+        "pass",
+        "runner/engines/test_added_workers.py -k most_of_the_card",
+    ),
+    Fault(
+        "added workers may switch RAFT to tiles",
+        "runner/worker_advice.py",
+        "are_built_in and not may_use_tiles",
+        "are_built_in",
+        "runner/test_workers.py -k tiles",
+    ),
     # Moved videos
     Fault(
         "an edit between the samples goes unnoticed",
@@ -679,6 +694,14 @@ def first_failure(copy: Path, fault: Fault, markers: str) -> str:
     return "" if failure is None else failure[1]
 
 
+def find_catch(copy: Path, fault: Fault, markers: str) -> str:
+    """Like `first_failure`, but exit if the tests also fail without the fault."""
+    test = first_failure(copy, fault, markers)
+    if test and (broken := first_failure(copy, fault._replace(replacement=fault.text), markers)):
+        sys.exit(f"{broken} fails without a planted fault")
+    return test
+
+
 def run_tests(copy: Path, tests: str, markers: str, output: Path) -> None:
     """Run tests on the source in `copy`, until one fails. The exit status is that of pytest."""
     import pytest
@@ -710,10 +733,10 @@ def main() -> None:
         left_out = shutil.ignore_patterns(".*", "__pycache__", "site")
         copy = shutil.copytree(ROOT, Path(folder, "repository"), ignore=left_out)
         for fault in faults:
-            test = first_failure(copy, fault, QUICK)
+            test = find_catch(copy, fault, QUICK)
             if not test:
                 missed_by_quick.append(fault)
-                test = first_failure(copy, fault, SLOW)
+                test = find_catch(copy, fault, SLOW)
             if not test:
                 missed.append(fault)
             print(f"{fault.name}: {test or 'NOT FOUND'}", flush=True)

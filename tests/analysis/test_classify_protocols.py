@@ -292,6 +292,7 @@ def test_blank_test_labels_are_the_cause(dataset):
     assert classify("out", "all.csv").num_predicted == IS_TEST.sum()
 
 
+@pytest.mark.filterwarnings("ignore:The number of unique classes")  # scikit-learn notices it too
 def test_numeric_target_is_the_cause(dataset):
     write_table("all.csv", label=[f"{number / 7:.2f}" for number in range(len(PATHS))])
     assert_warnings(classify("out", "all.csv").warnings, "36 different numbers", "the accuracy is unknown")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import struct
 from pathlib import Path
 from typing import Any
@@ -106,10 +107,12 @@ def test_remote_stack_is_read(tmp_path: Path) -> None:
 def test_previews_and_masks_are_skipped(tmp_path: Path) -> None:
     """Cameras and scanners add a small copy of an image, as a page."""
     pages = [drawing(0), drawing(1).resize((16, 12)), drawing(2), drawing(3)]
-    with PIL.TiffImagePlugin.AppendingTiffWriter(str(tmp_path / "a.tif")) as file:
+    content = io.BytesIO()  # stays open, because the writer uses it again when it is garbage collected
+    with PIL.TiffImagePlugin.AppendingTiffWriter(content) as file:
         for page, kind in zip(pages, (0, 1, 0, 4), strict=True):
             page.save(file, "TIFF", tiffinfo={254: kind})
             file.newFrame()
+    (tmp_path / "a.tif").write_bytes(content.getvalue())
     found = read(tmp_path / "a.tif")
     np.testing.assert_array_equal(found, [np.asarray(pages[0]), np.asarray(pages[2])])
 

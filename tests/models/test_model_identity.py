@@ -380,7 +380,9 @@ def test_held_features_survive_an_upgrade(is_legacy, monkeypatch):
     top = "from video_features import load\nheld = load('quality').extract('{}', source_fps=4)"
     monkeypatch.setitem(get_library_versions(), "video_features", "0.5.0")
     monkeypatch.setitem(get_library_versions(), "video_features_revision", "6")
-    run(define_toy("len(held)", top=top.format("b")))
+    with monkeypatch.context() as patch:  # 0.5.0 did not record OpenCV's version for this feature
+        patch.setattr("video_features.extraction.extractor.QUALITY", "")
+        run(define_toy("len(held)", top=top.format("b")))
     if is_legacy:
         edit_sidecars(lambda metadata: metadata["code"].pop("aliases"))
         shutil.rmtree("out/.video_features")

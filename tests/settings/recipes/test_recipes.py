@@ -355,6 +355,8 @@ class Counter(VideoModel):
     "file", ["{path: '{video}.npy', array: counter.long}", "{path: all.h5, arrays: {'{video}': counter.long}}"]
 )
 def test_array_that_no_video_has_is_an_error(file: str, recipe: Path, video: Path, tmp_path: Path) -> None:
+    if ".h5" in file:
+        pytest.importorskip("h5py")
     recipe.write_text(f"feature: counter\nfiles: [{file}]")
     with pytest.raises(SettingsError, match="needs long of counter, but the saved features have only count"):
         list(extract(video, Counter, recipe=recipe, output=tmp_path / "out"))
