@@ -307,3 +307,35 @@ def test_right_ranges_stay_and_are_planned_with_one_open_file(monkeypatch: pytes
     monkeypatch.setattr(av, "open", open_file := Mock(wraps=av.open))
     assert [plan.frames["colour"] for plan in vf.plan(videos, "colour")] == [9] * 4
     assert open_file.call_count == 1
+
+
+@pytest.mark.parametrize("first_start", [0, 0.2])
+def test_file_whose_timestamps_start_late(first_start: float, caplog: pytest.LogCaptureFixture) -> None:
+    times = [Fraction(index, 10) for index in range(2, 8)]
+    write_joined(ROBOT, times, [(start, start + 0.3, 3) for start in (first_start, first_start + 0.3)], 10)
+    extract_colour(vf.read_list(ROBOT))
+    assert read_frames() == {0: [0, 1, 2], 1: [3, 4, 5]}
+    assert_warnings(get_warnings(caplog))
+
+
+def test_short_last_frame_is_no_other_rate(caplog: pytest.LogCaptureFixture) -> None:
+    write_joined(ROBOT, [Fraction(time, 100) for time in (0, 10, 17, 27)], [(0, 0.2, 2), (0.17, 0.37, 2)], 10)
+    vf.read_list(ROBOT)
+    assert_warnings(get_warnings(caplog))
+
+
+def test_dataset_in_a_subfolder_is_not_pruned(caplog: pytest.LogCaptureFixture) -> None:
+    write_v2(ROBOT, [2])
+    write_v2(ROBOT / "val", [3, 4])
+    for dataset in (ROBOT / "val", ROBOT):
+        extract_colour(vf.read_list(dataset), layout="mirror", input_root=ROBOT, prune=True)
+    assert sorted(map(len, vf.iter_features("out"))) == [2, 3, 4]
+    assert_warnings(get_warnings(caplog))
+
+
+def test_shard_is_advised_to_prune_in_another_run(caplog: pytest.LogCaptureFixture) -> None:
+    write_v2(ROBOT, [2, 3])
+    extract_colour(vf.read_list(ROBOT))
+    write_v2(ROBOT, [2])
+    check_line(f"{EXTRACT} --shard 1/2")
+    assert_warnings(get_warnings(caplog), "a run over the whole dataset")

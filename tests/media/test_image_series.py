@@ -110,6 +110,7 @@ def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:
         ("{:02d}_%02d.png", (1, 2), (0, 1, 2)),
         ("{:04d}_%04d.png", (7, 31), (0, 30, 60)),
         ("video{}_frame%d.png", (100, 101, 102), (1, 2)),
+        ("{}-%02d.png", (101, 102), tuple(range(60))),
         ("item_{}_%03d.png", (5001, 7002), (1, 2, 3)),
     ],
 )
@@ -133,3 +134,10 @@ def test_counters_after_dates_and_times_are_quiet(form: str, tmp_path: Path) -> 
     write_images(tmp_path, (form.format(major, minor) + ".png" for major in (1, 2) for minor in (1, 2, 3)))
     with open_source(tmp_path, fps=1) as source:
         assert not source.warnings.texts()
+
+
+def test_videos_may_start_at_different_frames(tmp_path: Path) -> None:
+    write_images(tmp_path, (f"10{video}_{video + frame:04d}.png" for video in (1, 2) for frame in range(4)))
+    with open_source(tmp_path, fps=1) as source:
+        (message,) = source.warnings.texts()
+    assert "101_%04d.png" in message

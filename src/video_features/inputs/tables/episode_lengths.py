@@ -76,6 +76,7 @@ class _Frames(NamedTuple):
     start_of: Callable[[int], Fraction]  # `start_of(total)` is the end of the video
     fps: Fraction
     has_constant_rate: bool
+    clock_offset: float  # the file's timestamp at our time 0
 
     def find_nearest(self, seconds: float) -> int:
         """Return the frame that starts nearest to a time, or `total` for the end of the video."""
@@ -107,17 +108,24 @@ class EpisodeFitter:
         self._unreadable = set[str]()
         self._locks = defaultdict[str, threading.Lock](threading.Lock)  # by video
         self._latest: dict[str, tuple[str, range]] = {}  # {video: its latest episode's ID and frames}
+        self._first_starts: dict[str, float] = {}  # {video: the `from_timestamp` of its first episode}
         self._problems = defaultdict[str, list[str]](list)  # {problem: IDs}
 
     def fit(self, episodes: Iterable[Episode]) -> Iterator[TableRow]:
         """Yield each episode's row with the right time range, and then warn once about each kind of problem."""
         self._cache.read_new_files()
+        episodes = self._record_first_starts(episodes)
         for episode, fit in map_concurrently(self._try_to_fit, episodes, get_concurrency(self._dataset)):
             yield self._fit_row(episode, fit)
         self._cache.save()
         for problem, ids in self._problems.items():
             place = f"{display_location(self._dataset)}: in {pluralize(len(ids), 'episode')}, such as {ids[0]}"
             log.warning("%s, %s", escape_unprintable(place), problem)
+
+    def _record_first_starts(self, episodes: Iterable[Episode]) -> Iterator[Episode]:
+        for episode in episodes:
+            self._first_starts.setdefault(episode.video, episode.row.cells["start_seconds"] or 0.0)
+            yield episode
 
     def _fit_row(self, episode: Episode, fit: _Fit | None) -> TableRow:
         row, video, length = episode
@@ -157,15 +165,18 @@ class EpisodeFitter:
     def _look_up(self, video: str, start: float | None, end: float | None, length: int) -> _Fit:
         identity = self._identify(video)
         version = identity.address, identity.size_bytes, identity.modified_ns
-        key = int(short_hash(repr((version, start, end, length, self._fps)), 16), 16)
+        key = int(short_hash(repr((version, self._first_starts[video], start, end, length, self._fps)), 16), 16)
         fit = self._cache.get(key)
         if fit is None:
-            fit = self._compute_fit(key, self._get_frames(video), start, end, length)
+            fit = self._compute_fit(key, video, start, end, length)
             self._cache.add(fit)
         return fit
 
-    def _compute_fit(self, key: int, frames: _Frames, start: float | None, end: float | None, length: int) -> _Fit:
-        first = frames.find_nearest(start or 0)
+    def _compute_fit(self, key: int, video: str, start: float | None, end: float | None, length: int) -> _Fit:
+        frames = self._get_frames(video)
+        # Episodes follow the file's clock, unless they start at 0 although the file does not.
+        offset = frames.clock_offset if self._first_starts[video] else 0
+        first = frames.find_nearest((start or 0) - offset)
         own = range(first, min(first + length, frames.total))
         problems = [TOO_SHORT] if len(own) < length else []
         if not own:  # the extraction reports that the range starts after the video
@@ -176,7 +187,7 @@ class EpisodeFitter:
             if last > since:
                 interval = (last - since) / (len(own) - 1)
                 until = min(until, last + interval)  # without a gap that follows
-                if self._fps is not None and abs((until - since) * self._fps - len(own)) > RATE_TOLERANCE * len(own):
+                if self._fps is not None and abs(interval * self._fps - 1) > RATE_TOLERANCE:
                     problems.append(OTHER_RATE)
             start, end = max(0.0, float(since)), float(until)
         return _Fit(key, first, start, end, legacy_range if frames.is_range_of(own, *legacy_range) else None, problems)
@@ -190,13 +201,16 @@ class EpisodeFitter:
         return start, start + length / fps
 
     def _read_frames(self, video: str) -> _Frames:
-        from ...media.seeking.frame_spacing import has_even_frames  # imports the FFmpeg libraries
+        # These import the FFmpeg libraries.
+        from ...media.containers.media_file import MediaFile
+        from ...media.seeking.frame_spacing import has_even_frames
 
         with open_source(video, identity=self._identify(video)) as source:
             source.warnings.is_quiet = True  # the extraction reports them
             track = source.video
             count, start, fps = track.frame_count(), track.start_seconds, track.fps
+            offset = float(source.container.clock_start) if isinstance(source, MediaFile) else 0.0
             if has_even_frames(track):  # a scan would download a remote file
-                return _Frames(count, lambda index: start + index / fps, fps, track.has_constant_rate)
+                return _Frames(count, lambda index: start + index / fps, fps, track.has_constant_rate, offset)
             times = source.read_frame_times(ReadOptions())
-            return _Frames(len(times.starts), times.start_of, fps, track.has_constant_rate)
+            return _Frames(len(times.starts), times.start_of, fps, track.has_constant_rate, offset)

@@ -119,8 +119,15 @@ def find_restarting_series(names: Sequence[str]) -> list[str]:
     if first[frame - 1] == "." or CAMERA_LABEL.search(first[frame - 1]) or _is_date_or_time(similar, video, frame):
         return []
     series = [candidate for candidate in _split_into_series(similar, frame) if len(candidate.numbers) > 1]
-    restarts = any(min(earlier.numbers) == min(later.numbers) for earlier, later in pairwise(series))
+    restarts = any(_restarts(earlier.numbers, later.numbers) for earlier, later in pairwise(series))
     return [candidate.template for candidate in series[:MAX_LISTED_SAMPLES]] if restarts else []
+
+
+def _restarts(earlier: set[int], later: set[int]) -> bool:
+    """Return whether two series start at the same number, or share consecutive numbers."""
+    shared = earlier & later
+    is_consecutive = len(shared) > 2 and max(shared) - min(shared) + 1 == len(shared)
+    return min(earlier) == min(later) or is_consecutive
 
 
 def _is_date_or_time(names: list[list[str]], major: int, minor: int) -> bool:
@@ -131,7 +138,8 @@ def _is_date_or_time(names: list[list[str]], major: int, minor: int) -> bool:
         return True
     numbers = {parts[minor] for parts in names}
     if 1 in map(int, numbers):
-        return numbers == {f"{second:02d}" for second in range(60)}
+        may_be_minutes = len(first[major]) <= 2 or bool(COMPACT_TIME.fullmatch(first[major]))
+        return may_be_minutes and numbers == {f"{second:02d}" for second in range(60)}
     return all(map(COMPACT_TIME.fullmatch, numbers)) and max(map(int, numbers)) >= 100  # at least 01:00
 
 

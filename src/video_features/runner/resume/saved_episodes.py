@@ -15,7 +15,7 @@ from ...errors import VideoFeaturesError, escape_unprintable, pluralize
 from ...inputs.tables.episode_lengths import Episode
 from ...inputs.tables.lerobot import EpisodeCells, EpisodeSelector, list_all_episodes
 from ...media.identification.fingerprint import may_be_same_content
-from ...media.sources.lerobot_info import guess_dataset
+from ...media.sources.lerobot_info import guess_dataset, is_dataset
 from ...media.video_spec import Video
 from ...messages import Hint, Message
 from ...outputs.readers.base import SavedOutput
@@ -94,7 +94,7 @@ class SurplusOutputs:
         removals = []
         for source, output in self._deleted:
             file = source.path.removeprefix(guess_dataset(source.path) or "").replace("\\", "/").lstrip("/")
-            if not self._scope.covers(source) or not selector.select(file, _parse_camera(output)):
+            if not self._covers(source) or not selector.select(file, _parse_camera(output)):
                 continue
             outputs_by_copy = [
                 [own for own in saved.get(name, []) if may_be_same_content(own.metadata.source, source.metadata)]
@@ -111,11 +111,21 @@ class SurplusOutputs:
         removed = {output for removal in removals for output in removal.outputs}
         deleted = {output.name for _, output in self._deleted if output not in removed}
         hint = Hint("delete their outputs")
-        if not self._run.prune and any(self._scope.covers(source) for source, _ in self._deleted):
+        if not self._run.prune and any(self._covers(source) for source, _ in self._deleted):
             hint = Hint("{prune} removes their outputs", prune=True)
+            if self._run.shard or self._run.pattern:
+                hint = Hint("a run over the whole dataset with {prune} removes their outputs", prune=True)
         _warn(deleted, "episodes that are no longer in the dataset", hint)
         scanned = {output.name for source, output in self._unlisted if self._is_from_scan(source, output)} - deleted
         _warn(scanned, "whole files of the dataset, from a scan", Hint("they repeat the episodes, so delete them"))
+
+    def _covers(self, source: SavedSource) -> bool:
+        """Return whether a file was in one of the run's datasets, and not in another dataset in a subfolder."""
+        dataset = guess_dataset(source.path)
+        if dataset is None or dataset in self._roots:
+            return self._scope.covers(source)
+        is_nested = any(PurePath(root) in PurePath(dataset).parents for root in self._roots)
+        return self._scope.covers(source) and not (is_nested and is_dataset(dataset))
 
     def _is_from_scan(self, source: SavedSource, output: SavedOutput) -> bool:
         is_whole_file = source.metadata.segment is None and guess_dataset(source.path) in self._roots
@@ -135,9 +145,9 @@ class SurplusOutputs:
             if output.entry.stem in self._names:
                 continue
             camera = _parse_camera(output)
-            if "/" in output.name and (self._run.input_root is None or not self._scope.covers(source)):
+            if "/" in output.name and (self._run.input_root is None or not self._covers(source)):
                 continue  # the user's copy, or another dataset in a mirrored layout
-            if camera in self._cameras or (camera in PurePath(source.path).parts and self._scope.covers(source)):
+            if camera in self._cameras or (camera in PurePath(source.path).parts and self._covers(source)):
                 deleted.append((source, output))
         return deleted
 
