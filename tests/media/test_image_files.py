@@ -20,7 +20,7 @@ import pytest
 from video_features import MediaError, extract, load, plan
 from video_features.media import Frame, iter_frames, open_source
 
-needs_avif = pytest.mark.skipif(not PIL.features.check("avif"), reason="Pillow without AVIF")
+needs_avif = pytest.mark.skipif("avif" not in PIL.features.get_supported_modules(), reason="Pillow without AVIF")
 MILLISECONDS = [200, 40, 1000, 333, 80, 120]
 BRIGHTNESS = [40, 90, 150, 220]  # of the four quarters of an image
 

@@ -294,9 +294,10 @@ def test_other_image_size_suggests_a_crop_that_works():
 
 
 @pytest.mark.filterwarnings("ignore:torch.distributed is")
+@pytest.mark.filterwarnings("ignore:torch.distributed is")  # saving in a single process is intended
 def test_distributed_checkpoint_names_the_converter():
     trained, base = VIDEOMAE.build(VIDEOMAE.classifier), save_base(VIDEOMAE)
-    torch.distributed.checkpoint.save({"model": trained.state_dict()}, checkpoint_id="step_5", no_dist=True)
+    torch.distributed.checkpoint.save({"model": trained.state_dict()}, checkpoint_id="step_5")
     command = r"dcp_to_torch \S*step_5\S* last.pt"
     for weights in ("step_5", "step_5/__0_0.distcp", "step_5/.metadata"):
         with pytest.raises(WeightsError, match=command):

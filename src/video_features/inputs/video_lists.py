@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from .._utils.hints import names_unsupported_libraries
+from .._utils.log_once import log_once
 from ..errors import (
     MediaError,
     MissingInputError,
@@ -283,8 +284,9 @@ def read_segments(file: str, source_fps: float | None, column_map: ColumnMap | N
 
     Raises SettingsError if the time ranges cannot be read.
     """
+    # Each feature in each worker reads the file again, so warn only once.
     reader = _ListReader(
-        file, None, source_fps, needs_times=True, allow_names=True, precut=False, column_map=column_map
+        file, None, source_fps, needs_times=True, allow_names=True, precut=False, column_map=column_map, warn=log_once
     )
     where = Message("{segments}", segments=display_location(file))
     videos = [entry.video for entry in _read_entries(file, reader, where)]
@@ -390,6 +392,7 @@ class _ListReader:
         column_map: Mapping[str, str] | str | None = None,
         named_columns: Collection[str] = (),
         pattern: str | None = None,
+        warn: Callable[[str], None] = log.warning,
     ) -> None:
         self._file = file
         self.dataset = to_absolute_location(file) if file != "-" and is_dataset(file) else None  # LeRobot's folder
@@ -416,7 +419,7 @@ class _ListReader:
         self._negative_starts: list[Decimal] = []
         where = escape_unprintable(file)
         # The cache makes each distinct warning appear only once.
-        self._warn = functools.cache(lambda text: log.warning(Message("{}: {}", where, text)))
+        self._warn = functools.cache(lambda text: warn(Message("{}: {}", where, text)))
         self._origins = _TimecodeOrigins(self._warn)
         self._detector = PrecutDetector(display_location(file), float(self._fps) if self._fps else None)
 

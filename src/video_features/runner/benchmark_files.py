@@ -6,6 +6,7 @@ import importlib.util
 import io
 import json
 import logging
+import zipfile
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from typing import IO, Any
 import numpy as np
 import numpy.typing as npt
 
+from .._utils.logs import log_and_ignore
 from ..errors import OutputError, SettingsError, missing_extra_message
 from ..extraction import Extractor
 from ..messages import Hint, Message
@@ -316,6 +318,8 @@ class _VideoFile:
         content = path.read_bytes()
         if content == rebuilt.getvalue():
             return True
+        if path.suffix == ".npz" and _read_zip_members(io.BytesIO(content)) == _read_zip_members(rebuilt):
+            return True  # ZIP headers differ between systems and versions of Python
         return False if len(content) == len(rebuilt.getvalue()) and self.has_legacy_features else None
 
 
@@ -398,6 +402,12 @@ class _SharedFile:
                     elif entry.has_legacy_features:
                         return False
         return None if datasets else True
+
+
+def _read_zip_members(file: io.BytesIO) -> dict[str, bytes] | None:
+    with log_and_ignore(Exception, log, "Cannot read the arrays"), zipfile.ZipFile(file) as archive:
+        return {name: archive.read(name) for name in archive.namelist()}
+    return None
 
 
 def _list_hdf5_items(file: Any) -> dict[str, Any]:
