@@ -129,13 +129,16 @@ def install_peers(folder: Path) -> None:
 
 
 def check_agreement(
-    values: npt.NDArray[np.float32], expected: npt.NDArray[np.float32], origin: str = "the torchcodec script"
+    values: npt.NDArray[np.float32],
+    expected: npt.NDArray[np.float32],
+    origin: str = "the torchcodec script",
+    tolerance: float = MAX_DIFFERENCE,
 ) -> float:
     """Return the largest difference relative to the largest value. Exits if the two did not compute the same thing."""
     if values.shape != expected.shape:
         raise SystemExit(f"the embeddings have the shape {values.shape}, and {origin}'s {expected.shape}")
     difference = float(np.abs(values - expected).max() / np.abs(expected).max())
-    if not difference <= MAX_DIFFERENCE:  # NaN fails too
+    if not difference <= tolerance:  # NaN fails too
         raise SystemExit(f"the embeddings differ from {origin}'s by {difference:.1e}")
     return difference
 
