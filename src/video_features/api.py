@@ -197,8 +197,8 @@ def extract(
             are named `array`, or for a list of arrays `array_0`, `array_1` and so on; pass `{name: source}` to
             choose the names. Also tar, ZIP and Parquet files, their members (`shard.tar/a.mp4`), `.npy` files of
             frames, and videos in memory: bytes, a binary file, a cell of `datasets`, or torchcodec's `VideoDecoder`.
-        features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". Each
-            video is decoded once for all of them. May be omitted with a `recipe`. For your own model, see `load`.
+        features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". They
+            usually share one decoding pass. May be omitted with a `recipe`. For your own model, see `load`.
             An extractor from `load` keeps its settings and its device; a keyword that would change them is an error.
         model: The model, such as "ViT-B/32". `list_models(feature)` lists them.
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.

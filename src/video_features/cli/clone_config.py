@@ -57,8 +57,8 @@ def read_clone_config(feature: str, given: Mapping[str, Any]) -> dict[str, Any]:
     if feature == "i3d" and used.keys() & {"stack_size", "step_size"}:
         window = get_reference_defaults(feature) | used
         window["stack_size"] = overrides.get("stack_size") or window["stack_size"]
-        max_step = coerce("stack_size", window["stack_size"], int) + 1  # the reference never skips frames
-        if coerce("step_size", window["step_size"], int) > max_step:
+        max_step = coerce(f"stack_size (with {file})", window["stack_size"], int) + 1
+        if coerce(f"{file}: step_size", window["step_size"], int) > max_step:  # the reference never skips frames
             used |= _drop_overridden({"step_size": max_step}, overrides)
     changes = join_messages(" ", [Setting(key, value) for key, value in used.items()])
     log.info(Message("{} sets {}", file, changes, hints=[IGNORE_CLONE_HINT]) if used else f"{file} changes no setting")

@@ -125,6 +125,8 @@ def _build_request(values: Mapping[str, Any], typed: Mapping[str, str]) -> Reque
     if not typed.get(CONFIG_KEY) and not isinstance(name, CustomFeature):
         from_clone = read_clone_config(name, values)
     request = dotlist_to_request({**from_clone, **values})
+    if name == "i3d" and "step_size" in from_clone:  # it already fits the clips, and needs no warning about gaps
+        typed = {**typed, "step_size": from_clone["step_size"]}
     clone_settings = frozenset(from_clone.keys() - RUN_DEFAULTS.keys())
     return replace(request, clone_settings=clone_settings).with_override_layer(typed)
 

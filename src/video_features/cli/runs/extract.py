@@ -285,7 +285,7 @@ def _setting_options(
     takes_pairs = ModelKwargs in union_members(get_type_hints(cls)[field.name])
     option_class = KeyValueOption if takes_pairs else AliasedOption
     parts = field.metadata["parts"]
-    lists_parts = bool(parts) and not field.metadata["main_part"]  # the plain option then stands for none of them
+    lists_parts = bool(parts) and not field.metadata["main_part"]  # the plain option then rarely applies
     yield make_option(field.name, names, aliases, option_class=option_class, help=help, hidden=hidden or lists_parts)
     for part in parts:
         part_setting = f"{field.name}.{part}"

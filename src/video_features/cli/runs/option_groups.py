@@ -136,7 +136,9 @@ def _position(option: click.Parameter) -> tuple[str, int]:
     positions = _list_positions()
     if option.callback is _show_help:
         return COMMON_GROUP, len(positions)
-    setting = (option.name or "").rpartition(".")[2]  # remove the NAME prefix of `--NAME.SETTING`
+    prefix, _, setting = (option.name or "").rpartition(".")  # remove the NAME prefix of `--NAME.SETTING`
+    if prefix == "weights":  # one of its parts, such as `--weights.rgb`
+        setting = prefix
     return positions.get(setting, (MODEL_GROUP, len(positions)))
 
 
