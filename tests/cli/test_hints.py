@@ -33,6 +33,7 @@ SOURCE = Path(video_features.__file__).parent
 COMMAND_FOLDERS = ("cli", "cli/analysis", "cli/resources", "cli/runs")
 # The commands that show the messages of a module of `cli`, by the start of its path. The first match counts.
 OWNERS = {
+    "__main__.py": "doctor",
     "cli/analysis/embed_text": "embed-text",
     "cli/runs/export": "convert push",
     "cli/main": "view",

@@ -110,8 +110,14 @@ class FillerNotice:
         if choices.every.to_seconds(video_fps) >= (1 - RATE_TOLERANCE) * interval.to_seconds(video_fps):
             return None
         hint = Hint("for one time step per sampled frame, give {}", Setting(f"{self.prefix}every", str(interval)))
-        template = "{}: {} samples a frame every {}, but there is still a time step every {}"
-        return Message(template, self.name, setting, str(interval), str(choices.every), hints=[hint])
+        return Message(
+            "{}: {} samples a frame every {}, but there is still a time step every {}",
+            self.name,
+            setting,
+            str(interval),
+            str(choices.every),
+            hints=[hint],
+        )
 
     def _find_spacing(self, sampler: VisualSampler, clip_length: int) -> Fraction:
         """Return the distance between a clip's consecutive frames, in frames of the video. Below 1, frames repeat."""
