@@ -171,7 +171,9 @@ def test_quick_keys_lead_beyond_the_rendered_cards(open_page: Any, run: Path, tm
         page.locator(POSITION).wait_for()
         page.keyboard.type("n" * 70)
         playwright.expect(page.locator(POSITION)).to_have_text("71 of 200")
-        playwright.expect(open_page(page.url).locator(".stepper b")).to_have_text("sit → class 70, 1 row")
+        reopened = open_page(page.url)
+        playwright.expect(reopened.locator(".stepper b")).to_have_text("sit → class 70, 1 row")
+        reopened.close()  # before the server stops
         page.close()
 
 
