@@ -18,7 +18,7 @@ NEWEST_TESTS ?= tests/weights tests/runtimes tests/models tests/media tests/cutt
 NEWEST_SMOKE_TESTS := -m "not sweep" tests/weights/test_weights.py tests/weights/test_checkpoint_formats.py \
 	tests/runtimes/test_runtimes.py tests/runtimes/test_winograd.py tests/models/test_model_parity.py::test_resnet \
 	tests/models/test_warm_runs.py::test_warm_run_imports_no_model_library
-# Decoding: the newest PyAV needs a newer Python than `make test` may have.
+# Decoding: the newest PyAV may need a newer Python than `make test` has.
 NEWEST_SMOKE_TESTS += tests/media/test_pyav_versions.py
 LOWEST := .venv-lowest
 LOWEST_PYTHON ?= 3.10

@@ -18,7 +18,7 @@ from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..media import MediaSource
 from ..media.audio.audio_track import AudioFileTrack
-from ..media.containers.container import get_time_base, iter_packets
+from ..media.containers.container import get_stream, get_time_base, iter_packets
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
 from ..media.parsers.h264 import NalParser
@@ -117,8 +117,9 @@ class CopyingPass:
 
     def _note_time(self, packet: Packet[Stream]) -> None:
         """Record how far the packet's stream has been read, and activate clips that start within `MARGIN_SECONDS`."""
-        seconds = self._video.container.to_seconds(packet.stream, packet.pts or 0)
-        if packet.stream.type == "video":
+        stream = get_stream(packet)
+        seconds = self._video.container.to_seconds(stream, packet.pts or 0)
+        if stream.type == "video":
             self._video_until = max(self._video_until, seconds)
         else:
             self._audio_until = max(self._audio_until, seconds)
@@ -149,7 +150,7 @@ class CopyingPass:
         yield result
 
     def _write(self, remuxer: Remuxer, span: CopyRange, packet: Packet[Stream]) -> None:
-        if packet.stream.type != "video":
+        if get_stream(packet).type != "video":
             remuxer.add_audio(packet)
             return
         # With an edit list, the first packet may not be a keyframe.

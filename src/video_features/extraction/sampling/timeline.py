@@ -22,6 +22,7 @@ import numpy.typing as npt
 from ...errors import MediaError
 from ...media import AudioChunk, AudioTrack, Frame, FrameTrack, MediaSource, iter_samples
 from ...media.audio.audio_track import AudioFileTrack
+from ...media.containers.container import get_time_base
 from ...media.containers.file_track import decode_track
 from ...media.containers.scan_cache import cached_scan, is_cacheable
 from ...media.seeking.packet_index import get_avi_index, predict_frame_times
@@ -215,7 +216,7 @@ def get_timestamp_rounding(track: FrameTrack) -> Fraction:
     """
     if not isinstance(track, VideoFileTrack) or not track.has_constant_rate or not track.stream.time_base:
         return Fraction(0)
-    time_base = Fraction(track.stream.time_base)
+    time_base = get_time_base(track.stream)
     ticks_per_frame = 1 / track.fps / time_base
     # QuickTime's 1/600 s is the coarsest time base that measures time. Coarser time bases count frames.
     is_rounded = ticks_per_frame.denominator != 1 and time_base <= Fraction(1, 600)

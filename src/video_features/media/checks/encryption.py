@@ -187,8 +187,10 @@ def _find_encrypted_spans(chunks: bytes, schemes: list[str | None], ticks: list[
     return spans
 
 
-def _get_stream_type(stream: Stream) -> int:
+def _get_stream_type(stream: Stream) -> int | None:
     """Return the MPEG-TS stream type, which FFmpeg reports as the first byte of the codec tag."""
+    if stream.codec_context is None:
+        return None
     try:
         return ord(stream.codec_context.codec_tag[0])
     except UnicodeDecodeError as error:  # PyAV 17 decodes the tag as ASCII
@@ -197,7 +199,7 @@ def _get_stream_type(stream: Stream) -> int:
 
 def _detect_in_transport_stream(container: Container, stream: Stream) -> str | None:
     """Return the encryption scheme of an MPEG-TS stream, or None. A partly scrambled stream only gets a warning."""
-    if stream.codec_context is not None and _get_stream_type(stream) in SAMPLE_AES_STREAM_TYPES:
+    if _get_stream_type(stream) in SAMPLE_AES_STREAM_TYPES:
         return "SAMPLE-AES"
     scrambled_flags: list[bool] = []  # one for each inspected packet
     with container.open_binary() as file:

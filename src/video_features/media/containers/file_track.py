@@ -19,7 +19,7 @@ from ...errors import MediaError, raise_if_out_of_resources
 from ..checks.encryption import EncryptionGuard
 from ..checks.truncation import can_prove_truncation, is_truncated
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, SourceWarnings, Track, TrackMetadata
-from .container import MP4, Container, get_same_stream, get_time_base, has_side_data, iter_packets
+from .container import MP4, Container, get_same_stream, get_stream, get_time_base, has_side_data, iter_packets
 from .ffmpeg_calls import FFMPEG_ERRORS, decoding_error, ffmpeg_error_text
 
 if TYPE_CHECKING:
@@ -355,14 +355,14 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
         for packet in iter_packets(container.handle, ends=ends):
-            track = reading.get(packet.stream)
+            track = reading.get(get_stream(packet))
             if track is not None:
                 try:
                     for sample in track.decode(packet):
                         yield track, sample
                         del sample  # free a large frame before the next one is decoded
                 except MediaError as error:
-                    del reading[packet.stream]
+                    del reading[get_stream(packet)]
                     yield track, error
             for stream, track in list(reading.items()):
                 if track not in tracks:

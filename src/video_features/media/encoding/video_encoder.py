@@ -9,7 +9,7 @@ import errno
 from collections.abc import Iterable, Mapping
 from fractions import Fraction
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import av
 from av.codec.context import Flags
@@ -24,7 +24,6 @@ from ..rendering.scaler_tags import YUV_MATRICES, FrameTags, create_hiding_filte
 from ..source import DecodedFrame, Frame
 
 if TYPE_CHECKING:
-    from av.stream import Stream
     from av.video.stream import VideoStream
 
 MAX_TIMESCALE = 60_000  # ticks per second; about the finest that MPEG-4 Part 2 allows
@@ -113,7 +112,7 @@ class VideoEncoder:
     def finish(self) -> None:
         self._mux(self._stream.encode(None))
 
-    def _mux(self, packets: Iterable[Packet[Stream]]) -> None:
+    def _mux(self, packets: Iterable[Packet[Any]]) -> None:
         for packet in packets:
             # Without a duration, the muxer cannot tell when the last frame ends.
             packet.duration = self._durations.pop(packet.pts)

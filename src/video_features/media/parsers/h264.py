@@ -18,6 +18,7 @@ from itertools import islice, pairwise
 from typing import TYPE_CHECKING
 
 from ..containers.container import Container, get_time_base, iter_packets
+from ..containers.ffmpeg_calls import ratio_to_fraction
 from ..timeline.timestamps import DEFAULT_FPS
 
 if TYPE_CHECKING:
@@ -141,7 +142,7 @@ class FieldCoding:
         if len(frames) == len(packets):
             return None
         frame_seconds = _median_frame_seconds(frames, get_time_base(stream))
-        rate = stream.codec_context.framerate  # if the bitstream declares a rate
+        rate = ratio_to_fraction(stream.codec_context.framerate)  # if the bitstream declares a rate
         # Muxing a raw stream at its frame rate gives each field the duration of a frame, which halves the speed.
         has_half_speed = bool(rate) and abs(frame_seconds * rate - 2) < TIME_SCALE_TOLERANCE
         # Correct the speed only if the video is the only stream. Otherwise it would lose sync with the audio.
@@ -155,7 +156,7 @@ class FieldCoding:
             rate = 1 / frame_seconds if frame_seconds else DEFAULT_FPS
         time_scale = Fraction(1, 2) if corrects_speed else Fraction(1)
         packets_per_frame = Fraction(len(packets), len(frames))
-        return cls(packets_per_frame, Fraction(rate), time_scale)
+        return cls(packets_per_frame, rate, time_scale)
 
 
 def _median_frame_seconds(frames: list[Packet[Stream]], time_base: Fraction) -> Fraction:
