@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import av
+import pyarrow.parquet as pq
 import pytest
 
 import video_features as vf
@@ -316,6 +317,45 @@ def test_file_whose_timestamps_start_late(first_start: float, caplog: pytest.Log
     extract_colour(vf.read_list(ROBOT))
     assert read_frames() == {0: [0, 1, 2], 1: [3, 4, 5]}
     assert_warnings(get_warnings(caplog))
+
+
+@pytest.mark.parametrize("video_root", [None, ROBOT])
+@pytest.mark.parametrize("first_start", [0, 0.2])
+def test_subset_of_episodes_keeps_the_clock_of_the_dataset(
+    first_start: float, video_root: Path | None, caplog: pytest.LogCaptureFixture
+) -> None:
+    times = [Fraction(index, 10) for index in range(2, 11)]
+    write_joined(ROBOT, times, [(first_start + 0.3 * k, first_start + 0.3 * (k + 1), 3) for k in range(3)], 10)
+    (table,) = ROBOT.glob("meta/episodes/*/*.parquet")
+    pq.write_table(pq.read_table(table).take([2, 1]), ROBOT / "meta/val.parquet")
+    extract_colour(vf.read_list(ROBOT / "meta/val.parquet", video_root))
+    assert read_frames() == {1: [3, 4, 5], 2: [6, 7, 8]}
+    table.unlink()
+    vf.read_list(ROBOT / "meta/val.parquet", video_root)
+    assert_warnings(get_warnings(caplog), "in 2 episodes")
+
+
+def test_own_id_is_not_pruned_for_naming_the_folder() -> None:
+    write_v3(ROBOT, [[2, 3]])
+    extract_colour([vf.Video(ROBOT / f"videos/{TOP}/chunk-000/file-000.mp4", 0.1, 0.3, "episode_000000_robot")])
+    extract_colour(vf.read_list(ROBOT), prune=True)
+    assert read_frames("robot") == {0: [1, 2]}
+
+
+def test_episodes_under_their_file_names_are_no_scan(caplog: pytest.LogCaptureFixture) -> None:
+    write_v2(ROBOT, [2, 3])
+    check_line(f"{EXTRACT} --column-map id=")
+    assert_warnings(get_warnings(caplog))
+
+
+def test_each_of_two_datasets_is_pruned_by_its_own_episodes() -> None:
+    command = "extract colour --from-list d/a --from-list d/b -o out --layout mirror --input-root d --prune --overwrite"
+    write_v3(Path("d/a"), [[2, 3]])
+    write_v3(Path("d/b"), [[4, 5]])
+    check_line(command)
+    write_v3(Path("d/a"), [[2]])
+    check_line(command)
+    assert sorted(map(len, vf.iter_features("out"))) == [2, 2, 4, 4, 5, 5]
 
 
 def test_short_last_frame_is_no_other_rate(caplog: pytest.LogCaptureFixture) -> None:

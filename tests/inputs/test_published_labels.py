@@ -94,6 +94,14 @@ def test_pattern_is_advised(table: str, file: str, pattern: str, caplog: pytest.
     assert Path(video.path) in (path, path.parent)
 
 
+def test_pattern_is_advised_if_no_column_is_recognized() -> None:
+    Path("t.csv").write_text("Dialogue_ID,Utterance_ID,Emotion\n1,2,joy\n")
+    with pytest.raises(vf.SettingsError, match=r"DIR/\{Dialogue_ID\}_\{Utterance_ID\}\.mp4"):
+        vf.read_list("t.csv")
+    (video,) = vf.read_list("t.csv", "clips/{Dialogue_ID}_{Utterance_ID}.mp4")
+    assert Path(video.path) == Path("clips/1_2.mp4")
+
+
 def test_coordinates_are_no_range(caplog: pytest.LogCaptureFixture) -> None:
     Path("t.csv").write_text('path,place\na.mp4,"-33.8, 151.2"')
     assert vf.read_list("t.csv") == [vf.Video("a.mp4")]

@@ -39,6 +39,10 @@ RATE_TOLERANCE = 0.01  # 29.97 fps count as 30
 MAX_TIMED_FILES = 64  # whose frame times stay in memory; consecutive episodes alternate between their cameras' files
 
 TOO_SHORT = "the video has fewer frames than `length`, so there are fewer embeddings than actions"
+UNKNOWN_CLOCK = (
+    "the frames may be shifted: the video's timestamps do not start at 0, and only the dataset's complete episode "
+    "tables show whether `from_timestamp` does"
+)
 OVERLAPS = "the next episode starts within `length` frames, so the last frames are that episode's, as in LeRobot"
 OTHER_RATE = "the video has another frame rate than meta/info.json, so its frames may not match the actions"
 UNCHECKED = "the video cannot be read to compare it with `length`"
@@ -67,6 +71,7 @@ class _Fit(NamedTuple):
     end_seconds: float | None
     legacy_range: tuple[float, float] | None  # see `EpisodeCells`
     problems: list[str]
+    has_clock_offset: bool
 
 
 class _Frames(NamedTuple):
@@ -97,9 +102,15 @@ class _Frames(NamedTuple):
 
 
 class EpisodeFitter:
-    """Finds the frames of episodes in their videos, and caches the results on disk. `fps` is the dataset's rate."""
+    """Finds the frames of episodes in their videos, and caches the results on disk.
 
-    def __init__(self, dataset: str, fps: float | None) -> None:
+    Args:
+        fps: The dataset's rate.
+        read_earliest_starts: Returns each video's lowest `from_timestamp` in the whole dataset, if that is known.
+    """
+
+    def __init__(self, dataset: str, fps: float | None, read_earliest_starts: Callable[[], dict[str, float]]) -> None:
+        self._get_earliest_starts = cache(read_earliest_starts)
         self._dataset = dataset
         self._fps = fps
         self._cache = TableCache(cache_folder() / "durations" / short_hash(dataset), "ranges", _Fit)
@@ -108,7 +119,7 @@ class EpisodeFitter:
         self._unreadable = set[str]()
         self._locks = defaultdict[str, threading.Lock](threading.Lock)  # by video
         self._latest: dict[str, tuple[str, range]] = {}  # {video: its latest episode's ID and frames}
-        self._first_starts: dict[str, float] = {}  # {video: the `from_timestamp` of its first episode}
+        self._first_starts: dict[str, float] = {}  # {video: the `from_timestamp` of its first listed episode}
         self._problems = defaultdict[str, list[str]](list)  # {problem: IDs}
 
     def fit(self, episodes: Iterable[Episode]) -> Iterator[TableRow]:
@@ -156,31 +167,44 @@ class EpisodeFitter:
         with self._locks[video]:  # the episodes of one file share a request
             if length is not None and video not in self._unreadable:
                 try:
-                    return episode, self._look_up(video, row.cells["start_seconds"], row.cells["end_seconds"], length)
+                    return episode, self._find_fit(video, row.cells["start_seconds"], row.cells["end_seconds"], length)
                 except (MediaError, OSError) as error:
                     log.debug("The frame times are unknown: %s", error)
                     self._unreadable.add(video)
         return episode, None
 
-    def _look_up(self, video: str, start: float | None, end: float | None, length: int) -> _Fit:
+    def _find_fit(self, video: str, start: float | None, end: float | None, length: int) -> _Fit:
+        """Episodes follow the file's clock, unless they start at 0 although the file does not."""
+        fit = self._look_up(video, start, end, length, from_zero=True)
+        if not fit.has_clock_offset or self._first_starts[video] == 0:
+            return fit
+        earliest_start = self._get_earliest_starts().get(video)  # the list may be a subset, or in another order
+        if earliest_start == 0:
+            return fit
+        fit = self._look_up(video, start, end, length, from_zero=False)
+        return fit._replace(problems=[*fit.problems, UNKNOWN_CLOCK]) if earliest_start is None else fit
+
+    def _look_up(self, video: str, start: float | None, end: float | None, length: int, *, from_zero: bool) -> _Fit:
         identity = self._identify(video)
         version = identity.address, identity.size_bytes, identity.modified_ns
-        key = int(short_hash(repr((version, self._first_starts[video], start, end, length, self._fps)), 16), 16)
+        key = int(short_hash(repr((version, from_zero, start, end, length, self._fps)), 16), 16)
         fit = self._cache.get(key)
         if fit is None:
-            fit = self._compute_fit(key, video, start, end, length)
+            fit = self._compute_fit(key, video, start, end, length, from_zero=from_zero)
             self._cache.add(fit)
         return fit
 
-    def _compute_fit(self, key: int, video: str, start: float | None, end: float | None, length: int) -> _Fit:
+    def _compute_fit(
+        self, key: int, video: str, start: float | None, end: float | None, length: int, *, from_zero: bool
+    ) -> _Fit:
         frames = self._get_frames(video)
-        # Episodes follow the file's clock, unless they start at 0 although the file does not.
-        offset = frames.clock_offset if self._first_starts[video] else 0
+        has_offset = frames.clock_offset != 0
+        offset = 0 if from_zero else frames.clock_offset
         first = frames.find_nearest((start or 0) - offset)
         own = range(first, min(first + length, frames.total))
         problems = [TOO_SHORT] if len(own) < length else []
         if not own:  # the extraction reports that the range starts after the video
-            return _Fit(key, first, start, end, None, problems)
+            return _Fit(key, first, start, end, None, problems, has_offset)
         legacy_range = self._compute_legacy_range(frames, start or 0.0, length)
         if not frames.is_range_of(own, start, end):
             since, last, until = map(frames.start_of, (first, own[-1], own.stop))
@@ -190,7 +214,8 @@ class EpisodeFitter:
                 if self._fps is not None and abs(interval * self._fps - 1) > RATE_TOLERANCE:
                     problems.append(OTHER_RATE)
             start, end = max(0.0, float(since)), float(until)
-        return _Fit(key, first, start, end, legacy_range if frames.is_range_of(own, *legacy_range) else None, problems)
+        is_legacy_right = frames.is_range_of(own, *legacy_range)
+        return _Fit(key, first, start, end, legacy_range if is_legacy_right else None, problems, has_offset)
 
     def _compute_legacy_range(self, frames: _Frames, start: float, length: int) -> tuple[float, float]:
         """Return the range that release 0.10.0 derived from the file's average rate."""

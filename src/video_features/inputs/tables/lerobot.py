@@ -14,7 +14,7 @@ import logging
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from itertools import chain
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
@@ -171,9 +171,20 @@ def convert_episodes(
         return
     prefix = "" if video_root else f"{dataset}/"
     episodes = _iter_episodes(rows, info, prefix, find_video, selector, _DataFiles(video_root or dataset))
-    yield from EpisodeFitter(video_root or dataset, get_fps(info)).fit(episodes)
+    read_starts = partial(_read_earliest_starts, dataset, find_video if video_root else None)
+    yield from EpisodeFitter(video_root or dataset, get_fps(info), read_starts).fit(episodes)
     if selector is not None:
         selector.check_any_selected()
+
+
+def _read_earliest_starts(dataset: str, find_video: Callable[[str], str] | None) -> dict[str, float]:
+    """Return the lowest `from_timestamp` of each video, or nothing if the dataset's tables are incomplete."""
+    starts: dict[str, float] = {}
+    with log_and_ignore((SettingsError, OutputError, OSError), log, "The episode tables cannot be read"):
+        for row, path, _ in list_all_episodes(dataset):
+            video = path if find_video is None else find_video(path.removeprefix(f"{dataset}/"))
+            starts[video] = min(starts.get(video, math.inf), row.cells["start_seconds"] or 0.0)
+    return starts
 
 
 def _find_dataset(table: str, video_root: str | None) -> str:

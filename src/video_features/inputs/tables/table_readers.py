@@ -19,7 +19,7 @@ from typing import IO, Any, NamedTuple
 from ..._utils.csv_parser import MAX_CELL_CHARACTERS, load_csv_parser
 from ..._utils.logs import log_and_ignore
 from ...errors import MAX_REPR_CHARACTERS, SettingsError, missing_extra_message, one_line_message, short_repr, shorten
-from ...messages import Message
+from ...messages import Message, to_message
 from ...outputs.segments import SEGMENT_COLUMNS
 from ...outputs.segments.csv import QUOTED_RANGE, is_escaped
 from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
@@ -39,6 +39,7 @@ from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
 from .columns import PATH_ROLES, column_role, column_words, is_excluded, is_header, looks_like_data
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
 from .limits import check_column_count, check_line_length, limit_line_length
+from .path_resolution import suggest_pattern
 
 log = logging.getLogger(__name__)
 
@@ -307,7 +308,10 @@ class _TextFormatDetector:
                 hints = [f"if it has one row per frame, {CONVERT_HINT}"]
             cause = Message("no column is recognized", hints=hints)
             error = ColumnError(cause, self._column_map.mapped_keys or [*PATH_KEYS, *TIME_KEYS])
-            raise SettingsError(error.explain(names, self._column_map)) from None
+            message = error.explain(names, self._column_map)
+            if sum("id" in column_words(name) for name in names) > 1:  # as in MELD's Dialogue_ID and Utterance_ID
+                message = to_message(message, hints=[suggest_pattern(dict.fromkeys(names, "?"), None)])
+            raise SettingsError(message) from None
 
     def _remember_comment(self, number: int, line: str) -> None:
         header = self._find_header(line.strip().lstrip("# "))

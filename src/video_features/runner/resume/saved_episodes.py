@@ -81,10 +81,16 @@ class SurplusOutputs:
         self._scope = PruneScope(index, local, replace(run, pattern=None, recursive=True))
         self._get_fingerprint = cache(get_fingerprint)
         self._episodes: list[Episode] = []
+        self._names_by_root: dict[str | None, set[str]] = {}
         try:
-            self._episodes = [episode for dataset in datasets for episode in list_all_episodes(dataset)]
+            episodes_by_dataset = {dataset: list_all_episodes(dataset) for dataset in datasets}
         except (VideoFeaturesError, OSError) as error:
             log.log(logging.WARNING if run.prune else logging.DEBUG, "%s, so no episode is pruned", error)
+            episodes_by_dataset = {}
+        for dataset, episodes in episodes_by_dataset.items():
+            self._episodes += episodes
+            names = {episode.row.cells["id"] for episode in episodes}
+            self._names_by_root |= {dataset: names, os.path.realpath(dataset): names}
         self._names = {episode.row.cells["id"] for episode in self._episodes}
         self._cameras = {episode.row.cells["camera"].replace("/", "_") for episode in self._episodes}
 
@@ -93,8 +99,7 @@ class SurplusOutputs:
         selector, saved = EpisodeSelector(self._run.pattern), _group_by_stem(self._index)
         removals = []
         for source, output in self._deleted:
-            file = source.path.removeprefix(guess_dataset(source.path) or "").replace("\\", "/").lstrip("/")
-            if not self._covers(source) or not selector.select(file, _parse_camera(output)):
+            if not self._covers(source) or not selector.select(_get_path_in_dataset(source), _parse_camera(output)):
                 continue
             outputs_by_copy = [
                 [own for own in saved.get(name, []) if may_be_same_content(own.metadata.source, source.metadata)]
@@ -117,7 +122,10 @@ class SurplusOutputs:
                 hint = Hint("a run over the whole dataset with {prune} removes their outputs", prune=True)
         _warn(deleted, "episodes that are no longer in the dataset", hint)
         scanned = {output.name for source, output in self._unlisted if self._is_from_scan(source, output)} - deleted
-        _warn(scanned, "whole files of the dataset, from a scan", Hint("they repeat the episodes, so delete them"))
+        # Without IDs, an episode that has its own file is saved under the same name as in a scan.
+        has_joined_files = any(episode.row.cells["end_seconds"] is not None for episode in self._episodes)
+        if has_joined_files or any(map(_parse_camera, self._index.listing.outputs)):
+            _warn(scanned, "whole files of the dataset, from a scan", Hint("they repeat the episodes, so delete them"))
 
     def _covers(self, source: SavedSource) -> bool:
         """Return whether a file was in one of the run's datasets, and not in another dataset in a subfolder."""
@@ -142,12 +150,13 @@ class SurplusOutputs:
     def _deleted(self) -> list[tuple[SavedSource, SavedOutput]]:
         deleted = []
         for source, output in self._unlisted:
-            if output.entry.stem in self._names:
+            if output.entry.stem in self._names_by_root.get(guess_dataset(source.path), self._names):
                 continue
             camera = _parse_camera(output)
             if "/" in output.name and (self._run.input_root is None or not self._covers(source)):
                 continue  # the user's copy, or another dataset in a mirrored layout
-            if camera in self._cameras or (camera in PurePath(source.path).parts and self._covers(source)):
+            is_former_camera = camera in PurePath(_get_path_in_dataset(source)).parts[1:] and self._covers(source)
+            if camera in self._cameras or is_former_camera:
                 deleted.append((source, output))
         return deleted
 
@@ -159,6 +168,10 @@ class SurplusOutputs:
                 file = self._get_fingerprint(video)
                 if file is not None and may_be_same_content(source.metadata, file):
                     yield row.cells["id"]
+
+
+def _get_path_in_dataset(source: SavedSource) -> str:
+    return source.path.removeprefix(guess_dataset(source.path) or "").replace("\\", "/").lstrip("/")
 
 
 def _parse_camera(output: SavedOutput) -> str:
