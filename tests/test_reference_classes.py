@@ -145,6 +145,28 @@ def test_output_with_metadata_is_never_replaced(small_r21d, caplog):
     assert_warnings(get_warnings(caplog), "a_r21d.json")
 
 
+def test_timestamps_of_another_feature_are_never_replaced(small_r21d, small_i3d, caplog):
+    extract_all(make_video(16), "r21d", weights=small_r21d)
+    (file,) = Path("out").rglob("a_timestamps_ms.npy")
+    args = make_args("i3d", streams="rgb", stack_size=10, weights=small_i3d, on_extraction="save_numpy")
+    args.output_path = file.parent
+    ExtractI3D(args)._extract("a.mp4")
+    assert np.load(file).tolist() == [0]
+    assert_warnings(get_warnings(caplog), "a_r21d.json")
+
+
+def test_replaced_flow_model_is_refused(small_i3d, monkeypatch):
+    extractor = ExtractI3D(Namespace(streams="rgb", weights=small_i3d))
+    monkeypatch.setattr(reference, "load", lambda feature, **settings: extractor.name2module["model"])
+    raft = ExtractRAFT(Namespace())
+    raft.ckpt_path = "mine.pth"
+    with pytest.raises(SettingsError, match="ckpt_path"):
+        raft.extract("a.mp4")
+    extractor.name2module["flow_xtr_model"] = abs
+    with pytest.raises(SettingsError, match="flow_xtr_model"):
+        extractor.extract("a.mp4")
+
+
 def test_printing_also_takes_empty_arrays(small_r21d, capsys):
     ExtractR21D(Namespace(weights=small_r21d))._extract(make_video(3))
     assert capsys.readouterr().out == "r21d\n[]\n\n"

@@ -15,7 +15,7 @@ import os
 import tempfile
 from collections.abc import Mapping
 from contextlib import ExitStack
-from dataclasses import fields
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -52,6 +52,7 @@ FORMATS = {"save_numpy": numpy.FORMAT, "save_pickle": pickle.FORMAT}
 TIME_SETTINGS = {"every", "steps", "segments", "per", "keyframes", "min_change", "frame_step", "sampling", "first_clip"}
 # A program can replace these parts of the reference's classes. Here, that would have no effect.
 INTERNALS = ("transforms", "resize_transforms", "i3d_transforms", "run_on_a_batch", "run_on_a_stack", "maybe_show_pred")
+INTERNAL_MODULES = ("flow_xtr_model", "class_head")  # likewise, in `name2module`
 
 
 def build_cfg_path(feature_type: str) -> Path:
@@ -170,12 +171,17 @@ class BaseExtractor:
         if self.on_extraction == "print":
             return False
         storage, paths, format = self._locate_outputs(video_path)
-        if storage.size(paths.sidecar) is not None:
+        features = [self.feature_type]
+        if self._timing_keys and storage.size(paths.array("timestamps_ms", format)) is not None:
+            features += registry.names()  # every feature gives its timestamps the same file name
+        sidecars = (replace(paths, feature=feature).sidecar for feature in features)
+        sidecar = next((name for name in sidecars if storage.size(name) is not None), None)
+        if sidecar is not None:
             log.warning(
                 "%s is skipped, because a run of video-features has saved it (%s); for the files of "
                 "v-iashin/video_features, choose another output_path",
                 video_path,
-                storage.location(paths.sidecar),
+                storage.location(sidecar),
             )
             return True
         for name in (paths.array(key, format) for key in self.output_feat_keys):
@@ -204,8 +210,12 @@ class BaseExtractor:
 
     def _check_internals(self) -> None:
         replaced = [name for name in INTERNALS if hasattr(self, name)]
+        if self.feature_type in ("raft", "pwc") and hasattr(self, "ckpt_path"):
+            replaced.append("ckpt_path")
         if self._loaded_settings is None or self.name2module.get("model") is not self._extractor:
             replaced.append("model")
+        else:
+            replaced += [name for name in INTERNAL_MODULES if name in self.name2module]
         if replaced:
             hint = "for your own checkpoint, set args.weights; for your own code, pass a module to video_features.load"
             raise SettingsError(f"{type(self).__name__} cannot use a replaced {replaced[0]}", hints=[hint])

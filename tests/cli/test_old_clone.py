@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import logging
+from fractions import Fraction
 from pathlib import Path
 
 import numpy as np
 import pytest
+import torch
 import yaml
 
 from support.media.media_files import gray_frames, write_video
@@ -68,6 +70,9 @@ def test_config_lies_below_the_command_line(caplog):
         ("resnet", {"file_with_video_paths": "list.txt"}, {"video_paths": "a.mp4"}, []),
         ("s3d", {"extraction_fps": None}, {}, []),  # the reference then samples 25 fps
         ("i3d", {"flow_type": "pwc", "step_size": 4}, {"every": "1s"}, ["flow_type"]),
+        ("i3d", {"flow_type": "pwc"}, {"streams": "rgb"}, []),
+        ("i3d", {"flow_type": "pwc", "streams": "rgb"}, {"streams": None}, ["flow_type"]),
+        ("i3d", {"tmp_path": "${oc.env:HOME}/tmp"}, {}, []),
         ("i3d", {"flow_type": "pwc", "streams": "rgb"}, {"recipe": "thumos14-i3d"}, []),
     ],
 )
@@ -82,6 +87,15 @@ def test_config_of_a_fork_refuses_no_run(caplog):
     assert_warnings(get_warnings(caplog), "amp", "precision", "workers")
     make_clone("i3d", stack_size=10, step_size="${stack_size}", output_path="tmp", tmp_path="other")
     assert "(2, 1024)" in check_line("feature_type=i3d video_paths=a.mp4 dry_run=true")
+
+
+def test_named_config_warns_that_the_reference_would_reduce_its_step(caplog):
+    make_clone("i3d", device="cpu", streams="rgb", stack_size=10, step_size=64)
+    command = "feature_type=i3d video_paths=a.mp4 dry_run=true config=configs/i3d.yml"
+    assert "(1, 1024)" in check_line(command)
+    assert "(2, 1024)" in check_line(f"{command} step_size=11")
+    assert "(1, 1024)" in check_line(f"{command} step_size=64")
+    assert_warnings(get_warnings(caplog), "skips 54 of every 64 frames")
 
 
 def test_first_outputs_get_a_note_and_a_conflict_names_the_config(small_r21d):
@@ -103,6 +117,35 @@ def test_old_job_continues_with_one_warning(setting, caplog):
     assert_warnings(get_warnings(caplog), setting.partition("=")[0])
     check_line(f"{command} normalize=true", 1)
     assert "ends at frame 16" in check_line(command.replace("stack_size=16", "stack_size=20"), 1)
+
+
+def test_opencv_may_be_two_frames_late():
+    """In an AVI file with B-frames, OpenCV gives frame 64 the time of frame 66."""
+    write_video(Path("a.mp4"), [*gray_frames(35)] * 2, fps=Fraction(30000, 1001))
+    save_old_outputs("output/i3d", rgb=np.ones((1, 1024)), fps=30000 / 1001, timestamps_ms=[2202.2000000000003])
+    assert "would skip" in check_line(f"feature_type=i3d streams=rgb {SAVE} dry_run=true")
+
+
+def test_old_outputs_are_reported_as_missing_from_recipe_files(small_r21d, caplog):
+    save_old_outputs("output/r21d/r2plus1d_18_16_kinetics", r21d=np.ones((1, 512)))
+    write_file("mine.yaml", "{feature: r21d, files: [{path: '{video}.npz', arrays: {features: r21d}}]}")
+    command = f"feature_type=r21d {SAVE} recipe=mine.yaml weights={small_r21d.as_posix()}"
+    assert "a.npz" not in check_line(f"{command} dry_run=true")
+    check_line(command)
+    assert_warnings(get_warnings(caplog), "left out of the files", "left out of the files")
+    check_line(f"{command} overwrite=true")
+    assert Path("output/mine/a.npz").exists()
+
+
+@pytest.mark.slow
+def test_conflict_names_the_original_raft_file(synthetic_checkpoint):
+    write_video(Path("a.mp4"), gray_frames(2))
+    download = synthetic_checkpoint("raft", "raft")
+    torch.save(torch.load(download, map_location="cpu"), "raft-sintel.pth")  # the same tensors in other bytes
+    command = f"feature_type=raft side_size=128 {SAVE}"
+    check_line(f"{command} weights=raft-sintel.pth")
+    advice = check_line(f"{command} weights={download.as_posix()}", 1).partition("original checkpoint, give ")[2]
+    assert "skipped" in check_line(f"{command} {advice.splitlines()[0]}")
 
 
 def test_flow_of_another_size_conflicts():

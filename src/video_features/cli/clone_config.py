@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
-from ..messages import Message, Setting, join_messages
+from ..messages import Hint, Message, Setting, either, join_messages
 from ..models import registry
 from ..models.lookup import address_settings, select
 from ..runner.request import merge_settings
+from ..settings import FeatureSettings
 from ..settings.conflicts import list_alternatives
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names
 from ..settings.recipes import find_recipe, list_recipes
@@ -24,6 +25,7 @@ from ..settings.reference_config import (
     find_clone_config,
     get_reference_defaults,
 )
+from ..settings.views import read_shared
 from .runs.config import FEATURE_TYPE_KEY, PATH_KEYS, VIDEO_LIST_KEY, read_config_values
 
 log = logging.getLogger(__name__)
@@ -44,6 +46,10 @@ def read_clone_config(feature: str, given: Mapping[str, Any]) -> dict[str, Any]:
         overrides = address_settings(selections, find_recipe(given["recipe"]).settings_for([feature])) | overrides
     overrides = {key.removeprefix(f"{feature}."): value for key, value in overrides.items()}
     values["colours"] = values.pop("colors", values.get("colours"))
+    if (values | overrides).get("streams") in ("rgb", ["rgb"]):  # without flow, another flow model would only conflict
+        values.pop("flow_type", None)
+    if "${" in str(values.get("tmp_path")):  # nothing is written there, so it need not resolve
+        del values["tmp_path"]
     chosen = _drop_overridden(drop_stock_values(feature, values), overrides)
     settings_class = registry.family(feature).Settings
     used = {}
@@ -63,6 +69,19 @@ def read_clone_config(feature: str, given: Mapping[str, Any]) -> dict[str, Any]:
     changes = join_messages(" ", [Setting(key, value) for key, value in used.items()])
     log.info(Message("{} sets {}", file, changes, hints=[IGNORE_CLONE_HINT]) if used else f"{file} changes no setting")
     return used
+
+
+def warn_if_i3d_step_is_too_long(file: str, settings: FeatureSettings) -> None:
+    """Warn if `config=FILE` in a clone skips frames between I3D's clips, where the reference would reduce the step."""
+    shared = read_shared(settings)
+    size, step = shared.stack_size, shared.step_size
+    if find_clone_config("i3d") is None or size is None or step is None or step <= size + 1:
+        return
+    hint = either(
+        Hint("give {step_size} for the clips of v-iashin/video_features", step_size=size + 1),
+        Hint("{step_size} to keep the gaps", step_size=step),
+    )
+    log.warning(Message("{}: its stride skips {} of every {} frames", file, step - size, step, hints=[hint]))
 
 
 def _drop_overridden(values: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:

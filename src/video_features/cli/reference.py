@@ -38,7 +38,7 @@ from ..settings.reference_config import RUN_DEFAULTS
 from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..settings.yaml_values import QuotedString
 from ..storage.paths.locations import absolute_path
-from .clone_config import read_clone_config
+from .clone_config import read_clone_config, warn_if_i3d_step_is_too_long
 from .error_handling import EXIT_OK, enable_verbose_logging, handle_errors
 from .repeated_options import warn_if_repeated
 from .runs.config import (
@@ -125,6 +125,9 @@ def _build_request(values: Mapping[str, Any], typed: Mapping[str, str]) -> Reque
     if not typed.get(CONFIG_KEY) and not isinstance(name, CustomFeature):
         from_clone = read_clone_config(name, values)
     request = dotlist_to_request({**from_clone, **values})
+    has_step_from_file = typed.get(CONFIG_KEY) and "step_size" in values and "step_size" not in typed
+    if name == "i3d" and has_step_from_file and "stack_size" not in typed:  # a typed `stack_size` has its own warning
+        warn_if_i3d_step_is_too_long(typed[CONFIG_KEY], request.features[name])
     if name == "i3d" and "step_size" in from_clone:  # it already fits the clips, and needs no warning about gaps
         typed = {**typed, "step_size": from_clone["step_size"]}
     clone_settings = frozenset(from_clone.keys() - RUN_DEFAULTS.keys())

@@ -231,7 +231,7 @@ class DryRun:
         self._folder = PredictedFolder(self._extractors, self._run, self._features, request.origins)
         self._videos = list(keep_saved_ranges(self._videos, self._folder.context))
         self._mixed_settings = MixedSettingsNotice(self._folder.context)
-        self._unverified = UnverifiedOutputsNotice(self._folder.context)
+        self._unverified = UnverifiedOutputsNotice(self._folder.context, request.recipe)
 
     @property
     def has_outputs(self) -> bool:
@@ -263,7 +263,9 @@ class DryRun:
         decision = self._folder.decider.decide(task)
         self._mixed_settings.add(decision)  # for the notice about outputs with different settings
         self._unverified.add(decision)
-        plan = _plan_video(decision.task, sources, self._extractors, self._run, self._recipe)
+        lacks_metadata = any(action.lacks_metadata for action in decision.actions.values())
+        recipe = None if lacks_metadata else self._recipe  # its files leave out such outputs
+        plan = _plan_video(decision.task, sources, self._extractors, self._run, recipe)
         known_outcomes = self._folder.decider.to_outcomes(decision)
         failure_reasons, names_to_write, changes = {}, [], []
         for name, action in decision.actions.items():

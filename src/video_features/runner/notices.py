@@ -49,7 +49,7 @@ class RunNotices:
         self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
         self._mixed_settings = MixedSettingsNotice(context)
         self._reencoded = ReencodedOutputsNotice(context)
-        self._unverified = UnverifiedOutputsNotice(context)
+        self._unverified = UnverifiedOutputsNotice(context, request.recipe)
         self._without_checkpoint = {
             name
             for name, one in context.provenance.items()

@@ -43,19 +43,19 @@ def find_other_i3d_clips(stored: Features, probe: VideoProbe) -> str | None:
     if probe.extractor.feature != "i3d":
         return None
     stream = probe.extractor.streams[0]
-    for index, frame in enumerate(stored.end_seconds[:2] * stored.fps):
+    for index, frame in enumerate(np.round(stored.end_seconds[:2] * stored.fps)):
         expected = stream.frames_per_embedding - 1 + index * stream.window.step
-        # Depending on its version, OpenCV is off by a frame, or reports 0 near the end of a video.
-        if frame > 0 and abs(frame - expected) > 2 and _has_constant_rate(probe):
+        # Depending on its version, OpenCV is off by up to two frames, or reports 0 near the end of a video.
+        if frame > 0 and abs(frame - expected) > 2 and _has_constant_rate(probe, stored.fps):
             return f"one of their clips ends at frame {frame:.0f}, and this run's at frame {expected}"
     return None
 
 
-def _has_constant_rate(probe: VideoProbe) -> bool:
+def _has_constant_rate(probe: VideoProbe, fps: float) -> bool:
     if read_shared(probe.extractor.settings).extraction_fps:
         return True
     with open_video(probe.task.video.source, source_fps=probe.source_fps) as video:
-        return np.allclose(video.frame_seconds * video.fps, np.arange(len(video)), atol=0.5)
+        return np.allclose(video.frame_seconds * fps, np.arange(len(video)), atol=0.5)
 
 
 def find_foreign_setting(extractor: Extractor) -> str | None:

@@ -24,6 +24,7 @@ from ...settings.column_map import NO_ID_HINT
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.spellings import StoredSpellings, fold_name
+from ...weights.resolve import RAFT_ORIGINALS
 from ..legacy import align_legacy_settings
 
 MAX_NAMED_SETTINGS = 3
@@ -206,6 +207,8 @@ def describe_settings_conflict(
             hints[0] = either(resume_hint, *CONFLICT_HINTS)
         if requested.from_clone:
             hints.append(IGNORE_CLONE_HINT)
+        if OTHER_WEIGHTS in changes:
+            hints += _suggest_original_raft(stored.provenance, provenance)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
 
 
@@ -321,6 +324,18 @@ def _suggest_saved_settings(old: dict[str, Any], new: dict[str, Any], requested:
     steps = [Message("set {}", setting) for setting in to_set]
     steps += [Message("remove {}", setting) for setting in to_remove]
     return Hint("{} to resume", join_messages(" and ", steps)) if steps else None
+
+
+def _suggest_original_raft(stored: Provenance, current: Provenance) -> list[Hint]:
+    """Name RAFT's file in a clone of v-iashin/video_features, which a run uses only while no download is cached."""
+    names = [name for name, _ in RAFT_ORIGINALS.values()]
+    in_use = {weights.sha256 for weights in current.weights.values()}
+    setting = "weights.raft" if stored.feature == "i3d" else "weights"
+    return [
+        Hint("to resume with RAFT's original checkpoint, give {}", Setting(setting, weights.file))
+        for weights in stored.weights.values()
+        if Path(weights.file).name in names and weights.sha256 not in in_use
+    ]
 
 
 def _can_be_typed(value: Any) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from ...messages import Hint, Message, Setting, join_messages
+from ...settings.recipes import Recipe
 from ..run_context import RunContext
 from .bare_arrays import iter_unverifiable_settings
 from .update_decision import Decision, Verb
@@ -15,8 +16,9 @@ log = logging.getLogger(__name__)
 class UnverifiedOutputsNotice:
     """Warns once per extractor, at the first skipped output that has no metadata."""
 
-    def __init__(self, context: RunContext) -> None:
+    def __init__(self, context: RunContext, recipe: Recipe | None) -> None:
         self._pending = {extractor.name: extractor for extractor in context.extractors}
+        self._recipe = recipe
 
     def add(self, decision: Decision) -> None:
         for name, action in decision.actions.items():
@@ -27,6 +29,8 @@ class UnverifiedOutputsNotice:
             problems = [Message("it is unknown whether they were extracted with {}", settings)] if settings else []
             if extractor.predicts:
                 problems.append(Message("they have no predictions for {}", Setting("show_pred")))
+            if self._recipe is not None and any(extractor.feature in file.features for file in self._recipe.files):
+                problems.append(Message("they are left out of the files of the recipe {}", self._recipe.name))
             if problems:
                 hint = Hint("{overwrite} extracts them again", overwrite=True)
                 cause = join_messages(", and ", problems)
