@@ -153,7 +153,7 @@ class RecipeFolder:
             is_same = partial(filecmp.cmp, temporary, path, shallow=False)
             if old_size is None and name not in self._versions and not self._run.overwrite:
                 WriteGuard().check_replaceable(path, "extract", is_same)
-            elif path.exists() and not is_same():
+            elif self.storage.size(name) is not None and not is_same():  # `Path.exists` hides errors since Python 3.14
                 self.set_aside_if_edited(name, old_size, compare)
             self._journal.path.parent.mkdir(parents=True, exist_ok=True)
             versions = self._versions.setdefault(name, [])
