@@ -1,5 +1,6 @@
 """What counts as a change of a user's model, and how `assume_unchanged` overrules a change."""
 
+import errno
 import hashlib
 import importlib
 import json
@@ -14,11 +15,13 @@ import torch
 from torch import nn
 
 from support.media.media_files import write_audio
+from support.mocks.file_calls import fail_to_read
 from support.running import run_cli
 from support.warning_lists import get_warnings
 from video_features import (
     OutputError,
     SettingsError,
+    WeightsError,
     classify,
     compare,
     extract,
@@ -255,6 +258,17 @@ def test_weights_may_be_a_folder():
     assert run(toy, weights="copy") == ["skipped"]
     Path("tuned/text/w.txt").write_text("22")
     assert "other weights" in get_conflict(toy)
+
+
+@pytest.mark.parametrize("unreadable", ["tuned/text", "tuned/text/w.txt"])
+def test_unreadable_part_of_a_weights_folder_is_not_left_out_of_its_hash(unreadable, monkeypatch):
+    Path("tuned/text").mkdir(parents=True)
+    Path("tuned/text/w.txt").write_text("7")
+    Path("tuned/w.txt").write_text("8")
+    toy = write_toy(body="weights = Weights(path='tuned')")
+    fail_to_read(monkeypatch, unreadable, errno.EIO)
+    with pytest.raises(WeightsError, match="cannot be read"):
+        run(toy)
 
 
 def write_toy_with_two_checkpoints():

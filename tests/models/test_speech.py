@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import json
 import os
@@ -34,6 +35,7 @@ from support.media.spoken_audio import (
     read_prompt,
     split_words,
 )
+from support.mocks.file_calls import fail_to_read
 from support.mocks.model_hub import Hub, serving_hub
 from support.models.memoized_models import memoize_by_input
 from support.warning_lists import get_warnings
@@ -285,6 +287,16 @@ def copy_with_configs(source: Path, folder: Path, generation: dict[str, Any], **
         (folder / name).unlink()
         (folder / name).write_text(json.dumps(json.loads((source / name).read_text()) | changes))
     return str(folder)
+
+
+@pytest.mark.parametrize("name", ["generation_config.json", "preprocessor_config.json"])
+def test_unreadable_config_is_not_replaced_by_defaults(
+    name: str, tiny_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder = copy_with_configs(tiny_folder, tmp_path / "tuned", {"task": "translate"})
+    fail_to_read(monkeypatch, f"tuned/{name}", errno.EACCES)
+    with pytest.raises(PermissionError, match=name):
+        load("speech", model=folder, device="cpu", runtime="torch")
 
 
 @pytest.fixture(scope="module")

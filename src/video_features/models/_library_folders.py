@@ -12,7 +12,7 @@ from pathlib import Path
 from .._utils.log_once import log_once
 from ..errors import WeightsError, describe_os_error
 from ..messages import Hint, Message
-from ..storage.paths.locations import glob_user_files
+from ..storage.paths.locations import glob_user_files, is_file
 from ..weights import Weights
 
 log = logging.getLogger(__name__)
@@ -58,7 +58,7 @@ class LibraryFolder:
     def find_checkpoint(self) -> Path | None:
         """Return the file with the library's standard name, or else the folder's only checkpoint."""
         for name in WEIGHT_FILES[self.feature]:
-            if (self.path / name).is_file():
+            if is_file(self.path / name):
                 return self.path / name
         files = [file for file in glob_user_files(self.path, "*") if file.suffix in CHECKPOINT_SUFFIXES]
         return files[0] if len(files) == 1 else None

@@ -19,6 +19,7 @@ from pathlib import Path
 from ..errors import WeightsError, describe_os_error
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
+from ..storage.paths.locations import is_file, is_folder
 
 log = logging.getLogger(__name__)
 
@@ -85,9 +86,9 @@ def _iter_files(folder: Path) -> Iterator[Path]:
     for path in folder.iterdir():
         if path.name.startswith(".") or path.name == "__pycache__":
             continue
-        if path.is_dir():
+        if is_folder(path):
             yield from _iter_files(path)
-        elif path.is_file():
+        elif is_file(path):
             yield path
 
 

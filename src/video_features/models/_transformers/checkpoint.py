@@ -23,7 +23,7 @@ from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...settings import FeatureSettings
 from ...settings.views import read_raw, read_shared
-from ...storage.paths.locations import glob_user_files
+from ...storage.paths.locations import glob_user_files, is_file
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter, check_not_distributed, suggest_saved_models
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -245,8 +245,8 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
             defaults, repository=repository, revision=revision, filenames=WEIGHT_FILES, companions=companions
         )
     for filename in checkpoint_names(WEIGHT_FILES):
-        if (folder / filename).is_file():
-            if (folder / ADAPTER_CONFIG).is_file():
+        if is_file(folder / filename):
+            if is_file(folder / ADAPTER_CONFIG):
                 log_once(f"{folder}: using {filename} as it is, without applying the PEFT adapter beside it")
             return Weights(path=folder / filename)
     check_not_adapter(folder)
@@ -276,7 +276,7 @@ def _read_options(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
 
 
 def _list_configs(folder: Path) -> list[Path]:
-    return [folder / file for file in (CONFIG_FILE, *PROCESSOR_FILES) if (folder / file).is_file()]
+    return [folder / file for file in (CONFIG_FILE, *PROCESSOR_FILES) if is_file(folder / file)]
 
 
 def _hash_configs(files: Sequence[Path]) -> str:
@@ -435,7 +435,7 @@ class TransformersCheckpoint:
         return TextEncoder(
             self.display_name,
             functools.partial(load_tower, path, folder, *options),
-            files=[path, *(folder / name for name in TOKENIZER_FILES if (folder / name).is_file())],
+            files=[path, *(folder / name for name in TOKENIZER_FILES if is_file(folder / name))],
             variant=" ".join([self.digest, *options]),
             runtime=self.runtime,
             weights_key=self.weights_key,
@@ -497,7 +497,7 @@ def _check_not_hub_adapter(location: Weights) -> None:
 
 
 def _contains_any(folder: Path, filenames: Sequence[str]) -> bool:
-    return any((folder / filename).is_file() for filename in filenames)
+    return any(is_file(folder / filename) for filename in filenames)
 
 
 def _load_text_tower(path: Path, folder: Path) -> TextTower:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ...storage.paths.locations import is_file
 from ...weights import Weights
 from ...weights.hub_download import download_if_exists
 from ...weights.resolve import fetch_command, find_local_weights, resolve_weights
@@ -36,7 +37,7 @@ def fetch_tokenizer(name: str) -> Path | None:
         return None
     if name.startswith(FOLDER_PREFIX):
         folder = Path(name.removeprefix(FOLDER_PREFIX))
-        if any((folder / file).is_file() for file in VOCABULARY_FILES):
+        if any(is_file(folder / file) for file in VOCABULARY_FILES):
             return folder
     return _fetch(tokenizer, name)
 

@@ -20,6 +20,7 @@ from ...extraction.probing.probe import get_probe
 from ...messages import to_message
 from ...outputs.model_signature import hash_parts
 from ...outputs.provenance import CodeMetadata, TrackedModel, WeightsMetadata, get_recorded_settings
+from ...storage.paths.locations import is_file, is_folder
 from ...weights import Weights
 from ...weights.resolve import resolve_weights, verify_weights
 from .base import CustomFeature, ModelIdentity
@@ -100,7 +101,8 @@ def _describe_other_checkpoints(extractor: Extractor, feature: CustomFeature) ->
     for name, weights in list_local_checkpoints(family).items():
         # The model gets the first entry as its `checkpoint`. If there is only one unnamed entry, its name is "".
         is_first = name in ("", family.list_models()[0])
-        if not is_first and weights not in stream_weights and Path(weights.source).exists():
+        path = Path(weights.source)
+        if not is_first and weights not in stream_weights and (is_file(path) or is_folder(path)):
             local = resolve_weights(weights, model=feature, allows_folder=True)
             checkpoints[f"{feature}/{name}"] = WeightsMetadata.from_weights(local)
     return checkpoints
@@ -110,7 +112,7 @@ def _hash_declared_sources(feature: CustomFeature) -> dict[str, str]:
     """Return {SHA-256: SHA-256 without `read_ahead`} for the Python files that a model declares as weights."""
     hashes = {}
     for weights in list_local_checkpoints(feature.family).values():
-        if weights.source.endswith(".py") and Path(weights.source).is_file():
+        if weights.source.endswith(".py") and is_file(Path(weights.source)):
             source = Path(weights.source).read_bytes()
             hashes[hashlib.sha256(source).hexdigest()] = hashlib.sha256(without_read_ahead(source)).hexdigest()
     return {actual: alias for actual, alias in hashes.items() if actual != alias}
@@ -120,7 +122,7 @@ def _hash_file_settings(extractor: Extractor) -> dict[str, str]:
     """Return {setting name: "file <hash of its contents>"} for each saved setting that is the `Path` of a file."""
     digests = {}
     for name, recorded in get_recorded_settings(extractor.settings).items():
-        if isinstance(getattr(extractor.settings, name), Path) and Path(recorded).is_file():
+        if isinstance(getattr(extractor.settings, name), Path) and is_file(Path(recorded)):
             digests[name] = f"file {verify_weights(Path(recorded), Weights(path=recorded))[:16]}"
     return digests
 

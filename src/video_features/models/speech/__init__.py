@@ -25,6 +25,7 @@ from ...extraction.time_steps import TimedEmbedding
 from ...runtimes.base import Array, Session
 from ...settings import AudioSettings, setting
 from ...settings.shared import Group, list_settings
+from ...storage.paths.locations import is_file
 from ...weights import LocalWeights, Weights
 from ...weights.hub_download import download_if_exists
 from ...weights.resolve import find_packaged_file
@@ -209,10 +210,10 @@ def _add_text_files(checkpoint: TransformersCheckpoint, published: Weights) -> T
     checkpoint.fetch_tokenizer()
     if published.repository:
         download_if_exists(published.repository, GENERATION_CONFIG, folder, is_optional=False)
-    vocabulary = next(folder / file for file in VOCABULARY_FILES if (folder / file).is_file())
+    vocabulary = next(folder / file for file in VOCABULARY_FILES if is_file(folder / file))
     digest = hashlib.sha256(checkpoint.digest.encode())
     for file in (vocabulary, folder / GENERATION_CONFIG):
-        if file.is_file():
+        if is_file(file):
             digest.update(file.read_bytes())
     return replace(checkpoint, digest=digest.hexdigest())
 

@@ -12,6 +12,7 @@ from ...errors import SettingsError, WeightsError, short_repr
 from ...messages import Hint, Message, to_message
 from ...runtimes.fallbacks import ConversionError, unwrap_conversion
 from ...settings.validation import find_close_names, unknown_name_message
+from ...storage.paths.locations import is_file
 from .._transformers.checkpoint import CONFIG_FILE, TransformersCheckpoint
 from .._transformers.processors import describe_audio_processor
 from .voice_activity import SAMPLE_RATE
@@ -209,7 +210,7 @@ def _read_task_defaults(checkpoint: TransformersCheckpoint, config: Any, generat
 def _read_generation_config(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     path = checkpoint.folder / GENERATION_CONFIG
     try:
-        return dict(json.loads(path.read_bytes())) if path.is_file() else {}
+        return dict(json.loads(path.read_bytes())) if is_file(path) else {}
     except (ValueError, TypeError) as error:
         raise WeightsError(f"{path}: not a JSON object ({error}); copy or download it again") from error
 

@@ -14,7 +14,7 @@ from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
-from ...storage.paths.locations import glob_user_files, parse_location
+from ...storage.paths.locations import glob_user_files, is_file, parse_location
 from ..provenance import OutputMetadata
 from ..readers.index import OutputIndex, load_index
 from ..readers.videos.saved_videos import SavedVideo
@@ -140,4 +140,4 @@ def _iter_lance_metadata_files(groups: Iterable[FeatureGroup], folder: Path) -> 
     """Yield the manifests and search indexes that Lance keeps next to the shards."""
     for dataset in list_lance_datasets(groups):
         paths = glob_user_files(folder / dataset, "_*/**/*")
-        yield from (path.relative_to(folder).as_posix() for path in paths if path.is_file())
+        yield from (path.relative_to(folder).as_posix() for path in paths if is_file(path))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import stat
@@ -10,7 +11,7 @@ import urllib.parse
 from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePath, PurePosixPath
 
-from ...errors import describe_os_error, redact_location
+from ...errors import VERDICT_ERRNOS, describe_os_error, redact_location
 
 Location = Path | str  # a local path, or a remote URL
 URL_PREFIX = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://")
@@ -142,6 +143,32 @@ class LocalAddresses:
         if prefix is None:
             prefix = self._prefixes[folder] = local_address(file, self._folders).removesuffix(name)
         return prefix + name
+
+
+def is_file(path: Path) -> bool:
+    """Like `Path.is_file`, but raise OSError if the answer is unknown, such as after a permission or I/O error.
+
+    Since Python 3.14, `Path.is_file` returns False for any error. Use this function where a missing file is not an
+    error, and changes the result.
+    """
+    return stat.S_ISREG(_read_mode(path))
+
+
+def is_folder(path: Path) -> bool:
+    """Like `is_file`, for a folder."""
+    return stat.S_ISDIR(_read_mode(path))
+
+
+def _read_mode(path: Path) -> int:
+    """Return `st_mode`, or 0 if the path is missing or invalid."""
+    try:
+        return path.stat().st_mode
+    except ValueError:  # a NUL character, or a name that cannot be encoded
+        return 0
+    except OSError as error:
+        if error.errno in (*VERDICT_ERRNOS, errno.ELOOP):
+            return 0
+        raise
 
 
 def why_not_a_file(path: Path) -> str:
