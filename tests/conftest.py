@@ -110,6 +110,11 @@ def pytest_configure() -> None:
     os.environ["MPLBACKEND"] = "agg"  # no windows
 
 
+def pytest_unconfigure() -> None:
+    """Let Python free the objects that the tests have frozen. Otherwise, Triton reports its own as leaks at exit."""
+    gc.unfreeze()
+
+
 @contextmanager
 def skipping_without_symlinks() -> Iterator[None]:
     try:
