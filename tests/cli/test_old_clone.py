@@ -72,6 +72,7 @@ def test_config_lies_below_the_command_line(caplog):
         ("i3d", {"flow_type": "pwc", "step_size": 4}, {"every": "1s"}, ["flow_type"]),
         ("i3d", {"flow_type": "pwc"}, {"streams": "rgb"}, []),
         ("i3d", {"flow_type": "pwc", "streams": "rgb"}, {"streams": None}, ["flow_type"]),
+        ("i3d", {"flow_type": "pwc", "output_path": "out/${flow_type}"}, {"streams": "rgb"}, ["output_path"]),
         ("i3d", {"tmp_path": "${oc.env:HOME}/tmp"}, {}, []),
         ("i3d", {"flow_type": "pwc", "streams": "rgb"}, {"recipe": "thumos14-i3d"}, []),
     ],

@@ -46,7 +46,8 @@ def read_clone_config(feature: str, given: Mapping[str, Any]) -> dict[str, Any]:
         overrides = address_settings(selections, find_recipe(given["recipe"]).settings_for([feature])) | overrides
     overrides = {key.removeprefix(f"{feature}."): value for key, value in overrides.items()}
     values["colours"] = values.pop("colors", values.get("colours"))
-    if (values | overrides).get("streams") in ("rgb", ["rgb"]):  # without flow, another flow model would only conflict
+    variables = values | overrides
+    if variables.get("streams") in ("rgb", ["rgb"]):  # without flow, another flow model would only conflict
         values.pop("flow_type", None)
     if "${" in str(values.get("tmp_path")):  # nothing is written there, so it need not resolve
         del values["tmp_path"]
@@ -55,7 +56,7 @@ def read_clone_config(feature: str, given: Mapping[str, Any]) -> dict[str, Any]:
     used = {}
     for key, value in drop_empty_values(chosen).items():
         if key in get_reference_defaults(feature) or key == "device_ids":
-            used[key] = _interpolate(key, value, values | overrides, file)
+            used[key] = _interpolate(key, value, variables, file)
         elif key not in get_setting_names(settings_class):
             log.warning("%s: %s is ignored, because it is no setting of %s", file, key, feature)
         elif accept_own_setting(settings_class, key, value, file):
