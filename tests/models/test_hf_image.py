@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import math
 from collections.abc import Callable
 from pathlib import Path
@@ -16,6 +17,7 @@ import timm
 import torch
 from safetensors.torch import load_file, save_file
 
+from support.mocks.file_calls import fail_to_read
 from support.models.random_checkpoints import save_random, save_tokenizer
 from support.models.tiny_hf_image import MODELS, SIZE, TEXT, VISION, checkpoint, pixels
 from support.warning_lists import get_warnings
@@ -121,6 +123,14 @@ def test_settings_unsupported_by_checkpoint_are_rejected(
 ) -> None:
     with pytest.raises(SettingsError, match=message):
         load("hf_image", model=str(checkpoint(name)), device="cpu", **settings)
+
+
+def test_unreadable_folder_is_not_taken_for_a_repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("owner/tuned").mkdir(parents=True)
+    fail_to_read(monkeypatch, "owner/tuned", errno.EACCES)
+    with pytest.raises(PermissionError, match="tuned"):
+        load("hf_image", model="owner/tuned")
 
 
 @pytest.mark.slow

@@ -23,7 +23,7 @@ from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...settings import FeatureSettings
 from ...settings.views import read_raw, read_shared
-from ...storage.paths.locations import glob_user_files, is_file
+from ...storage.paths.locations import glob_user_files, is_file, is_folder
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter, check_not_distributed, suggest_saved_models
 from ...weights.hub_cache import is_hub_name, split_revision
@@ -233,7 +233,9 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
     no `@REVISION`.
     """
     folder = Path(name).expanduser()
-    if not folder.is_dir():
+    # An unreadable folder must not be taken for the repository of that name. The working directory may be unreadable.
+    is_local = folder.parent.is_dir() and is_folder(folder)
+    if not is_local:
         if not is_hub_name(name) or folder.exists():
             raise MissingInputError(
                 f"{name}: no such folder; give the folder of a checkpoint, or a repository as OWNER/NAME[@REVISION]"
