@@ -335,9 +335,22 @@ def test_subset_of_episodes_keeps_the_clock_of_the_dataset(
     assert_warnings(get_warnings(caplog), "in 2 episodes")
 
 
-def test_own_id_is_not_pruned_for_naming_the_folder() -> None:
+def test_episodes_that_start_before_their_file_count_from_zero(caplog: pytest.LogCaptureFixture) -> None:
+    times = [Fraction(index, 10) for index in range(100, 109)]
+    write_joined(ROBOT, times, [(0.3, 0.6, 3), (0.6, 0.9, 3)], 10)  # the episode at 0 s was removed
+    extract_colour(vf.read_list(ROBOT))
+    assert read_frames() == {0: [3, 4, 5], 1: [6, 7, 8]}
+    assert_warnings(get_warnings(caplog))
+
+
+@pytest.mark.parametrize("chunk", ["chunk", "part"])  # LeRobot's path template, and a dataset's own
+def test_own_id_is_not_pruned_for_naming_the_folder(chunk: str) -> None:
     write_v3(ROBOT, [[2, 3]])
-    extract_colour([vf.Video(ROBOT / f"videos/{TOP}/chunk-000/file-000.mp4", 0.1, 0.3, "episode_000000_robot")])
+    info = ROBOT / "meta/info.json"
+    info.write_text(info.read_text().replace("{video_key}/chunk-", f"{{video_key}}/{chunk}-"))
+    for camera in (TOP, WRIST):
+        (ROBOT / f"videos/{camera}/chunk-000").rename(ROBOT / f"videos/{camera}/{chunk}-000")
+    extract_colour([vf.Video(ROBOT / f"videos/{TOP}/{chunk}-000/file-000.mp4", 0.1, 0.3, "episode_000000_robot")])
     extract_colour(vf.read_list(ROBOT), prune=True)
     assert read_frames("robot") == {0: [1, 2]}
 
@@ -356,6 +369,21 @@ def test_each_of_two_datasets_is_pruned_by_its_own_episodes() -> None:
     write_v3(Path("d/a"), [[2]])
     check_line(command)
     assert sorted(map(len, vf.iter_features("out"))) == [2, 2, 4, 4, 5, 5]
+
+
+@pytest.mark.parametrize("datasets", [["a"], ["a", "b"]])
+def test_datasets_that_share_their_videos_keep_their_episodes(datasets: list[str]) -> None:
+    write_v3(Path("d/a"), [[2]])
+    write_v3(Path("d/b"), [[2, 3]])
+    shutil.rmtree("d/a/videos")
+    Path("d/b/videos").rename("d/a/videos")
+    Path("d/b/videos").symlink_to(Path("d/a/videos").absolute(), target_is_directory=True)
+    command = "extract colour -o out --layout mirror --input-root d"
+    check_line(f"{command} --from-list d/a --from-list d/b")
+    saved = sorted(Path("out").rglob("episode_*.npy"))
+    assert len([path for path in saved if "episode_000001" in path.name]) >= 2  # one for each camera
+    check_line(f"{command} --prune" + "".join(f" --from-list d/{name}" for name in datasets))
+    assert sorted(Path("out").rglob("episode_*.npy")) == saved
 
 
 def test_short_last_frame_is_no_other_rate(caplog: pytest.LogCaptureFixture) -> None:

@@ -71,7 +71,12 @@ class _Fit(NamedTuple):
     end_seconds: float | None
     legacy_range: tuple[float, float] | None  # see `EpisodeCells`
     problems: list[str]
-    has_clock_offset: bool
+    clock_offset: float  # see `_Frames`
+    frame_seconds: float
+
+    def counts_from_zero(self, earliest_start: float) -> bool:
+        """Return whether a file's earliest `from_timestamp` is 0, or lies before the file's first frame."""
+        return earliest_start == 0 or 0 < earliest_start < self.clock_offset - self.frame_seconds / 2
 
 
 class _Frames(NamedTuple):
@@ -174,12 +179,12 @@ class EpisodeFitter:
         return episode, None
 
     def _find_fit(self, video: str, start: float | None, end: float | None, length: int) -> _Fit:
-        """Episodes follow the file's clock, unless they start at 0 although the file does not."""
+        """Episodes follow the file's clock, unless they start at 0, or before the file does."""
         fit = self._look_up(video, start, end, length, from_zero=True)
-        if not fit.has_clock_offset or self._first_starts[video] == 0:
+        if fit.clock_offset == 0 or fit.counts_from_zero(self._first_starts[video]):
             return fit
         earliest_start = self._get_earliest_starts().get(video)  # the list may be a subset, or in another order
-        if earliest_start == 0:
+        if earliest_start is not None and fit.counts_from_zero(earliest_start):
             return fit
         fit = self._look_up(video, start, end, length, from_zero=False)
         return fit._replace(problems=[*fit.problems, UNKNOWN_CLOCK]) if earliest_start is None else fit
@@ -198,13 +203,13 @@ class EpisodeFitter:
         self, key: int, video: str, start: float | None, end: float | None, length: int, *, from_zero: bool
     ) -> _Fit:
         frames = self._get_frames(video)
-        has_offset = frames.clock_offset != 0
+        frame_seconds = float(1 / frames.fps)
         offset = 0 if from_zero else frames.clock_offset
         first = frames.find_nearest((start or 0) - offset)
         own = range(first, min(first + length, frames.total))
         problems = [TOO_SHORT] if len(own) < length else []
         if not own:  # the extraction reports that the range starts after the video
-            return _Fit(key, first, start, end, None, problems, has_offset)
+            return _Fit(key, first, start, end, None, problems, frames.clock_offset, frame_seconds)
         legacy_range = self._compute_legacy_range(frames, start or 0.0, length)
         if not frames.is_range_of(own, start, end):
             since, last, until = map(frames.start_of, (first, own[-1], own.stop))
@@ -214,8 +219,8 @@ class EpisodeFitter:
                 if self._fps is not None and abs(interval * self._fps - 1) > RATE_TOLERANCE:
                     problems.append(OTHER_RATE)
             start, end = max(0.0, float(since)), float(until)
-        is_legacy_right = frames.is_range_of(own, *legacy_range)
-        return _Fit(key, first, start, end, legacy_range if is_legacy_right else None, problems, has_offset)
+        right_legacy_range = legacy_range if frames.is_range_of(own, *legacy_range) else None
+        return _Fit(key, first, start, end, right_legacy_range, problems, frames.clock_offset, frame_seconds)
 
     def _compute_legacy_range(self, frames: _Frames, start: float, length: int) -> tuple[float, float]:
         """Return the range that release 0.10.0 derived from the file's average rate."""

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from functools import cache, cached_property
-from pathlib import PurePath
+from pathlib import Path, PurePath
 
 from ...errors import VideoFeaturesError, escape_unprintable, pluralize
 from ...inputs.tables.episode_lengths import Episode
@@ -24,7 +24,7 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import may_have_default_name
 from ...outputs.readers.videos.saved_videos import SavedSource, get_fingerprint
 from ...settings import RunSettings
-from ...storage.paths.locations import is_remote
+from ...storage.paths.locations import absolute_path, is_remote
 from ..run_context import RunContext
 from .prune_scope import PruneScope
 from .update_decision import Removal, add_replaceable_outputs
@@ -80,6 +80,7 @@ class SurplusOutputs:
         local = [dataset for dataset in datasets if not is_remote(dataset)]
         self._scope = PruneScope(index, local, replace(run, pattern=None, recursive=True))
         self._get_fingerprint = cache(get_fingerprint)
+        self._resolve_folder = cache(os.path.realpath)
         self._episodes: list[Episode] = []
         self._names_by_root: dict[str | None, set[str]] = {}
         try:
@@ -150,15 +151,27 @@ class SurplusOutputs:
     def _deleted(self) -> list[tuple[SavedSource, SavedOutput]]:
         deleted = []
         for source, output in self._unlisted:
-            if output.entry.stem in self._names_by_root.get(guess_dataset(source.path), self._names):
+            dataset = guess_dataset(source.path)
+            if "/" in output.name:
+                dataset = self._find_mirrored_dataset(output)
+                if dataset is None or not self._covers(source):
+                    continue  # the user's copy, or another dataset in a mirrored layout
+            if output.entry.stem in self._names_by_root.get(dataset, self._names):
                 continue
             camera = _parse_camera(output)
-            if "/" in output.name and (self._run.input_root is None or not self._covers(source)):
-                continue  # the user's copy, or another dataset in a mirrored layout
-            is_former_camera = camera in PurePath(_get_path_in_dataset(source)).parts[1:] and self._covers(source)
-            if camera in self._cameras or is_former_camera:
+            if camera in self._cameras or (_is_in_camera_folder(source, camera) and self._covers(source)):
                 deleted.append((source, output))
         return deleted
+
+    def _find_mirrored_dataset(self, output: SavedOutput) -> str | None:
+        """Return the run's dataset that an output's folder mirrors.
+
+        The saved path of the video cannot decide this, because datasets may share their videos through a symlink.
+        """
+        if not isinstance(self._run.input_root, Path):
+            return None
+        folders = (absolute_path(self._run.input_root) / output.name).parents
+        return next((folder for folder in map(self._resolve_folder, folders) if folder in self._roots), None)
 
     def _list_new_names(self, source: SavedSource) -> Iterator[str]:
         """Yield the IDs of the episodes that start at the same time as `source`, in a file with the same content."""
@@ -172,6 +185,10 @@ class SurplusOutputs:
 
 def _get_path_in_dataset(source: SavedSource) -> str:
     return source.path.removeprefix(guess_dataset(source.path) or "").replace("\\", "/").lstrip("/")
+
+
+def _is_in_camera_folder(source: SavedSource, camera: str) -> bool:
+    return guess_dataset(source.path) is not None and camera in PurePath(_get_path_in_dataset(source)).parts[1:]
 
 
 def _parse_camera(output: SavedOutput) -> str:
