@@ -145,6 +145,7 @@ def save_hub_models(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("page", WITH_EXAMPLES, ids=get_page_id)
+@pytest.mark.filterwarnings("ignore:This DataLoader will create")  # each test process keeps to one core
 def test_examples_run(page: Path, workdir: Path, fake_models: None, monkeypatch: pytest.MonkeyPatch) -> None:
     text = page.read_text(encoding="utf-8")
     if "extract siglip" in text or page.name == "inputs.md":

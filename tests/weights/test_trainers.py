@@ -64,6 +64,7 @@ def test_peft(architecture, caplog):
         architecture.check(merged, "base")
 
 
+@pytest.mark.filterwarnings("ignore::FutureWarning:lightning")  # about its use of PyTorch
 def test_lightning(architecture, caplog):
     lightning = pytest.importorskip("lightning")
 
