@@ -293,7 +293,7 @@ def test_other_image_size_suggests_a_crop_that_works():
         assert architecture.extract(folder, crop_size=48).embeddings.shape[1] == 24
 
 
-@pytest.mark.filterwarnings("ignore:torch.distributed is")
+@pytest.mark.filterwarnings("ignore:TypedStorage is deprecated")  # from the oldest PyTorch itself
 @pytest.mark.filterwarnings("ignore:torch.distributed is")  # saving in a single process is intended
 def test_distributed_checkpoint_names_the_converter():
     trained, base = VIDEOMAE.build(VIDEOMAE.classifier), save_base(VIDEOMAE)
