@@ -660,6 +660,56 @@ FAULTS = [
         "num_moved > 0",
         "runner/test_updating.py -k unmounted",
     ),
+    # Programs and outputs of v-iashin/video_features
+    Fault(
+        "the classes' timestamps are in seconds",
+        "reference.py",
+        "self._num_extra_timestamps) / features.fps * 1000",
+        "self._num_extra_timestamps) / features.fps",
+        "test_reference_classes.py",
+    ),
+    Fault(
+        "ExtractI3D returns only rgb by default",
+        "reference.py",
+        "if self.streams else list(I3D_KEYS)",
+        'if self.streams else ["rgb"]',
+        "test_reference_classes.py",
+    ),
+    Fault(
+        "ExtractS3D also returns timestamps",
+        "reference.py",
+        '"s3d"\n    _timing_keys = ()',
+        '"s3d"',
+        "test_reference_classes.py",
+    ),
+    Fault(
+        "ExtractPWC loses its last timestamp",
+        "reference.py",
+        '"pwc"\n    _num_extra_timestamps = 1',
+        '"pwc"',
+        "test_reference_classes.py",
+    ),
+    Fault(
+        "a class replaces a file of another video",
+        "reference.py",
+        "paths.check_no_collision(storage)",
+        "pass",
+        "test_reference_classes.py",
+    ),
+    Fault(
+        "a clone's I3D step is one frame too short",
+        "cli/clone_config.py",
+        '{"step_size": limit_i3d_step(step, size)}',
+        '{"step_size": size}',
+        "cli/test_old_clone.py",
+    ),
+    Fault(
+        "old I3D outputs with another step are accepted",
+        "runner/resume/bare_arrays.py",
+        "stored.end_seconds[:2]",
+        "stored.end_seconds[:1]",
+        "cli/test_old_clone.py",
+    ),
 ]
 
 

@@ -40,6 +40,7 @@ jobs:
           - {python: "3.13", targets: test}
           - {python: "3.15", targets: test}
           - {python: "3.13", targets: test-slow}
+          - {python: "3.13", targets: smoke-pyav}
           - {python: "3.15", targets: smoke-newest}
     runs-on: ubuntu-latest
     timeout-minutes: 90

@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import logging
 import os
+import random
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, MutableMapping
 from contextlib import ExitStack
 from dataclasses import fields, replace
 from pathlib import Path
@@ -22,9 +23,12 @@ from typing import Any, ClassVar
 import numpy as np
 import yaml
 
+from ._utils.log_once import log_once
+from ._utils.logs import log_and_ignore
 from .api import Extractor, Features, load, open_video
 from .errors import DamagedError, MediaError, SettingsError, TooShortError, WriteError, failure_reason, iter_causes
 from .extraction.stream import list_outputs
+from .media.video_spec import Video
 from .messages import Message
 from .models import registry
 from .outputs.file_names import OutputPaths
@@ -32,17 +36,22 @@ from .outputs.formats import Format, check_format, numpy, pickle
 from .outputs.readers.layouts.array_files import read_array, translate_read_errors
 from .outputs.readers.layouts.reference_outputs import I3D_KEYS, TIMING_KEYS
 from .runner.job import print_arrays
+from .runner.notices import describe_idle_tensor_cores
+from .runner.resume.bare_arrays import find_other_clip_count
+from .runner.resume.reencoded_outputs import REENCODING_SETTINGS
 from .runtimes.base import Array
+from .runtimes.devices import choose_available_device
 from .settings import reference_config
 from .storage import Storage, open_storage
 from .storage.atomic_write import write_file_atomically
 from .storage.caches.disk_cache import cache_folder
-from .storage.paths.locations import parse_location
+from .storage.paths.locations import is_remote, parse_location
+from .storage.text_files import read_text_file
 from .storage.write_guard import PathLike, WriteGuard
 
 __all__ = [
     *("ExtractCLIP", "ExtractI3D", "ExtractPWC", "ExtractR21D", "ExtractRAFT", "ExtractResNet", "ExtractS3D"),
-    *("ExtractTIMM", "ExtractVGGish", "build_cfg_path"),
+    *("ExtractTIMM", "ExtractVGGish", "build_cfg_path", "form_list_from_user_input", "sanity_check"),
 ]
 
 log = logging.getLogger(__name__)
@@ -53,6 +62,12 @@ TIME_SETTINGS = {"every", "steps", "segments", "per", "keyframes", "min_change",
 # A program can replace these parts of the reference's classes. Here, that would have no effect.
 INTERNALS = ("transforms", "resize_transforms", "i3d_transforms", "run_on_a_batch", "run_on_a_stack", "maybe_show_pred")
 INTERNAL_MODULES = ("flow_xtr_model", "class_head")  # likewise, in `name2module`
+OLD_CALL_MESSAGE = (
+    "load_model and extract take no device or model, as they did in v-iashin/video_features until August 2022; "
+    "set args.device, and call extractor.extract(video_path)"
+)
+
+_checked_folders: set[tuple[Path, str, str]] = set()  # (working directory, output_path, ending of the file names)
 
 
 def build_cfg_path(feature_type: str) -> Path:
@@ -74,17 +89,80 @@ def build_cfg_path(feature_type: str) -> Path:
     return path
 
 
+def sanity_check(args: Any) -> None:
+    """Check the arguments, and append `FEATURE/MODEL` to their `output_path` and `tmp_path`.
+
+    If their GPU is unavailable, warn and replace `args.device`. The classes check the model's settings.
+
+    Raises:
+        SettingsError: There are no videos, two videos have the same stem, or the two folders are the same.
+    """
+    feature = _get_argument(args, "feature_type")
+    defaults = reference_config.get_reference_defaults(feature)
+    values = {key: _get_argument(args, key) or default for key, default in defaults.items()}
+    paths_by_stem: dict[str, PathLike] = {}
+    for path in _read_video_paths(values["video_paths"], values["file_with_video_paths"]):
+        stem = Path(path).stem
+        if stem in paths_by_stem:
+            cause = f"{paths_by_stem[stem]} and {path} would be saved under the same name"
+            raise SettingsError(cause, hints=["list each name once, or use video_features.extract"])
+        paths_by_stem[stem] = path
+    reference_config.check_folders_differ(values["output_path"], values["tmp_path"])
+    if _get_argument(args, "device_ids") is not None:
+        log.warning("device_ids is ignored; to choose a GPU, set device")
+    if "cuda" in str(values["device"]):
+        _set_argument(args, "device", str(choose_available_device(str(values["device"]))))
+    model_name = _get_argument(args, "model_name") or values.get("model_name")
+    subfolders = [feature] if model_name is None else [feature, model_name.replace("/", "_")]
+    for key in ("output_path", "tmp_path"):
+        _set_argument(args, key, os.path.join(values[key], *subfolders))  # noqa: PTH118  # it may be a URL
+
+
+def form_list_from_user_input(
+    video_paths: PathLike | Iterable[PathLike] | None = None,
+    file_with_video_paths: PathLike | None = None,
+    to_shuffle: bool = True,
+) -> list[PathLike]:
+    """Return the videos as a list, and warn about those that do not exist.
+
+    Args:
+        video_paths: One path, or several.
+        file_with_video_paths: A text file with one path per line. It takes precedence over `video_paths`.
+        to_shuffle: Whether to shuffle the list, so that several jobs rarely extract the same video at once.
+    """
+    if video_paths and file_with_video_paths:
+        log.warning("video_paths is ignored, because file_with_video_paths is set")
+    paths = _read_video_paths(video_paths, file_with_video_paths)
+    for path in paths:
+        if not is_remote(str(path)) and not os.path.exists(path):  # noqa: PTH110  # `Path.exists` may raise
+            log.warning("%s: no such file", path)
+    if to_shuffle:
+        random.shuffle(paths)
+    return paths
+
+
+def _read_video_paths(video_paths: PathLike | Iterable[PathLike] | None, file: PathLike | None) -> list[PathLike]:
+    if file:
+        lines = read_text_file(str(file), str(file)).split("\n")
+        return [line for line in lines if line.strip()]
+    if video_paths is None:
+        raise SettingsError("no videos: set video_paths or file_with_video_paths")
+    return [video_paths] if isinstance(video_paths, str | os.PathLike) else list(video_paths)
+
+
 class BaseExtractor:
     """Loads a model, and returns or saves its features in the reference's form.
 
     Args:
         args: Any object with attributes, such as an OmegaConf config or a `Namespace`. The reference's keys become
-            attributes of the extractor. The feature's other settings, such as `weights` and `fast`, work too.
+            attributes of the extractor. The feature's other settings, such as `weights` and `fast`, work too, and
+            so does `source_fps`.
     """
 
     feature_type: ClassVar[str]
     on_extraction: str
     output_path: PathLike
+    source_fps: float | None = None
     _dtype: ClassVar[type] = np.float64
     _timing_keys: ClassVar[tuple[str, ...]] = TIMING_KEYS
     _num_extra_timestamps: ClassVar[int] = 0
@@ -94,12 +172,15 @@ class BaseExtractor:
             value = _get_argument(args, key)
             if key not in ("feature_type", "config", "video_paths", "file_with_video_paths"):
                 setattr(self, key, default if value is None else value)
+        self.source_fps = _get_argument(args, "source_fps")
         self._own_settings = _read_own_settings(self.feature_type, args)
         self._loaded_settings: dict[str, Any] | None = None
         self.name2module = self.load_model()
 
-    def load_model(self) -> dict[str, Extractor]:
+    def load_model(self, device: None = None) -> dict[str, Extractor]:
         """Load the model if its settings have changed, and return `{"model": extractor}`, with `load`'s extractor."""
+        if device is not None:
+            raise SettingsError(OLD_CALL_MESSAGE)
         settings = self._collect_settings()
         if settings != self._loaded_settings:
             self._extractor = load(self.feature_type, **settings)
@@ -110,19 +191,25 @@ class BaseExtractor:
             self.name2module = {"model": self._extractor}
             keys = [output.key for output in list_outputs(self._extractor.streams)]
             self.output_feat_keys = [*keys, *self._timing_keys]
+            assert self._extractor.vf_device is not None
+            hint = describe_idle_tensor_cores(self._extractor, self._extractor.vf_device, settings)
+            if hint is not None:
+                log_once(hint)  # as a warning, because these programs do not set up logging
         return self.name2module
 
-    def extract(self, video_path: PathLike) -> dict[str, Array]:
+    def extract(self, video_path: PathLike, *legacy_arguments: object) -> dict[str, Array]:
         """Return an array for each of `output_feat_keys`. A video that is too short gives empty arrays, and a warning.
 
         Raises:
             MediaError: The video cannot be read.
         """
+        if legacy_arguments:
+            raise SettingsError(OLD_CALL_MESSAGE)
         self._check_internals()
         BaseExtractor.load_model(self)  # the program may have changed an attribute
         arrays: dict[str, Array]
         try:
-            features = self._extractor.extract(video_path)
+            features = self._extractor.extract(video_path, source_fps=self.source_fps)
             arrays = {key: np.array(features.select(key).embeddings, self._dtype) for key in features.values}
             if self._timing_keys:
                 arrays["fps"] = np.array(features.fps)
@@ -158,6 +245,7 @@ class BaseExtractor:
             return
         storage, paths, format = self._locate_outputs(video_path)
         paths.check_no_collision(storage)
+        self._warn_if_folder_is_reencoded(storage, format)
         with ExitStack() as stack:  # no file is renamed into place before all are written
             for key, array in feats_dict.items():
                 temporary = stack.enter_context(
@@ -189,12 +277,40 @@ class BaseExtractor:
                 return False
             try:
                 with translate_read_errors(storage, name):
-                    read_array(storage, name, format)
+                    array = read_array(storage, name, format)
             except DamagedError as error:
                 log.debug("Extracting %s again: %s", video_path, error.problem)
                 return False
         print(f"{video_path}: skipped, because its features exist in {self.output_path}")
+        if not self._timing_keys:
+            self._warn_if_other_clips(len(array), video_path)
         return True
+
+    def _warn_if_other_clips(self, num_saved: int, video_path: PathLike) -> None:
+        BaseExtractor.load_model(self)  # the program may have changed an attribute
+        with log_and_ignore(MediaError, log, "Cannot count the clips of %s", video_path):
+            mismatch = find_other_clip_count(num_saved, self._extractor, Video(video_path), self.source_fps)
+            if mismatch is not None:
+                hint = "to extract it again, delete its file, or choose another output_path"
+                log.warning(Message("{}: its features are kept, but {}", video_path, mismatch, hints=[hint]))
+
+    def _warn_if_folder_is_reencoded(self, storage: Storage, format: Format) -> None:
+        """Before the first write to a folder, warn if it has features that may come from re-encoded videos."""
+        setting = next((name for name in REENCODING_SETTINGS if getattr(self, name, None)), None)
+        ending = f"_{self.output_feat_keys[0]}{format.suffix}"
+        folder = (Path.cwd(), str(self.output_path), ending)
+        if setting is None or folder in _checked_folders:
+            return
+        _checked_folders.add(folder)
+        names = storage.list_folder("")
+        stems = (name.removesuffix(ending) for name in names if name.endswith(ending))
+        if any(OutputPaths("", stem, self.feature_type).sidecar not in names for stem in stems):
+            log.warning(
+                "%s already has features; if they are from v-iashin/video_features, which re-encodes videos for %s, "
+                "the new ones are not comparable with them, so extract all videos again into a new folder",
+                self.output_path,
+                setting,
+            )
 
     def _locate_outputs(self, video_path: PathLike) -> tuple[Storage, OutputPaths, Format]:
         if self.on_extraction not in FORMATS:
@@ -242,7 +358,7 @@ class ExtractI3D(BaseExtractor):
         settings = super()._collect_settings()
         settings["streams"] = None if set(self.streams) == set(I3D_KEYS) else ",".join(self.streams)
         if settings.keys().isdisjoint(["every", "steps"]):  # the reference never skips frames between clips
-            settings["step_size"] = min(int(self.step_size), int(self.stack_size) + 1)
+            settings["step_size"] = reference_config.limit_i3d_step(int(self.step_size), int(self.stack_size))
         return settings
 
     def _compute_timestamps_ms(self, features: Features, video_path: PathLike) -> Array:
@@ -253,7 +369,7 @@ class ExtractI3D(BaseExtractor):
             num_frames = round((features.end_seconds[-1] - features.start_seconds[0]) * features.fps)
             frame_seconds = np.arange(num_frames) / features.fps
         else:
-            with open_video(video_path) as video:
+            with open_video(video_path, source_fps=self.source_fps) as video:
                 frame_seconds = video.frame_seconds - video.frame_seconds[0]
         last_frames = np.arange(len(features)) * settings["step_size"] + int(self.stack_size)
         if last_frames[0] >= len(frame_seconds):  # unlike the reference's, our rgb stream does without this frame
@@ -320,6 +436,13 @@ def _get_argument(args: Any, name: str) -> Any:
     return args.get(name) if isinstance(args, Mapping) else getattr(args, name, None)
 
 
+def _set_argument(args: Any, name: str, value: Any) -> None:
+    if isinstance(args, MutableMapping):
+        args[name] = value
+    else:
+        setattr(args, name, value)
+
+
 def _read_own_settings(feature: str, args: Any) -> dict[str, Any]:
     """Return the attributes of `args` that are settings of the feature here, but not in the reference."""
     settings_class = registry.family(feature).Settings
@@ -336,8 +459,9 @@ def _read_own_settings(feature: str, args: Any) -> dict[str, Any]:
         if not reference_config.accept_own_setting(settings_class, name, value, "args"):
             continue
         if field.metadata["changes_values"] and name not in reference_config.MATCHING_SETTINGS:
-            if str(value) == str(field.default):
+            if str(value) != str(field.default):
+                log.warning("args.%s=%s changes the features; if it has another purpose, rename it", name, value)
+            elif name != "precision":  # an explicit fp32 limits what `fast` chooses
                 continue
-            log.warning("args.%s=%s changes the features; if it has another purpose, rename it", name, value)
         settings[name] = value
     return settings

@@ -98,3 +98,18 @@ def test_advice_for_device_ids_selects_those_gpus(tmp_path, caplog):
 def test_advice_for_unclear_device_ids_names_no_gpu(value, caplog):
     dotlist_to_request(parse_dotlist(["feature_type=r21d", "video_paths=a.mp4", f"device_ids={value}"]))
     assert get_warnings(caplog) == ["device_ids is ignored; to choose GPUs, replace it with devices"]
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ("i3d --device_ids 1", "write feature_type=i3d device=cuda:1 flow_type=pwc"),
+        ("r21d_rgb --device_ids 0 2", "write feature_type=r21d devices=cuda:0,cuda:2"),
+        ("vggish", "--recipe activitynet-bmt"),
+        ("resnet50 --extraction_fps 21.5", "--recipe specvqgan"),
+    ],
+)
+def test_advice_for_old_options_names_gpus_and_recipes(options, advice):
+    with pytest.raises(SettingsError) as raised:
+        parse_dotlist(["--feature_type", *options.split()])
+    assert advice in str(raised.value).replace('"', "")

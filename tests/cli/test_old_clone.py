@@ -192,3 +192,33 @@ def test_checkpoint_needs_the_published_hash(file, monkeypatch, caplog):
     with pytest.raises(WeightsError, match="download"):
         resolve.resolve_weights(weights, model="m")
     assert_warnings(get_warnings(caplog), "not the published checkpoint")
+
+
+def test_long_step_of_a_clone_becomes_the_references_step():
+    make_clone("i3d", stack_size=10, step_size=64)
+    assert read_clone_config("i3d", {})["step_size"] == 11
+
+
+def test_old_i3d_outputs_with_another_step_conflict():
+    write_video(Path("a.mp4"), gray_frames(40))
+    save_old_outputs("output/i3d", rgb=np.ones((2, 1024)), fps=25, timestamps_ms=[640, 1280])  # frames 16 and 32
+    command = f"feature_type=i3d {SAVE} streams=rgb stack_size=16 dry_run=true"
+    assert "would skip" in check_line(f"{command} step_size=16")
+    assert "ends at frame 32" in check_line(f"{command} step_size=12", 1)
+
+
+@pytest.mark.parametrize(
+    ("feature", "num_frames", "num_clips", "is_kept"),
+    [
+        *(("r21d", 64, clips, clips == 4) for clips in (3, 4, 5)),
+        *(("s3d", 100, clips, clips == 1) for clips in (1, 2)),
+        ("s3d", 127, 2, True),  # re-encoding may add a frame
+    ],
+)
+def test_old_outputs_with_another_number_of_clips_conflict(feature, num_frames, num_clips, is_kept, caplog):
+    write_video(Path("a.mp4"), np.zeros((num_frames, 32, 32, 3), np.uint8))
+    folder, width = {"r21d": ("r21d/r2plus1d_18_16_kinetics", 512), "s3d": ("s3d", 1024)}[feature]
+    save_old_outputs(f"output/{folder}", **{feature: np.ones((num_clips, width))})
+    output = check_line(f"feature_type={feature} {SAVE} dry_run=true", 0 if is_kept else 1)
+    assert ("would skip" if is_kept else f"they have {num_clips} clips") in output
+    assert_warnings(get_warnings(caplog))

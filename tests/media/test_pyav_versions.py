@@ -1,4 +1,4 @@
-"""One test for each behavior that differs between versions of PyAV. `make smoke-newest` runs them with the newest."""
+"""One test for each behavior that differs between versions of PyAV. `make smoke-pyav` runs them with PyAV 18."""
 
 from __future__ import annotations
 

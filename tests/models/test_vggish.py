@@ -327,3 +327,22 @@ def test_unused_weights_log_a_warning(vggish_weights: Path, pca: Path, caplog: p
     with caplog.at_level(logging.WARNING, "video_features"):
         load("vggish", weights={"vggish": vggish_weights, "pca": pca})
     assert caplog.messages == ["vggish does not use weights.pca without post_process"]
+
+
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_only_a_run_batches_on_a_cpu(small_vggish, tmp_path, monkeypatch):
+    sizes = []
+
+    def forward(self, inputs):
+        sizes.append(len(inputs))
+        return np.stack(inputs).reshape(len(inputs), -1)[:, :128], None
+
+    monkeypatch.setattr("video_features.runtimes.openvino.OpenVinoRuntime.forward", forward)
+    audio = write_audio(tmp_path / "a.wav", tones(10))
+    single = small_vggish(runtime="openvino").extract(audio)
+    assert sizes == [1] * 10
+    for requested, expected in (None, [8, 8]), (64, [8, 8]), (5, [5, 5]):
+        sizes.clear()
+        (outcome,) = extract(audio, "vggish", batch_size=requested, **small_vggish.keywords)
+        assert sizes == expected
+        np.testing.assert_array_equal(outcome.features.embeddings, single.embeddings)

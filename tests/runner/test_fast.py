@@ -63,7 +63,7 @@ def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
     caplog.set_level(logging.INFO, "video_features")
     exact = load("hf_image", model=vit).extract(videos[0])
     without_bf16 = load("hf_image", model=vit, fast=True).extract(videos[0])
-    assert without_bf16.record["settings"]["precision"] == "fp32" and "the device has no bf16" in caplog.text
+    assert without_bf16.record["settings"]["precision"] == "fp32" and "to be faster in bf16" in caplog.text
     np.testing.assert_array_equal(without_bf16.embeddings, exact.embeddings)
     with simulated_bf16_cpu():
         extractor = load("hf_image", model=vit, fast=True, runtime="torch")

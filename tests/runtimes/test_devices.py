@@ -196,3 +196,10 @@ def test_device_failure_is_detected_without_pytorch(monkeypatch: pytest.MonkeyPa
     monkeypatch.setitem(sys.modules, "torch", None)  # as if it could not be imported
     assert is_device_failure(RuntimeError("CUDA error: out of order"))
     assert not is_device_failure(ValueError("other"))
+
+
+@pytest.mark.parametrize(("file", "expected"), [("CUDACachingAllocator.cpp", True), ("PeerToPeerAccess.cpp", False)])
+def test_nvml_assertion_of_the_allocator_means_lack_of_memory(file: str, expected: bool) -> None:
+    # As in PyTorch's issue 112377.
+    text = f'NVML_SUCCESS == r INTERNAL ASSERT FAILED at "/pytorch/c10/cuda/{file}":1154, please report a bug'
+    assert devices.is_out_of_memory(RuntimeError(text)) is expected

@@ -41,10 +41,12 @@ K80, GTX_1080, V100 = Card("Tesla K80", 12, 3, 7), Card("GeForce GTX 1080", 8, 6
 T400, A100, RTX_3060 = Card("T400", 4, 7, 5), Card("A100", 80, 8, 0), Card("GeForce RTX 3060", 12, 8, 6)
 RTX_3070, RTX_4090 = Card("GeForce RTX 3070", 8, 8, 6), Card("GeForce RTX 4090", 24, 8, 9)
 RTX_5090 = Card("GeForce RTX 5090", 32, 12, 0)
+ORIN = Card("Orin", 8, 8, 7)
 # `torch.version.cuda` and `torch.cuda.get_arch_list()` of published builds.
 CPU_BUILD = (None, "")
 CU126 = ("12.6", "sm_50 sm_60 sm_70 sm_75 sm_80 sm_86 sm_90")
 CU132 = ("13.2", "sm_75 sm_80 sm_86 sm_90 sm_100 sm_120")
+CU126_ARM = ("12.6", "sm_80 sm_90")
 
 
 class Driver:
@@ -166,6 +168,9 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
         (RTX_5090, CU132, 12080, "supports CUDA 12.8", "--torch-backend cu128"),
         (V100, CU126, 11040, "supports CUDA 11.4", "--torch-backend cu118"),
         (RTX_4090, CPU_BUILD, 13000, "CPU build", "--torch-backend cu132"),
+        (ORIN, CU126_ARM, 12060, "no kernels for Orin", "JetPack"),
+        (ORIN, CU132, 12060, "supports CUDA 12.6", "JetPack"),
+        (ORIN, CPU_BUILD, 12060, "CPU build", "JetPack"),
         (K80, CU132, 11040, "Tesla K80", "pytorch.org/get-started"),
         (A100._replace(mode=2), CU132, 13000, "Prohibited", "--compute-mode=DEFAULT"),
     ],
@@ -190,6 +195,12 @@ def test_unusable_gpu_falls_back_to_cpu_with_advice(
         with pytest.raises(SettingsError) as error:
             choose_device(name)
         assert reason in str(error.value)
+
+
+@pytest.mark.parametrize(("build", "driver"), [(("12.6", "sm_87"), 12060), (CU132, 13020)])
+def test_jetson_is_used_with_its_own_kernels_or_cuda_13_2(machine, build, driver):
+    machine([ORIN], build, driver)
+    assert unusable_gpus() == {}
 
 
 def test_install_command_targets_this_environment(

@@ -113,6 +113,12 @@ def test_offline_error_names_the_file_and_the_next_step(tmp_path: Path, command:
     assert [path for path in files(tmp_path) if path not in (video, tmp_path / "torch")] == []
 
 
+def test_one_failed_run_names_the_commands_for_all_weights(tmp_path: Path) -> None:
+    result = invoke("extract", "i3d,vggish", write_video(tmp_path / "a.mp4", gray_frames(2)))
+    assert result.exit_code == 1
+    assert [result.stderr.count(f"`video-features weights fetch {name}`") for name in ("i3d", "vggish")] == [1, 1]
+
+
 def test_fetch_command_is_shell_quoted() -> None:
     assert fetch_command("clip", "ViT-L/14@336px") == "video-features weights fetch clip --model ViT-L/14@336px"
     assert fetch_command("other", "a b").endswith('--model "a b"' if IS_WINDOWS else "--model 'a b'")

@@ -24,6 +24,7 @@ from ..settings.reference_config import (
     drop_stock_values,
     find_clone_config,
     get_reference_defaults,
+    limit_i3d_step,
 )
 from ..settings.views import read_shared
 from .runs.config import FEATURE_TYPE_KEY, PATH_KEYS, VIDEO_LIST_KEY, read_config_values
@@ -64,9 +65,10 @@ def read_clone_config(feature: str, given: Mapping[str, Any]) -> dict[str, Any]:
     if feature == "i3d" and used.keys() & {"stack_size", "step_size"}:
         window = get_reference_defaults(feature) | used
         window["stack_size"] = overrides.get("stack_size") or window["stack_size"]
-        max_step = coerce(f"stack_size (with {file})", window["stack_size"], int) + 1
-        if coerce(f"{file}: step_size", window["step_size"], int) > max_step:  # the reference never skips frames
-            used |= _drop_overridden({"step_size": max_step}, overrides)
+        size = coerce(f"stack_size (with {file})", window["stack_size"], int)
+        step = coerce(f"{file}: step_size", window["step_size"], int)
+        if limit_i3d_step(step, size) < step:
+            used |= _drop_overridden({"step_size": limit_i3d_step(step, size)}, overrides)
     changes = join_messages(" ", [Setting(key, value) for key, value in used.items()])
     log.info(Message("{} sets {}", file, changes, hints=[IGNORE_CLONE_HINT]) if used else f"{file} changes no setting")
     return used
@@ -76,10 +78,10 @@ def warn_if_i3d_step_is_too_long(file: str, settings: FeatureSettings) -> None:
     """Warn if `config=FILE` in a clone skips frames between I3D's clips, where the reference would reduce the step."""
     shared = read_shared(settings)
     size, step = shared.stack_size, shared.step_size
-    if find_clone_config("i3d") is None or size is None or step is None or step <= size + 1:
+    if find_clone_config("i3d") is None or size is None or step is None or limit_i3d_step(step, size) == step:
         return
     hint = either(
-        Hint("give {step_size} for the clips of v-iashin/video_features", step_size=size + 1),
+        Hint("give {step_size} for the clips of v-iashin/video_features", step_size=limit_i3d_step(step, size)),
         Hint("{step_size} to keep the gaps", step_size=step),
     )
     log.warning(Message("{}: its stride skips {} of every {} frames", file, step - size, step, hints=[hint]))

@@ -34,10 +34,9 @@ from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names
-from ..settings.reference_config import RUN_DEFAULTS
+from ..settings.reference_config import RUN_DEFAULTS, check_folders_differ, list_gpus
 from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..settings.yaml_values import QuotedString
-from ..storage.paths.locations import absolute_path
 from .clone_config import read_clone_config, warn_if_i3d_step_is_too_long
 from .error_handling import EXIT_OK, enable_verbose_logging, handle_errors
 from .repeated_options import warn_if_repeated
@@ -85,7 +84,7 @@ READER_NOTES = {
     **dict.fromkeys(["raft", "pwc"], "timestamps_ms has one start time per flow field, and so omits the last frame"),
     "i3d": "timestamps_ms marks each clip's start; its last frame is at end_timestamps_ms - 1000 / fps",
 }
-PWC_ADVICE = "I3D used PWC-Net with this syntax; for BMT, run `video-features extract --recipe activitynet-bmt PATH…`"
+RECIPE_ADVICE = "for {}, run `video-features extract --recipe {} PATH…`"
 
 
 def is_reference_syntax(words: Sequence[str]) -> bool:
@@ -209,7 +208,7 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     values = resolve_settings({name: selection}, values)
     config = parse_config({**values, FEATURE_TYPE_KEY: name}, [name])
     _check_names(name, selection, config.settings)
-    _check_folders(config.settings.get("output_path", REFERENCE_DEFAULTS["output_path"]), values.get("tmp_path"))
+    check_folders_differ(config.settings.get("output_path", REFERENCE_DEFAULTS["output_path"]), values.get("tmp_path"))
     # There is nothing to override, but `with_overrides` also logs the config's warnings, and replaces an unavailable
     # GPU with the CPU.
     request = config.with_overrides({}, (), None).to_request([name], REFERENCE_DEFAULTS)
@@ -220,29 +219,37 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
 
 def _explain_options(option: str, words: Sequence[str]) -> SettingsError:
     """Return the error for the legacy `--key value` syntax. It shows the closest `key=value` arguments."""
-    pairs = [RENAMED_ARGUMENTS.get(pair, pair) for pair in _to_dotlist_syntax(words)]
+    pairs = [_rename_argument(pair) for pair in _to_dotlist_syntax(words)]
     is_old_command = any(word.startswith(f"--{FEATURE_TYPE_KEY}") for word in words)
     hints = []
-    if is_old_command and _has_default_flow(dict(pair.split("=", 1) for pair in pairs if "=" in pair)):
-        pairs.append("flow_type=pwc")
-        hints.append(PWC_ADVICE)
+    if is_old_command:
+        values = dict(pair.split("=", 1) for pair in pairs if "=" in pair)
+        feature = values.get(FEATURE_TYPE_KEY)
+        if _has_default_flow(values):
+            pairs.append("flow_type=pwc")
+            hints.append("I3D used PWC-Net with this syntax")
+        if _has_default_flow(values) or feature == "vggish":
+            hints.append(RECIPE_ADVICE.format("BMT", "activitynet-bmt"))
+        if feature == "resnet50" and values.get("extraction_fps") == "21.5":
+            hints.append(RECIPE_ADVICE.format("SpecVQGAN", "specvqgan"))
     return SettingsError(f"expected key=value, found {option!r}: write {shell_quote(*pairs)}", hints=hints)
+
+
+def _rename_argument(pair: str) -> str:
+    """Return today's form of a `key=value` argument of the legacy syntax."""
+    key, _, value = pair.partition("=")
+    gpus = list_gpus(value) if key == "device_ids" else []
+    if len(gpus) > 1:
+        return f"devices={','.join(gpus)}"
+    if gpus:
+        return f"device={gpus[0]}"
+    return RENAMED_ARGUMENTS.get(pair, pair)
 
 
 def _has_default_flow(values: Mapping[str, Any]) -> bool:
     """Return whether the arguments select I3D with optical flow, without choosing the flow model."""
     is_chosen = "flow_type" in values or "recipe" in values
     return values.get(FEATURE_TYPE_KEY) == "i3d" and values.get("streams") != "rgb" and not is_chosen
-
-
-def _check_folders(output_path: Any, tmp_path: Any) -> None:
-    """Like the reference tool, refuse to write outputs to the folder for temporary files."""
-    tmp = str(tmp_path or RUN_DEFAULTS["tmp_path"])
-    if output_path is not None and absolute_path(str(output_path)) == absolute_path(tmp):
-        raise SettingsError(
-            f"output_path and tmp_path are the same folder, {tmp}: give another output_path (a script that empties its "
-            "tmp_path would delete the features)"
-        )
 
 
 def _check_names(name: str, selection: Selection, settings: Mapping[str, Any]) -> None:

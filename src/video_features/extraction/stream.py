@@ -101,7 +101,7 @@ class ModelSlot:
         signature: Identifies a user's model by its results in the probe. Set by `tie_to_results`.
         tunable_builder: The `build_model` of a built-in model that suits `CpuTunedModel`. A copy of the stream with
             another `build_model`, such as a user's or the one for `layers`, is not tuned.
-        prefers_cpu_batches: Whether OpenVINO gets batches in fp32 too. Set by `enable_cpu_batches`.
+        cpu_batch_size: The default batch size in OpenVINO, for fp32. Set by `enable_cpu_batches`.
         estimate_untiled_bytes: See `ModelSpec`.
         clip_positions: The frames of a full clip that the model takes, unless it takes all. In a shorter clip, the
             last frame fills the positions beyond the end.
@@ -113,7 +113,7 @@ class ModelSlot:
     is_custom: bool = False
     signature: ModelSignature | None = None
     tunable_builder: Callable[[Path], nn.Module] | None = None
-    prefers_cpu_batches: bool = False
+    cpu_batch_size: int = 1
     estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None = None
     clip_positions: Sequence[int] = ()
     needs_full_audio: bool = False

@@ -19,7 +19,7 @@ from .._utils.logs import log_and_ignore
 from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
 from ..extraction.color_notice import ColorNotice
-from ..extraction.extractor import Extractor, Loader
+from ..extraction.extractor import Extractor, Loader, has_local_weights
 from ..extraction.filler_notice import FillerNotice
 from ..extraction.layers.selected_streams import select_outputs
 from ..extraction.normalization import apply_normalization
@@ -27,12 +27,12 @@ from ..extraction.probing.shape_inference import infer_shapes
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
-from ..messages import Hint, Message, Setting, join_messages
+from ..messages import Hint, Message, Setting, join_messages, to_message
 from ..outputs.provenance import Provenance
 from ..outputs.readers.layouts.discovery import iter_outputs
 from ..results.vectors import NON_EMBEDDING_FEATURES, SEGMENTING_FEATURES, SENTENCES, SHOTS, SPEECH
 from ..runtimes.base import building_models
-from ..runtimes.devices import choose_device
+from ..runtimes.devices import FEW_TOKENS_FRAMES_PER_BATCH, VGGISH_FRAMES_PER_BATCH, choose_device
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import ColumnMap, parse_column_map
@@ -55,6 +55,7 @@ from ..settings.views import read_raw, read_shared
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
+from ..weights.resolve import UnreachableError
 from . import registry
 from ._library_folders import CONFIG_FILES, find_library_folder
 from .custom.added_settings import apply_added_settings
@@ -191,12 +192,19 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
 
 
 def enable_cpu_batches(extractors: Iterable[Extractor]) -> None:
-    """Batch the models with few tokens that embed every frame. Only for a run: batches would delay a live source."""
+    """Batch the models whose single inputs are too small to pay for reading the weights from memory.
+
+    Only for a run: batches would delay a live source.
+    """
     for extractor in extractors:
         settings = extractor.settings
-        if getattr(settings, "vf_has_few_tokens", False) and _embeds_every_frame(settings):
-            for stream in extractor.streams:
-                stream.vf_model_slot.prefers_cpu_batches = True
+        size = 1
+        if extractor.feature == "vggish":
+            size = VGGISH_FRAMES_PER_BATCH
+        elif getattr(settings, "vf_has_few_tokens", False) and _embeds_every_frame(settings):
+            size = FEW_TOKENS_FRAMES_PER_BATCH
+        for stream in extractor.all_streams():
+            stream.vf_model_slot.cpu_batch_size = size
 
 
 def _embeds_every_frame(settings: FeatureSettings) -> bool:
@@ -330,8 +338,15 @@ def obtain_weights(
     # A stream's host is the object that holds its checkpoint and its loaded model.
     hosts = {(extractor.name, stream.key): extractor.vf_get_host(stream) for extractor, stream in pairs}
     for key, host in hosts.items():
-        if key not in verified:
-            verified[key] = host.local_weights  # this downloads and verifies the file
+        try:
+            if key not in verified:
+                verified[key] = host.local_weights  # this downloads and verifies the file
+        except UnreachableError as error:  # name all that is missing, so that one failed job is enough
+            lacking = [one.vf_get_host(stream) for one, stream in pairs if not has_local_weights(one)]
+            commands = dict.fromkeys(other.fetch_command for other in lacking)
+            hints = [f"the run also needs `{command}`" for command in commands if command != host.fetch_command]
+            error.args = (to_message(error, hints=hints),)
+            raise
         host.local_weights = verified[key]
 
 

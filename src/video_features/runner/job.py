@@ -30,7 +30,7 @@ from .finishing import (
     remove_outdated_outputs,
     write_recipe_files,
 )
-from .notices import RunNotices
+from .notices import RunNotices, describe_idle_tensor_cores
 from .preparing.prepared_run import PreparedRun, prepare_run
 from .request import Request
 from .resume.update_decision import NO_EXTRAS
@@ -99,18 +99,10 @@ class Job:
     def suggest_tensor_cores(self) -> None:
         """Log a hint if `fast` would use tensor cores that this run leaves idle."""
         given = {name.rpartition(".")[2] for name in self.prepared.request.given_settings}
-        if given & {"precision", "tf32"}:  # `fast` keeps these, also if they come from a saved config
-            return
-        gpus = [device for device in self.prepared.devices if device.type == "cuda"]
-        for extractor, gpu in product(self.prepared.context.extractors, gpus):
-            if is_fast(extractor.settings) or extractor.settings.tf32:
-                continue
-            number_format = extractor.fast_choices.choose_format(gpu)
-            hint = Hint(
-                "{fast} uses this GPU's tensor cores ({}), with nearly the same results", number_format, fast=True
-            )
-            if number_format is not None and can_follow(hint):
-                log.info(Message("{} runs in fp32; {}", extractor.name, hint))
+        for extractor, device in product(self.prepared.context.extractors, self.prepared.devices):
+            message = describe_idle_tensor_cores(extractor, device, given)
+            if message is not None:
+                log.info(message)
                 self._has_suggested_fast = True
                 return
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import is_dataclass
 
+from .._utils.hints import can_follow
 from .._utils.logs import PACKAGE
 from ..errors import escape_unprintable, pluralize
 from ..extraction import Extractor
@@ -15,9 +16,12 @@ from ..messages import Hint, Message, Setting, either, to_message
 from ..outputs.file_names import get_model_folder
 from ..results import Outcome
 from ..results.vectors import NON_EMBEDDING_FEATURES
+from ..runtimes.devices import Device
 from ..settings import FeatureSettings
+from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_setting_names
 from ..settings.recipes import list_recipes
+from ..settings.reference_config import limit_i3d_step
 from ..settings.sampling_choices import list_unused_settings
 from ..settings.views import read_raw, read_shared
 from ..storage.paths.locations import display_location, join_location
@@ -134,8 +138,8 @@ def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) ->
         key = f"{name}.step_size" if len(request.features) > 1 else "step_size"
         hints = [Hint("give {} to leave no gaps", Setting(key, size))]
         # The reference tool limits the stride of I3D only. For its other models, it leaves the same gaps.
-        if extractor.feature == "i3d" and step > size + 1:
-            hints.append(Hint("{} for the clips of v-iashin/video_features", Setting(key, size + 1)))
+        if extractor.feature == "i3d" and limit_i3d_step(step, size) < step:
+            hints.append(Hint("{} for the clips of v-iashin/video_features", Setting(key, limit_i3d_step(step, size))))
         hints.append(Hint("{} to keep the gaps", Setting(key, step)))
         cause = Message(
             "{}: with {stack_size}, the default stride skips {} of every {} frames",
@@ -173,6 +177,19 @@ def _has_stride_gaps(extractor: Extractor) -> bool:
     total = shared.extraction_total
     is_single_clip = total is not None and all(total <= stream.frames_per_embedding for stream in extractor.streams)
     return not is_single_clip
+
+
+def describe_idle_tensor_cores(extractor: Extractor, device: Device, given: Collection[str]) -> Message | None:
+    """Return a hint if `fast` would use tensor cores that an extractor leaves idle. `given` are the user's settings."""
+    if device.type != "cuda" or is_fast(extractor.settings) or extractor.settings.tf32:
+        return None
+    if "precision" in given or "tf32" in given:  # `fast` keeps these, also if they come from a saved config
+        return None
+    number_format = extractor.fast_choices.choose_format(device)
+    hint = Hint("{fast} uses this GPU's tensor cores ({}), with nearly the same results", number_format, fast=True)
+    if number_format is None or not can_follow(hint):
+        return None
+    return Message("{} runs in fp32; {}", extractor.name, hint)
 
 
 def warn_about_unused_prompts(request: Request) -> None:

@@ -41,7 +41,10 @@ def mark_used(entry: Path) -> None:
 def disk_usage(path: Path) -> int:
     """Return the bytes in a file or folder, which other processes may be changing."""
     total = 0
-    for file in (path, *path.rglob("*")):
+    files = [path]
+    with log_and_ignore(OSError, log, "Cannot list %s", path):
+        files.extend(path.rglob("*"))
+    for file in files:
         with log_and_ignore(OSError, log, "Not counting %s", file):
             total += file.stat().st_size if file.is_file() else 0
     return total
@@ -50,10 +53,13 @@ def disk_usage(path: Path) -> int:
 def evict_cache_entries(*, keep: Path) -> None:
     """Remove the least recently used entries beyond the limit. `keep` stays even if it alone exceeds the limit."""
     last_used = {}
-    for pattern in (f"{OPENVINO_CACHE_FOLDER}/*/*", f"{TEXT_CACHE_FOLDER}/*"):
-        for entry in cache_folder().glob(pattern):
-            with log_and_ignore(OSError, log, "Not evicting %s", entry):
-                last_used[entry] = entry.stat().st_mtime_ns
+    entries: list[Path] = []
+    with log_and_ignore(OSError, log, "Cannot list the cache"):
+        for pattern in (f"{OPENVINO_CACHE_FOLDER}/*/*", f"{TEXT_CACHE_FOLDER}/*"):
+            entries += cache_folder().glob(pattern)
+    for entry in entries:
+        with log_and_ignore(OSError, log, "Not evicting %s", entry):
+            last_used[entry] = entry.stat().st_mtime_ns
     free_bytes = get_cache_limit() - disk_usage(keep)
     for entry in sorted(last_used.keys() - {keep}, key=last_used.__getitem__, reverse=True):
         free_bytes -= disk_usage(entry)

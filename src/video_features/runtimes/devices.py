@@ -29,6 +29,7 @@ log = logging.getLogger(__name__)
 DEFAULT_FRAMES_PER_BATCH = {"cuda": 128, "mps": 16}  # in fp32, a CPU gains nothing from batching
 BF16_FRAMES_PER_BATCH = 8  # for bf16 on a CPU, where smaller batches are limited by reading the weights from memory
 FEW_TOKENS_FRAMES_PER_BATCH = 4  # on a CPU, for the same reason, if a frame has only about 50 tokens
+VGGISH_FRAMES_PER_BATCH = 8  # likewise: its dense layers have 270 MB
 LARGEST_DEFAULT_BATCH = max(DEFAULT_FRAMES_PER_BATCH.values())
 MAX_PROCESSES_PER_GPU = 4
 BYTES_PER_PROCESS = 16 * 10**9  # GPU memory for the models and a large batch
@@ -42,7 +43,10 @@ PCI_VENDOR_NVIDIA, PCI_CLASS_DISPLAY = "0x10de", "0x03"
 WINDOWS_DRIVERS = ("nvcuda.dll", "amdhip64*.dll")
 # Substrings of the out-of-memory errors of PyTorch, cuBLAS, cuDNN 9 and MPS.
 OUT_OF_MEMORY_MESSAGES = ("out of memory", "_STATUS_ALLOC_FAILED", "_ALLOCATION_FAILED", "Invalid buffer size")
-# The same for host memory, from PyTorch, OpenVINO and C++.
+# Before 2.14, PyTorch asks NVML which processes have filled the GPU. That fails on MIG slices and on Jetson, and this
+# assertion replaces the out-of-memory error.
+NVML_ASSERTION = re.compile(r"NVML_SUCCESS == .*INTERNAL ASSERT FAILED.*CUDACachingAllocator")
+# Substrings of the errors about host memory, from PyTorch, OpenVINO and C++.
 HOST_MEMORY_MESSAGES = ("DefaultCPUAllocator", "Failed to allocate", "bad_alloc", "bad allocation")
 DEVICE_NAME = re.compile(r"cpu|mps|cuda:[0-9]+")
 AMD_VARIABLES = {"HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"}
@@ -91,6 +95,20 @@ def choose_device(requested: str | None) -> Device:
     if reason:
         raise SettingsError(f"device {requested!r} cannot be used (available: {', '.join(available)}): {reason}")
     raise SettingsError(f"device {name!r} is not available on this machine; available: {', '.join(available)}")
+
+
+def choose_available_device(requested: str | None) -> Device:
+    """Return the device. If it is unavailable, warn and return the machine's only GPU, or else the CPU."""
+    try:
+        return choose_device(requested)
+    except SettingsError as error:
+        gpus = [gpu for gpu in available_devices() if gpu.type == "cuda"]
+        # A Slurm job sees its GPU as cuda:0, whichever it is.
+        if len(gpus) == 1 and str(requested).startswith("cuda:"):
+            log.warning("%s; using the only GPU, %s, instead", error, gpus[0])
+            return gpus[0]
+        log.warning("%s; using the CPU instead", error)
+        return CPU
 
 
 def _choose_default_device() -> Device:
@@ -303,7 +321,10 @@ def is_allocation_failure(error: BaseException) -> bool:
 
 def is_out_of_memory(error: BaseException) -> bool:
     """Whether a GPU ran out of memory, which is recoverable."""
-    return isinstance(error, RuntimeError) and any(message in str(error) for message in OUT_OF_MEMORY_MESSAGES)
+    if not isinstance(error, RuntimeError):
+        return False
+    text = str(error)
+    return any(message in text for message in OUT_OF_MEMORY_MESSAGES) or NVML_ASSERTION.search(text) is not None
 
 
 def assign_gpu_processes(*, are_small: bool, only: Device | None = None) -> list[str]:

@@ -16,12 +16,13 @@ import numpy as np
 from .._installation import explain_unsupported
 from .._utils.capture_lock import gpu_work
 from .._utils.log_once import warn_if_unsupported
-from ..errors import SettingsError, missing_extra_message
+from ..errors import SettingsError, attach_hint, missing_extra_message
 from ..messages import Hint, Message, Setting, either
 from .base import Array, ModelSpec, Placement, Runtime, Session, StartConversion
 from .cache_limit import get_cache_limit
 from .conversion_status import is_openvino_disabled
 from .devices import (
+    NVML_ASSERTION,
     Device,
     get_total_bytes,
     has_openvino,
@@ -184,6 +185,8 @@ class ModelRunner:
                 # Without a smaller batch or tiles, the last resort is to let the driver use system RAM.
                 result = run(padded) if len(padded) > 1 or can_tile else retry_with_spilling(partial(run, padded))
             except Exception as error:
+                if len(padded) == 1 and NVML_ASSERTION.search(str(error)):
+                    attach_hint(error, "this means that the GPU is out of memory")
                 if len(padded) == 1 or not is_out_of_memory(error):
                     raise
                 half = (len(padded) + 1) // 2

@@ -21,6 +21,10 @@ log = logging.getLogger(__name__)
 COMPUTE_MODE, CAPABILITY_MAJOR, CAPABILITY_MINOR = 20, 75, 76  # CUdevice_attribute in cuda.h
 PROHIBITED, EXCLUSIVE_PROCESS = 2, 3  # CUcomputemode
 VOLTA, AMPERE = 70, 80  # compute capabilities
+# The GPUs of Jetson boards, as in `DEVICE_REQUIREMENT` of `torch.cuda`. Before CUDA 13.2, they need their own kernels.
+JETSON_CAPABILITIES = (53, 62, 72, 87, 101, 110)
+JETSON_UNIFIED_CUDA = (13, 2)
+JETSON_BUILDS = "https://docs.nvidia.com/deeplearning/frameworks/install-pytorch-jetson-platform/"
 # The chips TU116 and TU117 have the compute capability of a T4, but no tensor cores.
 WITHOUT_TENSOR_CORES = re.compile(r"\b(GTX 16\d\d|MX\d{3}|T\d{3,4})\b")
 # PyTorch builds as (uv's `--torch-backend`, the driver's minimum CUDA version, compute capabilities), newest first.
@@ -139,20 +143,26 @@ def explain_unusable(gpu: NvidiaGpu, cuda: str | None, architectures: Sequence[s
     elif gpu.driver_cuda[0] < int(cuda.partition(".")[0]):  # minor versions are compatible
         supported = "{}.{}".format(*gpu.driver_cuda)
         cause = f"the driver of {gpu.name} supports CUDA {supported}, but the installed PyTorch needs CUDA {cuda}"
-    elif architectures and not any(_runs_on(architecture, gpu.capability) for architecture in architectures):
+    elif architectures and not any(_runs_on(architecture, gpu) for architecture in architectures):
         cause = f"the installed PyTorch has no kernels for {gpu.name} (compute capability {gpu.capability / 10})"
     else:
         return None
     return f"{cause}. {_install_advice(gpu)}"
 
 
-def _runs_on(architecture: str, capability: int) -> bool:
+def _runs_on(architecture: str, gpu: NvidiaGpu) -> bool:
     """Machine code (`sm_80`) runs on later GPUs of the same major version, PTX (`compute_80`) on all later GPUs."""
     built_for = int(re.sub(r"\D", "", architecture))
-    return built_for <= capability and (architecture.startswith("compute") or built_for // 10 == capability // 10)
+    if architecture.startswith("compute"):
+        return built_for <= gpu.capability
+    if gpu.capability in JETSON_CAPABILITIES and gpu.driver_cuda < JETSON_UNIFIED_CUDA:
+        return built_for == gpu.capability
+    return built_for <= gpu.capability and built_for // 10 == gpu.capability // 10
 
 
 def _install_advice(gpu: NvidiaGpu) -> str:
+    if gpu.capability in JETSON_CAPABILITIES:
+        return f"Install the build of PyTorch for your version of JetPack: {JETSON_BUILDS}"
     for build, cuda, capabilities in TORCH_BUILDS:
         if gpu.driver_cuda >= cuda and gpu.capability in capabilities:
             return (

@@ -123,7 +123,7 @@ class OpenVinoCache:
                 checksums = {file.name: get_file_crc32(file) for file in glob_user_files(temporary, "*")}
                 (temporary / MANIFEST).write_text(json.dumps({"shape": shape, "crc32": checksums}), encoding="utf-8")
         except (OSError, RuntimeError) as error:
-            if not folder.is_dir():  # otherwise another process wrote it first
+            if not self.contains(shape):  # otherwise another process wrote it first
                 log.warning(
                     "%s: converted models cannot be cached there (%s); TORCH_HOME selects another folder",
                     self._folder,

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import logging
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
 from ..messages import Message, to_message
+from ..storage.paths.locations import absolute_path
 from .parsing import coerce
 from .validation import get_type_hints, list_choices, unknown_name_message
 
@@ -68,6 +70,28 @@ def drop_stock_values(feature: str, values: Mapping[str, Any]) -> dict[str, Any]
         if value is not None and str(value) not in spellings:
             chosen[key] = value
     return chosen
+
+
+def limit_i3d_step(step_size: int, stack_size: int) -> int:
+    """Return the step that the reference takes. It never skips frames between I3D's clips."""
+    return min(step_size, stack_size + 1)
+
+
+def list_gpus(device_ids: Any) -> list[str]:
+    """Return the devices that the reference's former list of GPU indices means, such as `[2, 3]`."""
+    if "-" in str(device_ids):  # neither -1 nor 0-3 is a list of GPUs
+        return []
+    return [f"cuda:{index}" for index in re.findall(r"[0-9]+", str(device_ids))]
+
+
+def check_folders_differ(output_path: Any, tmp_path: Any) -> None:
+    """Like the reference, refuse to write outputs to the folder for temporary files."""
+    tmp = str(tmp_path or RUN_DEFAULTS["tmp_path"])
+    if output_path is not None and absolute_path(str(output_path)) == absolute_path(tmp):
+        raise SettingsError(
+            f"output_path and tmp_path are the same folder, {tmp}: give another output_path (a script that empties its "
+            "tmp_path would delete the features)"
+        )
 
 
 def accept_own_setting(settings_class: type, name: str, value: Any, where: object) -> bool:

@@ -325,7 +325,7 @@ def find_local_weights(weights: Weights) -> Path | None:
         # torch.hub's cache may hold another checkpoint of the same name, so use it only if a hash can be checked.
         if weights.sha256 or weights.git_blob:
             paths.append(_get_torch_hub_path(weights.url))
-        return next((path for path in paths if path.is_file()), None)
+        return next(filter(os.path.isfile, paths), None)  # `Path.is_file` raises if the cache cannot be entered
     if not weights.repository:
         return None
     cached = find_in_hub_cache(weights.repository, checkpoint_names(weights.filenames), weights.revision)
@@ -472,7 +472,11 @@ def _manual_download_hint(weights: Weights, command: str) -> str:
         return f"run `{command}`, and copy {repository_folder(weights.repository)} here"
     hint = f"download {weights.url}, and put it into {_get_download_path(weights).parent} here"
     namesake = _get_torch_hub_path(weights.url)
-    return f"{hint} (or copy {namesake} there, if it came from that URL)" if namesake.is_file() else hint
+    if os.path.isfile(namesake):  # noqa: PTH113
+        hint += f" (or copy {namesake} there, if it came from that URL)"
+    if command == FETCH_COMMAND:  # the feature is unknown
+        return hint
+    return f"run `{command}`, and copy its folder `checkpoints` into {torch_hub_folder()} here, or {hint}"
 
 
 def _download_url(weights: Weights) -> Path:

@@ -25,6 +25,7 @@ from ...models.custom.arguments import open_features
 from ...models.custom.model_file import check_not_a_model_file, is_model_file
 from ...models.lookup import Selection, format_config_command, is_input_path, resolve_settings, select_all
 from ...runner.request import Request, check_setting_name, merge_settings
+from ...runtimes.devices import choose_available_device
 from ...settings.config_files import (
     FEATURE_KEY,
     normalize_setting_name,
@@ -34,7 +35,7 @@ from ...settings.config_files import (
 )
 from ...settings.parsing import coerce, get_setting_names, list_item_to_str, parse_list
 from ...settings.recipes import find_recipe
-from ...settings.reference_config import MODEL_KEYS
+from ...settings.reference_config import MODEL_KEYS, list_gpus
 from ...settings.yaml_values import QuotedString
 from ...storage.paths.locations import parse_location
 from ...storage.write_guard import WriteGuard
@@ -139,7 +140,7 @@ class ParsedConfig:
             if "devices" in settings:
                 merged.pop("device", None)
             elif "device" not in settings and merged.get("device") is not None and merged.get("engine") != "ray":
-                merged["device"] = _choose_available_device(merged["device"])
+                merged["device"] = str(choose_available_device(str(merged["device"])))
         return ParsedConfig(self.features, paths, list_files, merged)
 
     def to_request(self, features: Sequence[str], defaults: Mapping[str, Any]) -> Request:
@@ -313,11 +314,8 @@ def _drop_inapplicable_keys(
 
 def _explain_device_ids(value: Any, *, has_device: bool) -> str:
     """Return the warning for the reference tool's former list of GPU indices, such as `[2, 3]`."""
-    devices = []
-    if "-" not in str(value):  # neither -1 nor 0-3 is a list of GPUs
-        devices = [f"cuda:{index}" for index in re.findall(r"[0-9]+", str(value))]
     replaced = "device_ids and device" if has_device else "it"
-    hint = Hint("to choose GPUs, replace {} with {devices}", replaced, devices=devices or None)
+    hint = Hint("to choose GPUs, replace {} with {devices}", replaced, devices=list_gpus(value) or None)
     return to_message("device_ids is ignored", hints=[hint])
 
 
@@ -413,18 +411,3 @@ def _to_path_string(item: Any) -> str:
     if is_null or not text.strip():
         raise ValueError
     return text
-
-
-def _choose_available_device(device: Any) -> str:
-    """Return the device. If it is unavailable, warn and return the machine's only GPU, or else the CPU."""
-    from ...runtimes.devices import available_devices, choose_device
-
-    try:
-        return str(choose_device(coerce("device", device, str | None)))
-    except SettingsError as error:
-        gpus = [gpu for gpu in available_devices() if gpu.type == "cuda"]
-        if len(gpus) == 1 and str(device).startswith("cuda:"):  # a Slurm job sees its GPU as cuda:0, whichever it is
-            log.warning("%s; using the only GPU, %s, instead", error, gpus[0])
-            return str(gpus[0])
-        log.warning("%s; using the CPU instead", error)
-        return "cpu"

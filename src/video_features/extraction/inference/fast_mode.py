@@ -91,7 +91,7 @@ class FastChoices:
         if not self.formats:
             return Message("{}; the precision was given, or the model is not known to be accurate in a lower one", text)
         if self.choose_format(placement.device) is None:
-            return Message("{}; the device has no {}", text, " or ".join(self.formats))
+            return Message("{}; the device is not known to be faster in {}", text, " or ".join(self.formats))
         return text
 
     def find_replaced_defaults(self, settings: FeatureSettings, recorded: Mapping[str, Any]) -> dict[str, Any]:

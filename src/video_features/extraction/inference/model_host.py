@@ -19,7 +19,7 @@ from ...media import Frame
 from ...media.timeline.windows import Window
 from ...outputs.provenance import IN_MEMORY_SOURCE
 from ...runtimes.base import ModelSpec, Placement, iter_leaves
-from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH, FEW_TOKENS_FRAMES_PER_BATCH
+from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
 from ...runtimes.fallbacks import suggest_plain_pytorch
 from ...runtimes.model_runner import ModelRunner
 from ...runtimes.thread_pools import get_thread_pools
@@ -203,7 +203,9 @@ class ModelHost:
             reason = f"the default for its inputs on {self.runner.device}"
         else:
             runtime_limit = self.runner.runtime.max_rows
-            size = min(requested, runtime_limit) if runtime_limit else requested
+            size = requested
+            if runtime_limit:
+                size = min(requested, max(runtime_limit, stream.vf_model_slot.cpu_batch_size))
             reason = "as requested" if size == requested else "the largest that is faster in its runtime"
         if item is None:  # the memory limit cannot be applied without an item's size
             return size
@@ -240,8 +242,8 @@ class ModelHost:
             return BF16_FRAMES_PER_BATCH
         is_openvino = self.runner.runtime.max_rows is not None
         # A borrowed model is compiled for single frames, and a second batch size would double its memory.
-        if stream.vf_model_slot.prefers_cpu_batches and is_openvino and self._borrowed_placement is None:
-            return FEW_TOKENS_FRAMES_PER_BATCH
+        if is_openvino and self._borrowed_placement is None:
+            return stream.vf_model_slot.cpu_batch_size
         return 1
 
     def build_model(self) -> nn.Module:

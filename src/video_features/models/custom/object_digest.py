@@ -454,7 +454,7 @@ def _stabilize_reduced(value: Any, reduced: Any, read: EntryReader) -> Any:
     if isinstance(value, ModelSlot):
         state = {"legacy_verdicts": {}, **read(vars(value))}
         # These affect only speed and memory, and saved digests lack them.
-        for name in ("tunable_builder", "prefers_cpu_batches", "estimate_untiled_bytes"):
+        for name in ("tunable_builder", "cpu_batch_size", "estimate_untiled_bytes"):
             state.pop(name, None)
         return _with_state(reduced, state)
     if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":  # it has no custom `__reduce__`

@@ -6,6 +6,7 @@ Keep this module's imports light: the command starts the server before it import
 from __future__ import annotations
 
 import multiprocessing
+import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -43,7 +44,8 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
     # Preload the runtime that the workers will probably use. If the guess is wrong, they import the other runtime
     # themselves. The first run after installation needs PyTorch. In that run, the cache has neither model metadata (the
     # "facts" folder) nor converted models.
-    is_first_run = not any((cache_folder() / name).exists() for name in ("facts", OPENVINO_CACHE_FOLDER))
+    caches = [cache_folder() / name for name in ("facts", OPENVINO_CACHE_FOLDER)]
+    is_first_run = not any(map(os.path.exists, caches))  # `Path.exists` raises in a folder that cannot be entered
     can_use_openvino = has_openvino() and not explain_unsupported("openvino")
     uses_openvino = not is_first_run and can_use_openvino and (on_cpu or not may_have_gpu())
     runtime = "runtimes.openvino" if uses_openvino else "runner.engines.preload_pytorch"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import multiprocessing
 import os
@@ -21,12 +22,11 @@ from ..._utils.logs import is_verbose
 from ..._utils.process import available_cpus
 from ..._utils.signals import signals_blocked
 from ...errors import (
-    OPEN_FILES_MESSAGE,
     SettingsError,
     VideoFeaturesError,
+    describe_os_error,
     escape_unprintable,
     format_exception,
-    is_open_files_error,
 )
 from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...inputs.tasks import Task
@@ -66,6 +66,8 @@ PROBE_EXIT_SECONDS = 1.0  # grace period before an unused probe process is kille
 RESTART_PAUSE_SECONDS = 0.5  # a dying fork server refuses requests before `multiprocessing` sees that it has ended
 REGROW_PAUSE_SECONDS = 60.0  # so that a run with many bad videos does not spend its time on loading models
 ORPHAN_EXIT_CODE = 255  # what `multiprocessing` reports for all children of a dead fork server, even if they still run
+# The fork server's socket cannot be created in the temporary directory.
+TEMPORARY_FOLDER_ERRNOS = (errno.ENOENT, errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOSPC, errno.EOPNOTSUPP)
 
 
 def prepare_worker_processes(config: WorkerConfig) -> None:
@@ -85,12 +87,12 @@ def prepare_worker_processes(config: WorkerConfig) -> None:
     try:
         start_forkserver(on_cpu=config.run.device == "cpu", features=config.features)
     except OSError as error:
-        if is_open_files_error(error):
-            raise SettingsError(f"worker processes cannot be started: {OPEN_FILES_MESSAGE}") from error
-        raise SettingsError(
-            f"worker processes cannot be started ({error.strerror or error}): the path of the temporary directory "
-            "may be too long for a socket, so set TMPDIR to a shorter one"
-        ) from error
+        hints = []
+        if "too long" in str(error):  # Python's own error about a socket's path has no errno
+            hints.append("the path of the temporary directory is too long for a socket, so set TMPDIR to a shorter one")
+        elif error.errno in TEMPORARY_FOLDER_ERRNOS:
+            hints.append("set TMPDIR to a writable folder on a local disk")
+        raise SettingsError(f"worker processes cannot be started ({describe_os_error(error)})", hints=hints) from error
 
 
 class AddedWorkers(NamedTuple):

@@ -8,9 +8,12 @@ from functools import partial
 
 import numpy as np
 
+from ...errors import pluralize
 from ...extraction import Extractor
 from ...extraction.output_spec import FirstFrames
 from ...inputs.open_video import open_video
+from ...media.open_source import open_source
+from ...media.video_spec import Video
 from ...messages import Message, Setting
 from ...results import Features
 from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS
@@ -20,6 +23,8 @@ from ..legacy import VideoProbe
 # These settings can be checked without metadata: they affect the file names, the frame rate or the array length.
 VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_total", "stack_size", "step_size"}
 FLOW_FEATURES = ("raft", "pwc")
+UNTIMED_CLIP_FEATURES = ("r21d", "s3d")
+REENCODING_MARGIN_FRAMES = 2  # depending on its version, FFmpeg adds or drops frames at the ends of a video
 REFERENCE_CHOICES = {"flow_type": FLOW_FEATURES, "finetuned_on": ("sintel", "kitti")}
 
 
@@ -49,6 +54,33 @@ def find_other_i3d_clips(stored: Features, probe: VideoProbe) -> str | None:
         if frame > 0 and abs(frame - expected) > 2 and _has_constant_rate(probe, stored.fps):
             return f"one of their clips ends at frame {frame:.0f}, and this run's at frame {expected}"
     return None
+
+
+def find_other_clip_count(num_saved: int, extractor: Extractor, video: Video, source_fps: float | None) -> str | None:
+    """Compare the number of clips of R(2+1)D or S3D, whose files have no timestamps. Raises MediaError."""
+    if extractor.feature not in UNTIMED_CLIP_FEATURES or find_foreign_setting(extractor) is not None:
+        return None
+    count_clips = extractor.streams[0].count_embeddings
+    shared = read_shared(extractor.settings)
+    with open_source(video.source, fps=source_fps, segment=video.segment) as source:
+        num_frames = extractor.sampler(source).expected_count()
+    if num_saved == count_clips(num_frames):
+        return None
+    if not shared.extraction_total:
+        with open_video(video, source_fps=source_fps) as reader:  # the header may be wrong, so count the frames
+            num_frames = len(reader)
+            if shared.extraction_fps:
+                num_frames = round(reader.duration_seconds * shared.extraction_fps)
+    margin = REENCODING_MARGIN_FRAMES if shared.extraction_fps else 0
+    if count_clips(max(0, num_frames - margin)) <= num_saved <= count_clips(num_frames + margin):
+        return None
+    return Message(
+        "they have {}, and {stack_size} with {step_size} gives {}",
+        pluralize(num_saved, "clip"),
+        count_clips(num_frames),
+        stack_size=shared.stack_size,
+        step_size=shared.step_size,
+    )
 
 
 def _has_constant_rate(probe: VideoProbe, fps: float) -> bool:

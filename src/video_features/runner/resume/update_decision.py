@@ -77,7 +77,13 @@ from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...storage.paths.locations import display_location
 from ..legacy import LegacyChecker, VideoProbe, find_legacy_defect
 from ..run_context import RunContext
-from .bare_arrays import find_array_mismatch, find_foreign_setting, find_other_flow_size, find_other_i3d_clips
+from .bare_arrays import (
+    find_array_mismatch,
+    find_foreign_setting,
+    find_other_clip_count,
+    find_other_flow_size,
+    find_other_i3d_clips,
+)
 from .conflicts import (
     CONFLICT_HINTS,
     RequestedSettings,
@@ -583,7 +589,11 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, request
             features = arrays.output.load()
             mismatch = find_array_mismatch(features, probe)
             if mismatch is None and not arrays.is_native:
-                mismatch = find_other_flow_size(features, probe) or find_other_i3d_clips(features, probe)
+                mismatch = (
+                    find_other_flow_size(features, probe)
+                    or find_other_i3d_clips(features, probe)
+                    or find_other_clip_count(len(features), probe.extractor, probe.task.video, probe.source_fps)
+                )
         except VideoFeaturesError as read_error:  # the arrays or the video cannot be read
             if is_access_error(read_error):
                 return Action.conflict(read_error, lacks_metadata=True)

@@ -20,6 +20,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any, Generic, NamedTuple, TypeVar
 
+from ..._utils.logs import log_and_ignore
 from ..atomic_write import atomic_write, remove_temporary
 
 log = logging.getLogger(__name__)
@@ -65,7 +66,10 @@ class TableCache(Generic[Row]):
 
     def read_new_files(self) -> None:
         """Load the cache files that other processes have saved. A row's first field is its key."""
-        for path in sorted(set(self._folder.glob(f"{self._name}-*.zip")) - self._files):
+        paths = set[Path]()
+        with log_and_ignore(OSError, log, "Cannot list the cache %s", self._folder):
+            paths.update(self._folder.glob(f"{self._name}-*.zip"))
+        for path in sorted(paths - self._files):
             try:
                 rows = self._read_file(path)
             except FileNotFoundError:  # just merged into another file
