@@ -1,4 +1,4 @@
-"""With a library outside its declared range, work succeeds, or its failure names that library."""
+"""With a library outside its declared range, work continues with one warning, and errors do not blame it."""
 
 import importlib.metadata
 import logging
@@ -23,7 +23,6 @@ from video_features._installation import (
     read_supported_ranges,
 )
 from video_features._utils.logs import get_record_message
-from video_features.errors import add_version_hints
 from video_features.runner.engines.channel import LogMessage, LogRelay
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU
@@ -63,20 +62,43 @@ def test_ranges_agree_with_packaging():
         assert {bound.operator for bound in bounds} <= COMPARISONS.keys()
 
 
-def test_a_failure_names_only_the_library_that_it_uses(replace_versions, monkeypatch):
-    replace_versions({"fsspec": "2023.6.0", "transformers": "4.57.6", "click": "8.1.7"})
+def test_a_failure_is_not_blamed_on_a_library(replace_versions, monkeypatch, caplog):
+    replace_versions({"fsspec": "2023.6.0"})
     monkeypatch.delattr("fsspec.url_to_fs")
     with pytest.raises(video_features.OutputError) as raised:
         video_features.load_features("memory://features")
-    for text in (str(raised.value), run_cli("status", "memory://features").output):
-        assert "fsspec 2023.6.0 is installed" in text and "needs fsspec[http,s3]>=" in text
-        assert text.count("pip install") == 1
+    assert "2023.6.0" not in str(raised.value) + run_cli("status", "memory://features").output.splitlines()[-1]
+    assert_warnings(get_warnings(caplog), "fsspec 2023.6.0 is installed, but video_features needs fsspec[http,s3]>=")
 
 
-def test_our_verdict_on_a_checkpoint_names_the_library(replace_versions, tmp_path):
-    replace_versions({"transformers": "5.15.0"})
-    with pytest.raises(video_features.SettingsError, match=r"transformers 5\.15\.0 is installed"):
-        video_features.load("hf_video", model=str(tmp_path))
+def test_a_library_that_is_not_imported_causes_no_warning(replace_versions, monkeypatch, caplog):
+    replace_versions({"openpyxl": "2.0"})
+    monkeypatch.delitem(sys.modules, "openpyxl", raising=False)
+    video_features.load("quality")
+    assert_warnings(get_warnings(caplog))
+
+
+def test_a_library_that_cannot_be_imported_is_named(replace_versions, monkeypatch, tmp_path, caplog):
+    replace_versions({"openpyxl": "2.0"})
+    (tmp_path / "openpyxl.py").write_text("import numpy; numpy.float")
+    (tmp_path / "a.xlsx").write_bytes(b"PK\x03\x04")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.delitem(sys.modules, "openpyxl", raising=False)
+    with pytest.raises(video_features.SettingsError):
+        video_features.read_list(tmp_path / "a.xlsx")
+    assert_warnings(get_warnings(caplog), "openpyxl 2.0 is installed")
+
+
+@pytest.mark.slow
+def test_a_library_that_only_a_worker_imports_is_named_once(tmp_path):
+    (tmp_path / "opencv_python-3.4.0.dist-info").mkdir()
+    (tmp_path / "opencv_python-3.4.0.dist-info/METADATA").write_text("Name: opencv-python\nVersion: 3.4.0\n")
+    for name in "ab":
+        np.save(tmp_path / f"{name}.npy", FRAMES + ord(name))
+    command = [sys.executable, "-m", "video_features", "extract", "quality", "a.npy", "b.npy", "--source-fps", "5"]
+    environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+    run = subprocess.run([*command, "--workers", "2"], env=environment, cwd=tmp_path, capture_output=True, text=True)
+    assert run.returncode == 0 and run.stderr.count("opencv-python 3.4.0 is installed") == 1
 
 
 def test_another_librarys_error_keeps_its_type(replace_versions, monkeypatch, caplog):
@@ -94,26 +116,14 @@ def test_a_missing_video_blames_no_library(replace_versions, tmp_path):
     assert outcome.reason.endswith("no such file")
 
 
-def test_a_failed_download_or_a_bug_in_a_script_blames_no_library(replace_versions, monkeypatch):
-    replace_versions({"transformers": "5.15.0", "numpy": "1.24.4"})
-    monkeypatch.setenv("HF_HUB_OFFLINE", "1")
-    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
-    with pytest.raises(video_features.WeightsError) as raised:
-        video_features.load("hf_image", model="nobody/nothing")
-    assert "is installed" not in str(raised.value)
-    with pytest.raises(KeyError) as raised:
-        exec("{}['typo']", {"__name__": "__main__", "np": np})
-    assert add_version_hints(raised.value) == []
-
-
-def test_only_pyav_warns_and_only_once(replace_versions, caplog):
+def test_each_library_warns_only_once(replace_versions, caplog):
     replace_versions({"av": "15.1.0", "numpy": "1.24.4"})
     for _ in range(2):
         assert len(video_features.load("quality").extract(FRAMES, source_fps=5)) == 5
     record = caplog.records[0]
     from_worker = LogMessage(record.name, logging.WARNING, get_record_message(record))
     LogRelay().log("worker", pickle.loads(pickle.dumps(from_worker)))
-    assert_warnings(get_warnings(caplog), "av 15.1.0 is installed")
+    assert_warnings(get_warnings(caplog), "av 15.1.0 is installed", "numpy 1.24.4 is installed")
 
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
@@ -141,5 +151,5 @@ def test_doctor_lists_versions_if_the_command_line_cannot_be_imported(tmp_path):
     command = [sys.executable, "-m", "video_features", "doctor"]
     run = subprocess.run(command, env=os.environ | {"PYTHONPATH": str(tmp_path)}, capture_output=True, text=True)
     assert run.returncode == 1 and f"numpy {np.__version__}" in run.stdout
-    (line,) = run.stderr.splitlines()
-    assert "click 7.0 is installed" in line
+    warning, error = run.stderr.splitlines()
+    assert "click 7.0 is installed" in warning and error.startswith("Error: cannot start")

@@ -27,6 +27,9 @@ def main() -> None:
         prestart_forkserver(sys.argv[1:])
         from .cli.main import main as run
     except Exception as error:  # a library is missing, broken or too old
+        from ._utils.log_once import warn_about_unsupported_libraries
+
+        warn_about_unsupported_libraries(error)
         if sys.argv[1:2] == ["doctor"]:
             _print_versions(error)
         if "--verbose" in sys.argv:

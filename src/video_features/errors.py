@@ -6,12 +6,10 @@ import os
 import re
 import sys
 import threading
-import traceback
 import unicodedata
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from types import FrameType, FunctionType, ModuleType
-from typing import Any, Literal
+from typing import Literal
 
 from .messages import AnyHint, Message, Setting, to_message
 
@@ -31,16 +29,6 @@ MEMORY_MESSAGE = (
 SPARE_BYTES = 256 << 20  # more than a decoder requests at once for an 8K frame
 SPARE_AUDIO_BYTES = 16 << 20
 MAX_DECODER_THREADS = 16
-# {library: our modules that interpret its results}. Their errors, such as "unknown model" or "not the weights of", may
-# stem from the library's version, although the library has raised nothing.
-DEPENDENT_MODULES = {
-    "av": ("media.audio", "media.containers", "media.encoding", "media.rendering", "media.seeking", "media.video."),
-    "open_clip": ("models.clip",),
-    "PIL": ("media.formats.animation", "media.formats.stills", "media.formats.tiff"),
-    "timm": ("models.timm",),
-    "torchvision": ("models.torchvision_video",),
-    "transformers": ("models._transformers", "models.embeddinggemma", "models.pe_av", "models.speech"),
-}
 
 Fault = Literal["", "video", "storage", "model"]
 
@@ -276,7 +264,6 @@ def format_exception(error: BaseException) -> str:
 
 def error_message(error: BaseException) -> Message:
     """Return the message of one of this package's errors, or the type and message of any other."""
-    add_version_hints(error)
     if isinstance(error, VideoFeaturesError):
         return to_message(error)
     hints = getattr(error, "vf_hints", ())
@@ -294,70 +281,6 @@ def attach_hint(error: BaseException, hint: AnyHint) -> None:
         hints.append(hint)
         if sys.version_info >= (3, 11):
             error.add_note(str(Message("{}", hint)))
-
-
-def add_version_hints(error: BaseException) -> list[str]:
-    """Add a hint for each unsupported library that the failed code uses, and return these hints.
-
-    This reads the traceback, so call it before the error is sent to another process.
-    """
-    from ._installation import explain_unsupported, get_module_name, read_supported_ranges
-
-    unrelated = MissingInputError, NotApplicableError, ResourceLimitError, MemoryError, StopIteration
-    if isinstance(error, unrelated) or is_open_files_error(error):
-        return []
-    try:
-        advice = [(get_module_name(package), explain_unsupported(package)) for package in read_supported_ranges()]
-    except OSError:  # the caller reports the original error, which matters more
-        return []
-    hints = []
-    for module, hint in advice:
-        if hint and module and any(_uses_library(cause, module.partition(".")[0]) for cause in iter_causes(error)):
-            hints.append(hint)
-    for hint in hints:
-        if not isinstance(error, VideoFeaturesError):
-            attach_hint(error, hint)
-        elif hint not in str(error):
-            error.args = (to_message(error, hints=[hint]),)
-    return hints
-
-
-def _uses_library(error: BaseException, library: str) -> bool:
-    """Return whether the code that raised an error uses a library, given by the name of its top-level module."""
-    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
-    dependents = tuple(f"{__package__}.{module}" for module in DEPENDENT_MODULES.get(library, ()))
-    owners = [module for frame in frames for module in _list_owning_modules(frame)]
-    is_download = any(module.endswith(("weights.hub_download", "weights.resolve")) for module in owners)
-    if not is_download and any(module.startswith(dependents) for module in owners):
-        return True
-    if isinstance(error, (VideoFeaturesError, OSError)):
-        return False
-    for frame in reversed(frames):
-        module = str(frame.f_globals.get("__name__"))
-        if module == "__main__":  # a script or a notebook imports many libraries that this work does not use
-            return False
-        values = [*frame.f_globals.values(), *frame.f_locals.values()]
-        names = [module, *frame.f_code.co_names, *map(_get_origin, values)]  # `co_names` includes a failed import
-        if any(name.partition(".")[0] == library for name in names):
-            return True
-        if module.startswith(f"{__package__}."):  # the outer frames, such as click's, have only started the work
-            break
-    return False
-
-
-def _list_owning_modules(frame: FrameType) -> list[str]:
-    """Return the module of a running function and, for a method, the modules of its object's classes."""
-    owner = frame.f_locals.get("cls", type(frame.f_locals.get("self")))
-    classes = owner.__mro__ if isinstance(owner, type) else ()
-    return [str(frame.f_globals.get("__name__")), *map(_get_origin, classes)]
-
-
-def _get_origin(value: Any) -> str:
-    """Return the name of the module that a value comes from."""
-    kind = type(value)  # `isinstance` would run the code of lazy proxies
-    if issubclass(kind, ModuleType):
-        return str(value.__name__)
-    return str(value.__module__ if issubclass(kind, (type, FunctionType)) else kind.__module__)
 
 
 def failure_reason(error: BaseException, location: str) -> str:

@@ -242,7 +242,7 @@ def test_episodes_of_another_dataset_are_not_pruned(caplog: pytest.LogCaptureFix
     write_v2(ROBOT, [4])
     check_line(f"{EXTRACT} --prune")
     assert list(read_frames()) == [0, 1]
-    assert_warnings(get_warnings(caplog), "episode_000001")
+    assert_warnings(get_warnings(caplog))
 
 
 @pytest.mark.sample(quick=1, ci=2)

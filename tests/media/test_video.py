@@ -56,17 +56,18 @@ def seconds(frames: list[Frame]) -> list[float]:
         ("mpeg2.ts", "mpeg2video", "yuv420p"),
         ("ffv1.mkv", "ffv1", "bgr0"),
         ("gif.gif", "gif", "rgb8"),
+        ("raw.h264", "libx264", "yuv420p"),
     ],
 )
 def test_containers_and_codecs(tmp_path: Path, name: str, codec: str, pix_fmt: str) -> None:
-    path = write_video(tmp_path / name, gray_frames(20), codec=codec, pix_fmt=pix_fmt)
-    frames = read(path)
-    assert [frame.rgb.shape for frame in frames] == [(48, 64, 3)] * 20
+    images = list(gray_frames(20)) * 8  # more than FFmpeg probes
+    frames = read(write_video(tmp_path / name, images, codec=codec, pix_fmt=pix_fmt))
+    assert [frame.rgb.shape for frame in frames] == [(48, 64, 3)] * 160
     assert all(frame.rgb.dtype == np.uint8 for frame in frames)
-    assert np.allclose(seconds(frames), np.arange(20) / 25, rtol=0, atol=0.011)  # GIF times are in 1/100 s
+    assert np.allclose(seconds(frames), np.arange(160) / 25, rtol=0, atol=0.011)  # GIF times are in 1/100 s
     assert all(frame.end_seconds == after.seconds for frame, after in itertools.pairwise(frames))
     if pix_fmt != "rgb8":
-        assert frame_indices(frames) == list(range(20))
+        assert frame_indices(frames) == list(range(20)) * 8
 
 
 def test_channels_are_red_green_blue(tmp_path: Path) -> None:

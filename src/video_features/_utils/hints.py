@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
 
-from ..errors import VideoFeaturesError, add_version_hints
+from ..errors import VideoFeaturesError
 from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
-from .log_once import log_once
+from .log_once import warn_about_unsupported_libraries
 from .option_names import find_spellings
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -112,14 +112,14 @@ def names_keywords_as_written(function: Function, former_names: Mapping[str, str
 
 @contextmanager
 def naming_unsupported_libraries() -> Iterator[None]:
-    """Make an error that leaves the block name the unsupported libraries that the failed code uses."""
+    """After the block, warn about the imported libraries that are outside their ranges."""
     try:
         yield
     except Exception as error:
-        for hint in add_version_hints(error):
-            if _running is None and not isinstance(error, VideoFeaturesError):
-                log_once(hint)  # Python 3.10 and older notebooks do not show an exception's notes
+        warn_about_unsupported_libraries(error)
         raise
+    finally:
+        warn_about_unsupported_libraries()
 
 
 def names_unsupported_libraries(function: Function) -> Function:

@@ -16,7 +16,7 @@ from typing import Any
 
 import click
 
-from .._utils.hints import EXTRACT, CommandOptions, render, running_command
+from .._utils.hints import EXTRACT, CommandOptions, naming_unsupported_libraries, render, running_command
 from .._utils.logs import PACKAGE, VERBOSE_FLAGS, get_record_message, is_verbose, log_traceback, route_hub_logs
 from .._utils.option_names import find_spellings
 from .._utils.signals import EXIT_INTERRUPTED
@@ -45,6 +45,10 @@ log = logging.getLogger(__name__)
 TRACEBACK_HINT = "--verbose shows the traceback"
 EXIT_OK, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 MAX_NAMED_FEATURES = 3  # in the message about a setting of other features
+MODEL_SUFFIXES = (
+    *(".bin", ".ckpt", ".engine", ".gguf", ".h5", ".keras", ".mlmodel", ".onnx", ".pb", ".pt", ".pt2", ".pth"),
+    *(".safetensors", ".tflite", ".torchscript", ".xml"),
+)
 # Advice for options that users may expect but that do not exist. Each key is a space-separated list of option names.
 # `USUAL_NAMES` has further advice, which also applies to the Python API.
 COMMAND_ADVICE: Advice = {
@@ -75,7 +79,8 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
             handler.setFormatter(_JsonFormatter())
     _configure_standard_streams()
     try:
-        yield
+        with naming_unsupported_libraries():
+            yield
     except (click.ClickException, click.Abort, click.exceptions.Exit):  # `RootGroup.main` handles them
         raise
     except KeyboardInterrupt:
@@ -205,6 +210,15 @@ def _to_name(option: str) -> str:
 
 def check_not_a_path(word: str) -> None:
     """Raise SettingsError if an argument that should be a feature looks like a path."""
+    if word.lower().endswith(MODEL_SUFFIXES) and not os.path.isdir(word):  # noqa: PTH112  # never raises
+        raise SettingsError(
+            f"{word}: this kind of model file cannot be run",
+            hints=[
+                "give a Python file that loads it, a folder saved by timm, open_clip or transformers, "
+                "or a feature with a checkpoint as --weights",
+                registry.ADD_MODEL_HINT,
+            ],
+        )
     if lookup.is_input_path(word):
         raise SettingsError(
             f"{word}: expected a feature before the path, as in `video-features extract clip {shell_quote(word)}`; "

@@ -42,6 +42,7 @@ from .tables.columns import PATH_ROLES, column_role
 from .tables.label_files import video_stems
 from .tables.path_resolution import decode_cp1252
 from .tables.precut import PrecutDetector, Verdict, get_duration, may_be_precut
+from .tables.table_summary import OUTPUT_NAMES
 from .video_lists import iter_annotated_videos, read_segments
 
 log = logging.getLogger(__name__)
@@ -77,8 +78,10 @@ def read_segment_table(
     Raises:
         SettingsError: The table cannot be read or is ambiguous. The message names the line.
     """
-    entries = list(iter_annotated_videos(file, video_root, source_fps, allow_names, precut, column_map))
-    return build_segment_table(entries, column_map)
+    entries = iter_annotated_videos(
+        file, video_root, source_fps, allow_names, precut, column_map, used_columns=OUTPUT_NAMES
+    )
+    return build_segment_table(list(entries), column_map)
 
 
 def build_segment_table(

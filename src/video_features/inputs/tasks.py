@@ -13,6 +13,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 from urllib.parse import unquote
 
+from .._utils.log_once import warn_about_unsupported_libraries
 from .._utils.logs import log_and_ignore, log_traceback
 from ..errors import (
     MediaError,
@@ -28,7 +29,7 @@ from ..media.identification.fingerprint import Fingerprint
 from ..media.identification.identity import get_stem
 from ..media.sources.image_folders import is_series_path
 from ..media.sources.source_paths import ArchiveMember
-from ..media.video_spec import Video, has_empty_range
+from ..media.video_spec import Video, has_empty_range, has_reversed_range
 from ..messages import AnyHint, Hint, Message, either, to_message
 from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
 from ..outputs.formats import find_format
@@ -158,6 +159,7 @@ class Task:
         return metadata
 
     def failed_outcome(self, feature: str, error: BaseException, extractor_name: str = "") -> Outcome:
+        warn_about_unsupported_libraries(error)
         reason = failure_reason(error, self.video.shown)
         if self.video.is_part:  # name the segment, not only the file
             rest = to_message(reason).without_prefix(escape_unprintable(self.video.shown))
@@ -354,7 +356,8 @@ def _create_task(
     `folders` are the run's input folders. Symlinks inside them are not resolved in the video's saved path.
     """
     if has_empty_range(video):
-        cause = f"{video.shown}: the time range is empty, because its start equals its end"
+        relation = "is after" if has_reversed_range(video) else "equals"
+        cause = f"{video.shown}: the time range is empty, because its start {relation} its end"
         return Task(video, index, "", error=MediaError(cause, hints=["correct or remove this row"]))
     try:
         identity = identify(video.source, array_name=video.id or "array", get_address=addresses.get)

@@ -36,7 +36,7 @@ from ..errors import (
 from ..media.containers.start_timecode import MediaRange, probe_range
 from ..media.sources.lerobot_info import is_dataset
 from ..media.timeline.timecodes import Timecode
-from ..media.video_spec import Video, create_listed_video, has_empty_range, is_file_name
+from ..media.video_spec import Video, create_listed_video, has_empty_range, has_reversed_range, is_file_name
 from ..messages import Hint, Message, to_message
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
 from ..settings.column_map import NO_ID_HINT, ColumnMap, parse_column_map
@@ -72,6 +72,7 @@ from .tables.column_mapping import PATH_KEYS, ColumnError, fit_column_map, forma
 from .tables.columns import (
     NAMED_COLUMNS,
     PATH_ROLES,
+    SAMPLE_ROWS,
     VIDEO_PAGE_URL,
     assign_columns,
     check_units,
@@ -79,7 +80,7 @@ from .tables.columns import (
     column_unit,
     column_words,
     find_column,
-    find_nested_column,
+    find_video_column,
     inspect_other_columns,
     is_label_table,
     unpack_ranges,
@@ -87,6 +88,7 @@ from .tables.columns import (
 from .tables.label_files import CONVERT_HINT, video_stems
 from .tables.lerobot import EpisodeCells, EpisodeSelector, convert_episodes, read_episode_tables, to_absolute_location
 from .tables.limits import check_path_length
+from .tables.nested_ranges import NestedRanges, find_nested_column, suggest_ranges
 from .tables.parquet_videos import read_embedded_rows
 from .tables.path_resolution import (
     FRAME_GLOB,
@@ -105,12 +107,14 @@ from .tables.table_readers import (
     read_text_rows,
     read_workbook_rows,
 )
+from .tables.table_summary import OUTPUT_NAMES, TableSummary, UsedColumns
 
 log = logging.getLogger(__name__)
 
 TIME_ROLES = {"start", "end", "length"}
 NO_TIME = Decimal(-1)  # tables of clips, such as those of PHOENIX-2014T, list this start and end
-SAMPLE_ROWS = 20  # rows inspected to classify the columns
+ROWS_PER_REVERSED_ROW = 100  # with more reversed rows, the columns may be the wrong ones
+MAX_NAMED_ROWS = 10
 MAX_QUOTED_CHARACTERS = 300
 ASSUMED_DURATION_SECONDS = 12 * 3600  # for a video without a declared duration: half of a timecode's 24-hour cycle
 PRECUT_MESSAGE = Message(
@@ -132,7 +136,7 @@ class _Entry(NamedTuple):
 
     def get_other_cells(self) -> dict[str, Any]:
         """Return the row without the cells that hold its path and times."""
-        used = {*SEGMENT_COLUMNS, "", *(self.columns.get(role) for role in ("path", "start", "end", "id"))}
+        used = {*SEGMENT_COLUMNS, "", *(self.columns.get(role) for role in ("path", "start", "end", "id", "ranges"))}
         cells = {column: cell for column, cell in self.row.cells.items() if column not in used}
         if "label" in self.columns:
             cells["label"] = self.row.cells[self.columns["label"]]
@@ -162,8 +166,9 @@ def read_list(
     """Read videos from a list of paths or a table: CSV with any common delimiter, JSON (Lines), Parquet, .xlsx or EDL.
 
     A label file (SRT, WebVTT, Audacity, PySceneDetect) provides the segments of the video with the same stem. A row
-    whose start equals its end causes a warning, and `extract` fails only that row. A LeRobot dataset gives one video
-    per episode and camera, among which the `pattern` of `extract` selects.
+    that does not end after its start causes a warning, and `extract` fails only that row. A LeRobot dataset gives one
+    video per episode and camera, among which the `pattern` of `extract` selects. The columns that were used are logged
+    at the level INFO.
 
     Args:
         file: The path or URL of the list or of a LeRobot dataset's folder, or `-` for standard input.
@@ -175,7 +180,8 @@ def read_list(
         column_map: The table's columns, if they cannot be guessed: `{"path": "video-name", "start_seconds": "t-init"}`,
             or text as for `--column-map`. The keys are `path`, `id`, `label`, `fps`, and times with their unit, such as
             `end_seconds`, `duration_ms` or `start_frame`. Once a time is mapped, no other time is guessed. An empty
-            entry, such as `id=` or `{"id": ""}`, says that no column has this meaning.
+            entry, such as `id=` or `{"id": ""}`, says that no column has this meaning. `ranges` names a column of
+            lists of time ranges, and each range becomes a row.
 
     Raises:
         SettingsError: The list cannot be read or is ambiguous. The message names the line.
@@ -192,12 +198,13 @@ def iter_list(
     uses_columns: bool | None = None,
     column_map: Mapping[str, str] | str | None = None,
     pattern: str | None = None,
+    is_streamed: bool = False,
 ) -> Iterator[Video]:
     """Like `read_list`, but yield the videos while the file is being read.
 
     `uses_columns` says whether a model reads the table's other columns through `Video.columns`, and is None if that is
     unknown. If it is False, the columns are dropped. `pattern` selects among the videos of a LeRobot dataset, so that
-    the other videos are not opened.
+    the other videos are not opened. With `is_streamed`, the columns are logged at the first row, without a count.
     """
     name = os.fspath(file)
     if not name.strip():
@@ -211,9 +218,12 @@ def iter_list(
         uses_columns=bool(uses_columns),
         column_map=column_map,
         pattern=pattern,
+        used_columns=OUTPUT_NAMES,
     )
     ignored_columns = IgnoredColumnCheck()
     for entry in _read_entries(name, reader, where):
+        if is_streamed:
+            reader.summary.log(is_complete=False)
         if uses_columns is False:
             ignored_columns.add(entry.video, entry.get_other_cells())  # warns if two rows differ only in these cells
             video = entry.video
@@ -252,10 +262,12 @@ def iter_annotated_videos(
     precut: bool | None = None,
     column_map: Mapping[str, str] | str | None = None,
     named_columns: Collection[str] = (),
+    used_columns: UsedColumns | None = None,
 ) -> Iterator[tuple[Video, TableRow]]:
     """Yield each row's video, and the row without the cells that hold its path and times.
 
     Columns keep their names, except that `True Label` becomes `true_label` if `named_columns` has only that spelling.
+    `used_columns` are logged along with the columns of the videos and times.
     """
     name = os.fspath(file)
     if not name.strip():
@@ -268,6 +280,7 @@ def iter_annotated_videos(
         precut=precut,
         column_map=column_map,
         named_columns=named_columns,
+        used_columns=used_columns,
     )
     named = {column.casefold() for column in named_columns}
     for entry in _read_entries(name, reader, display_location(name)):
@@ -391,6 +404,7 @@ class _ListReader:
         uses_columns: bool = False,
         column_map: Mapping[str, str] | str | None = None,
         named_columns: Collection[str] = (),
+        used_columns: UsedColumns | None = None,
         pattern: str | None = None,
         warn: Callable[[str], None] = log.warning,
     ) -> None:
@@ -417,6 +431,9 @@ class _ListReader:
             )
         self._has_decimal_commas = False
         self._negative_starts: list[Decimal] = []
+        self._nested: NestedRanges | None = None
+        self._reported_nested_columns: set[str] = set()
+        self.summary = TableSummary("standard input" if file == "-" else display_location(file), used_columns or {})
         where = escape_unprintable(file)
         # The cache makes each distinct warning appear only once.
         self._warn = functools.cache(lambda text: warn(Message("{}: {}", where, text)))
@@ -438,7 +455,7 @@ class _ListReader:
 
     def iter_entries(self, rows: Iterable[TableRow]) -> Iterator[_Entry]:
         """Yield each row with its video."""
-        entries = self._follow_moves(self._parse_rows(rows))
+        entries = self._follow_moves(_limit_reversed_ranges(self._parse_rows(rows)))
         if not self._allow_names and not self.fields and self.dataset is None:
             entries = self._report_missing_files(entries)
         if self._precut:
@@ -459,15 +476,23 @@ class _ListReader:
             self._warn(Message("no row leads to a video or a folder of frames", hints=[hint]))
 
     def _report_empty_ranges(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
-        """Yield the entries unchanged, and then warn about those whose start equals their end."""
+        """Yield the entries unchanged, and then warn about those that do not end after their start."""
         count, first_place = 0, ""
+        reversed_places = []
         for entry in entries:
-            if has_empty_range(entry.video):
+            if has_reversed_range(entry.video):
+                reversed_places.append(entry.row.place)
+            elif has_empty_range(entry.video):
                 count += 1
                 first_place = first_place or entry.row.place
             yield entry
         if count:
             self._warn(f"cannot use {pluralize(count, 'row')} whose start equals the end, such as {first_place}")
+        if reversed_places:
+            places = "; ".join(reversed_places[:MAX_NAMED_ROWS])
+            if len(reversed_places) > MAX_NAMED_ROWS:
+                places += "; …"
+            self._warn(f"cannot use {pluralize(len(reversed_places), 'row')} whose end is before the start: {places}")
 
     def _detect_clips(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
         """Drop the time range of each entry whose file is already cut to that range.
@@ -537,16 +562,41 @@ class _ListReader:
             )
         boris = BorisConverter(lambda row, column: self._find_path({"path": column}, row.cells), self._warn)
         rows = boris.convert(self._skip_repeated_headers(rows))
+        if "ranges" in self.column_map.columns:
+            rows = self._expand_ranges(rows)
         if self.column_map:
             self.column_map, rows = fit_column_map(self.column_map, rows, self._warn)
         if not self.column_map.decides_times:
             rows = unpack_ranges(rows, self._warn)
-        for names, group in groupby(rows, key=lambda row: tuple(row.cells)):  # JSON objects may differ in their keys
+        # JSON objects may differ in their keys.
+        for (names, _), group in groupby(rows, key=lambda row: (tuple(row.cells), row.ignored)):
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
             yield from self._parse_group(group, sample_size)
+        self.summary.log(num_empty=0 if self._nested is None else self._nested.num_empty)
         if self._negative_starts and not self._precut:
             count, lowest = pluralize(len(self._negative_starts), "range"), float(min(self._negative_starts))
             self._warn(f"reading {count} with a negative start from 0 s; the lowest start is {lowest:g} s")
+
+    def _expand_ranges(self, rows: Iterator[TableRow]) -> Iterator[TableRow]:
+        """Return a row for each range in the mapped column. With a shared map, the table may lack that column."""
+        ranges_only = replace(self.column_map, entries=(("ranges", self.column_map["ranges"]),))
+        fitted, rows = fit_column_map(ranges_only, rows, self._warn)
+        if not fitted:
+            entries = tuple(entry for entry in self.column_map.entries if entry[0] != "ranges")
+            self.column_map = replace(self.column_map, entries=entries)
+            return rows
+        self._nested = NestedRanges(self.column_map, self._find_video_column)
+        self.column_map = self._nested.column_map
+        return self._nested.expand(rows)
+
+    def _find_video_column(self, rows: list[TableRow]) -> str:
+        candidates = [row.get_candidates() for row in rows]
+        try:
+            return find_video_column(candidates, self.column_map, has_root=self.has_root, fields=self.fields)
+        except ColumnError as error:
+            raise SettingsError(
+                Message("{}: {}", rows[0].place, error.explain(rows[0].cells, self.column_map))
+            ) from None
 
     def _parse_group(self, rows: Iterator[TableRow], sample_size: int) -> Iterator[_Entry]:
         """Convert rows that have the same columns. The columns' roles are inferred from the first rows."""
@@ -555,11 +605,12 @@ class _ListReader:
         for row in chain(sample, rows):
             try:
                 nested_column = None if self.column_map.decides_times else find_nested_column(row.cells)
-                if nested_column and self._needs_times:
-                    raise ColumnError(f"time ranges nested in {nested_column!r} are not supported; {CONVERT_HINT}")
+                if nested_column and nested_column not in self._reported_nested_columns:
+                    self._report_nested_ranges(nested_column, row)
                 if columns is None:
-                    columns = self._assign_columns([sampled.cells for sampled in sample])
+                    columns = self._assign_columns([sampled.get_candidates(nested_column) for sampled in sample])
                     self._has_decimal_commas = _uses_decimal_commas(sample, columns)
+                    self._add_to_summary(row, columns)
                 video = self._to_video(columns, row)
             except ColumnError as error:
                 message = error.explain(row.cells, self.column_map)
@@ -568,9 +619,25 @@ class _ListReader:
                 raise SettingsError(Message("{}: {}", row.place, message)) from None
             except SettingsError as error:
                 raise SettingsError(Message("{}: {}", row.place, error)) from None
-            if nested_column:  # as in ActivityNet's annotations, whose features cover entire videos
-                self._warn(f"ignoring the time ranges nested in {nested_column!r}; to use them, {CONVERT_HINT}")
+            self.summary.num_rows += 1
             yield _Entry(video, row, columns)
+
+    def _report_nested_ranges(self, column: str, row: TableRow) -> None:
+        """Warn that whole videos are read, as for ActivityNet's published features. `--segments` needs the ranges."""
+        self._reported_nested_columns.add(column)
+        hints = [suggest_ranges(column, row.cells[column], self.column_map)]
+        if self._needs_times:
+            raise SettingsError(f"the time ranges are nested in {column!r}", hints=hints)
+        self._warn(to_message(f"ignoring the time ranges nested in {column!r}", hints=hints))
+
+    def _add_to_summary(self, row: TableRow, columns: dict[str, str]) -> None:
+        if list(row.cells) == ["path"]:  # a plain list
+            return
+        if "path" not in columns or self.fields:
+            root = self._root.text if self._root is not None and self.fields else self._labeled_video
+            self.summary.add("videos", display_location(root))
+            columns = {role: name for role, name in columns.items() if role != "path"}
+        self.summary.add_columns(row, columns, has_times=not self._precut)
 
     def _skip_repeated_headers(self, rows: Iterable[TableRow]) -> Iterator[TableRow]:
         for row in rows:
@@ -580,8 +647,9 @@ class _ListReader:
                 yield row
 
     def _is_label_table(self, names: Collection[str]) -> bool:
+        keys = [key for key in self.column_map.mapped_keys if key != "ranges"]
         unmapped = [name for name in names if name not in self.column_map.names]
-        return self.column_map.excludes("path") or is_label_table([*self.column_map.mapped_keys, *unmapped])
+        return self.column_map.excludes("path") or is_label_table([*keys, *unmapped])
 
     def _find_labeled_video(self, names: Collection[str]) -> str:
         """For a table without a path column, return the video that is named like the table: talk.mp4 for talk.csv.
@@ -632,8 +700,11 @@ class _ListReader:
         )
         if pattern_has_times and self._precut is not False:
             self._warn(Message("{video_root} names one file per segment, so each file is read in full"))
-            return {role: name for role, name in columns.items() if role in ("path", "id", "label")}
-        return self._complete_time_columns(rows, columns)
+            return {role: name for role, name in columns.items() if role in ("path", "id", "label", "ranges")}
+        columns = self._complete_time_columns(rows, columns)
+        if self._nested is not None and TIME_ROLES.isdisjoint(columns):
+            raise ColumnError(f"the objects in {columns['ranges']!r} have no start or end")
+        return columns
 
     def _has_row_ids(self, path_column: str, cells: dict[str, Any]) -> bool:
         """Return whether a column `id` was taken for the paths, although `video_root` is the video itself."""
@@ -825,6 +896,28 @@ class _ListReader:
         except (ValueError, ArithmeticError):
             error_type = SettingsError if self.column_map.has_times else ColumnError  # the guess may be wrong
             raise error_type(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
+
+
+def _limit_reversed_ranges(entries: Iterator[_Entry]) -> Iterator[_Entry]:
+    """Yield the entries. Raises SettingsError if more than one in a hundred ends before it starts.
+
+    Entries are held back while the share is too high, so that a streamed list with swapped columns starts no work.
+    """
+    held: list[_Entry] = []
+    reversed_entries: list[_Entry] = []
+    for count, entry in enumerate(entries, 1):
+        held.append(entry)
+        if has_reversed_range(entry.video):
+            reversed_entries.append(entry)
+        if len(reversed_entries) * ROWS_PER_REVERSED_ROW <= count:
+            yield from held
+            held.clear()
+    if held:
+        video, row, _ = reversed_entries[0]
+        found = f"from {video.start_seconds:.10g} s to {video.end_seconds:.10g} s"
+        cause = f"{row.place}: {video.shown}: a segment must start at 0 s or later and end after that, found {found}"
+        share = f"{len(reversed_entries):,} of {count:,}"
+        raise SettingsError(cause, hints=[f"check the columns, or correct such rows ({share})"])
 
 
 def _uses_decimal_commas(rows: list[TableRow], columns: dict[str, str]) -> bool:

@@ -35,6 +35,7 @@ COMMON_VIDEO_SUFFIXES = (
     *(".ogv", ".ts", ".webm", ".wmv"),
 )
 RAW_H26X_SUFFIXES = (".264", ".265", ".h264", ".h265", ".hevc")  # H.264 and HEVC without a container
+HEADERLESS_SUFFIXES = (".cif", ".qcif", ".rgb", ".yuv")  # uncompressed frames of an unknown size
 VIDEO_SUFFIXES = (
     *COMMON_VIDEO_SUFFIXES,
     *RAW_H26X_SUFFIXES,

@@ -11,7 +11,7 @@ from typing import IO, cast
 
 import numpy as np
 
-from .._utils.log_once import warn_if_pyav_is_unsupported
+from .._utils.log_once import warn_if_unsupported
 from ..errors import MediaError, describe_os_error
 from ..messages import Message
 from ..storage.paths.locations import is_http_url
@@ -62,7 +62,7 @@ def open_source(
     Raises:
         MediaError: The source cannot be read, or it needs `fps`.
     """
-    warn_if_pyav_is_unsupported()
+    warn_if_unsupported("av")
     source = as_source(source)
     identity = identity or identify(source, array_name=array_name)
     if isinstance(source, FrameIterator):

@@ -17,7 +17,7 @@ from ..storage.paths.locations import EMPTY_PATH_MESSAGE, URL_PREFIX, display_lo
 from .identification.identity import Source
 from .sources.memory_frames import as_source
 from .sources.memory_sources import MemoryVideo
-from .timeline.segments import Segment, is_empty_range, make_segment
+from .timeline.segments import MAX_ROUNDING_SECONDS, Segment, is_empty_range, make_segment
 
 EXPECTED_SOURCE = "the path or the URL of a video, or its frames as an array"
 TIME_RANGE_PATTERN = re.compile(r"(.+) \[([\d.]+(?:e-\d+)?)-([\d.]*) s\]", re.DOTALL)  # see `Video.location`
@@ -139,7 +139,7 @@ class Video:
 
 
 class EmptyRangeVideo(Video):
-    """A table's row whose start equals its end. It stays in its list, so that a run can fail this row alone.
+    """A table's row that does not end after its start. It stays in its list, so that a run can fail this row alone.
 
     It has no `segment`: reading that property raises SettingsError.
     """
@@ -151,6 +151,11 @@ class EmptyRangeVideo(Video):
 
 def has_empty_range(video: Video) -> bool:
     return video.end_seconds is not None and is_empty_range(video.start_seconds, video.end_seconds)
+
+
+def has_reversed_range(video: Video) -> bool:
+    start, end = video.start_seconds, video.end_seconds
+    return start is not None and end is not None and start - end > MAX_ROUNDING_SECONDS
 
 
 def create_listed_video(

@@ -14,7 +14,7 @@ from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from .._utils.log_once import warn_if_pyav_is_unsupported
+from .._utils.log_once import warn_if_unsupported
 from .._utils.logs import log_and_ignore
 from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
@@ -130,6 +130,8 @@ def build_extractors(
             extractor = registry.family(feature).build(settings, predict=predict)
             built[name] = _resolve_outputs(extractor, feature, device, is_dry_run=is_dry_run)
 
+    read_table = cache(lambda file: SegmentFile(file, source_fps, column_map))
+
     @cache  # so that all extractors share one `shots` or `speech` extractor
     def connect_segments(name: str) -> Extractor:
         """Return the named extractor with the source of its segments attached: a table, or another extractor."""
@@ -138,7 +140,7 @@ def build_extractors(
         if segments is None:
             return extractor
         if segments not in SEGMENTING_FEATURES:
-            return extractor.changed(table=SegmentFile(segments, source_fps, column_map))
+            return extractor.changed(table=read_table(segments))
         segmenter = next(other for other in built if built[other].feature == SEGMENTING_FEATURES[segments])
         return extractor.changed(segmenter=connect_segments(segmenter))
 
@@ -271,7 +273,7 @@ def load_extractor(
         feature: The `CustomFeature` of a user's own model. The extractor itself stores only the feature's name.
         given: The names of the settings that the caller or the recipe has set explicitly.
     """
-    warn_if_pyav_is_unsupported()
+    warn_if_unsupported("av")
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
     # The extractor is pickled as the call `restore`, which rebuilds it from its settings and these `LoadArguments`.

@@ -14,6 +14,7 @@ from ..messages import Hint, Message
 COLUMN_MAP_HELP = (
     "Name a table's columns instead of having them guessed, as in path=video-name,start_seconds=t-init,"
     "end_seconds=t-end. Other keys include id, label, fps, duration_seconds, start_ms and start_frame. "
+    "ranges=COLUMN reads a list of time ranges in each cell, as one row per range. "
     "An empty entry, such as id=, says that no column has this meaning."
 )
 NO_ID_HINT = Hint(
@@ -34,6 +35,7 @@ KEYS = {
     "id": Meaning("id"),
     "label": Meaning("label"),
     "fps": Meaning("fps"),
+    "ranges": Meaning("ranges"),
     "start_seconds": Meaning("start", "s"),
     "end_seconds": Meaning("end", "s"),
     "duration_seconds": Meaning("length", "s"),
@@ -111,8 +113,8 @@ class ColumnMap(Mapping[str, str]):
 
     @property
     def decides_times(self) -> bool:
-        """Whether the map names a time, or says that the table has neither a start nor an end."""
-        return self.has_times or (self.excludes("start") and self.excludes("end"))
+        """Whether the map names a time or a list of ranges, or says that the table has none."""
+        return self.has_times or "ranges" in self or (self.excludes("start") and self.excludes("end"))
 
     def for_tables(self, num_tables: int) -> ColumnMap:
         return replace(self, is_shared=num_tables > 1)

@@ -20,9 +20,10 @@ import numpy as np
 from .._utils.hints import render
 from ..analysis.search.folder_items import VideoItem
 from ..errors import SettingsError, escape_unprintable, pluralize
-from ..inputs.segment_tables import is_missing_cell, read_segment_table
+from ..inputs.segment_tables import build_segment_table, is_missing_cell
 from ..inputs.tables.columns import find_column
 from ..inputs.tables.precut import may_be_precut
+from ..inputs.video_lists import iter_annotated_videos
 from ..media.timeline.segments import is_empty_range
 from ..outputs.segments import SegmentRow, parse_cell
 from ..settings.column_map import ColumnMap
@@ -93,11 +94,20 @@ class LabelTable:
 
     def _read(self) -> None:
         precut = False if self._defers_precut else None
-        table = read_segment_table(self._file, allow_names=True, precut=precut, column_map=self._column_map)
+        candidates = () if self._column_map.excludes("label") else LABEL_COLUMNS
+        entries = iter_annotated_videos(
+            self._file,
+            None,
+            None,
+            allow_names=True,
+            precut=precut,
+            column_map=self._column_map,
+            used_columns={"labels": candidates},
+        )
+        table = build_segment_table(list(entries), self._column_map)
         self.rows = dict(enumerate(row for row in table if not is_empty_range(row.start_seconds, row.end_seconds)))
         known = (*LABEL_COLUMNS, *CONFIDENCE_COLUMNS, "true_label")
         names = {name: column for name in known if (column := find_column(table.columns, name))}
-        candidates = () if self._column_map.excludes("label") else LABEL_COLUMNS
         label_column = next((names[name] for name in candidates if name in names), "")
         has_captions = label_column.casefold() == "text"  # they are no predictions, so they cannot be mistakes
         self._columns = LabelPair("" if has_captions else names.get("true_label", ""), label_column)

@@ -77,7 +77,7 @@ def prepare_server(
         from .app import create_app
     except ImportError as error:
         raise SettingsError(f"{missing_extra_message('view', 'view')} ({error})") from None
-    warn_if_unsupported("starlette", "seeking in videos may not work")
+    warn_if_unsupported("starlette")
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     api = ViewerApi(FolderContents(folder, limit=INITIAL_OUTPUTS, feature=feature), segments, column_map)
     token = None if host in LOOPBACK else secrets.token_urlsafe(16)

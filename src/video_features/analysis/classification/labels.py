@@ -228,8 +228,16 @@ def read_labels(
                 hints=[Hint("name the column with {column_map}", column_map="label=COLUMN")],
             )
         named = [column for column in columns.values() if column]
+        used = zip(("labels", "groups", "splits"), columns.values(), strict=True)
         entries = iter_annotated_videos(
-            source, video_root, source_fps, allow_names=True, precut=precut, column_map=column_map, named_columns=named
+            source,
+            video_root,
+            source_fps,
+            allow_names=True,
+            precut=precut,
+            column_map=column_map,
+            named_columns=named,
+            used_columns={noun: [column] for noun, column in used if column},
         )
         table = build_segment_table(list(entries), column_map)
         return _read_table(labels, table, display_location(os.fspath(source)), columns, required)

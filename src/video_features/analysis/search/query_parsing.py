@@ -20,6 +20,7 @@ from ...inputs.segment_tables import parse_names, type_columns
 from ...inputs.tables.cells import TableRow, has_media_suffix, parse_time_pair, try_parse_time
 from ...inputs.tables.column_mapping import format_columns
 from ...inputs.tables.table_readers import read_text_table
+from ...inputs.tables.table_summary import log_query_table
 from ...media.video_spec import Video
 from ...messages import Message, Setting
 from ...outputs.segments import SegmentRow
@@ -99,6 +100,8 @@ def read_queries(file: str | PathLike[str]) -> list[Query]:
             raise SettingsError(Message("{}, {}: {}", name, row.place, error)) from None
     if not queries:
         raise SettingsError(f"{name}: no queries; write one per line")
+    if name.lower().endswith(TABLE_SUFFIXES):
+        log_query_table(name, rows, {"queries": list(FILE_KEYS)})
     records, spellings = _read_further_cells(rows)
     return [
         replace(query, columns=_add_prefix(record), written_as=_add_prefix(written_as))

@@ -21,6 +21,7 @@ from ...extraction.whole_video.video_extractor import VideoExtractor
 from ...inputs.tables.cells import TableRow, cell_text
 from ...inputs.tables.column_mapping import format_columns
 from ...inputs.tables.table_readers import read_text_table
+from ...inputs.tables.table_summary import log_query_table
 from ...messages import Hint, Message, either
 from ...results.selectors import FILE_ARGUMENT
 from ...results.vectors import Vectors
@@ -164,9 +165,11 @@ def _is_query_file(storage: Storage, name: str) -> bool:
 
 def _read_queries(file: str) -> dict[str, str]:
     """Return {ID: text}. IDs keep their spelling, unless they are all plain digits: then 007 becomes 7."""
-    pairs = [_parse_query_row(row, file) for row in read_text_table(file, QUERY_COLUMNS)]
+    rows = list(read_text_table(file, QUERY_COLUMNS))
+    pairs = [_parse_query_row(row, file) for row in rows]
     if not pairs:
         raise SettingsError(f"{file}: no queries")
+    log_query_table(file, rows, {"queries": ["query"], "names": ["qid"]})
     if all(qid.isdecimal() for qid, _ in pairs):
         padded = next((qid for qid, _ in pairs if qid != str(int(qid))), None)
         if padded is not None:

@@ -170,6 +170,7 @@ class ParsedConfig:
                 column_map=column_map,
                 uses_columns=request.uses_columns,
                 pattern=run.pattern,
+                is_streamed=run.streams_list,
             )
             # Read the first entry now even if the list is streamed, to fail early if the list cannot be read.
             num_preloaded = 1 if run.streams_list else None  # None reads all entries

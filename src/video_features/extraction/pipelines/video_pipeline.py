@@ -10,8 +10,9 @@ from functools import partial
 from types import FunctionType, ModuleType
 from typing import Any, Protocol
 
+from ..._utils.log_once import warn_about_unsupported_libraries
 from ..._utils.logs import log_traceback
-from ...errors import add_version_hints, iter_causes
+from ...errors import iter_causes
 from ...inputs.row_columns import RowColumns
 from ...media import MediaSource, Track
 from ...media.timeline.segments import Segment
@@ -176,7 +177,7 @@ class VideoPipeline(Pipeline):
         if self._thread is None:  # outside a run, the caller gets the error and may want to debug it
             return error
         log_traceback(log, f"{self._source.location}: {self._extractor.name} raised an error", error)
-        add_version_hints(error)
+        warn_about_unsupported_libraries(error)  # while the error has its traceback
         for cause in iter_causes(error):
             cause.__traceback__ = None
             if cause.__cause__ is not None:

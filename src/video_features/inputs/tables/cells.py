@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from fractions import Fraction
 from typing import Any, NamedTuple
@@ -58,6 +58,12 @@ class TableRow(NamedTuple):
     is_event: bool = False  # an EDL event, whose times are source timecodes
     origin: Timecode | None = None  # the timecode of the video's first frame, if the table declares it
     legacy_range: tuple[float, float] | None = None  # of a LeRobot episode; see `EpisodeCells`
+    ignored: frozenset[str] = frozenset()  # the columns that hold neither the video nor times, whatever their names say
+    derived_from: Mapping[str, str] = {}  # for the columns that the file itself does not have, where they come from
+
+    def get_candidates(self, without: str | None = None) -> dict[str, Any]:
+        """Return the cells whose meaning may be inferred."""
+        return {name: cell for name, cell in self.cells.items() if name not in self.ignored and name != without}
 
 
 def cell_text(cell: Any) -> str:

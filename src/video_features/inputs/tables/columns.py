@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from itertools import chain, permutations
 from typing import Any
@@ -24,7 +24,7 @@ from typing import Any
 from ...errors import SettingsError, pluralize, short_repr
 from ...outputs.segments import SEGMENT_COLUMNS
 from ...settings.column_map import KEYS, ColumnMap, Meaning
-from .cells import TableRow, cell_text, cell_value, has_media_suffix, parse_time_pair, try_parse_time
+from .cells import TableRow, cell_text, cell_value, has_media_suffix, looks_like_path, parse_time_pair, try_parse_time
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError
 
 
@@ -32,6 +32,7 @@ def _words(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
+SAMPLE_ROWS = 20  # rows inspected to classify the columns
 # The words that give a column a time role, in English, German, French and Spanish.
 START_WORDS = _words("start starts begin begins onset from in first t0 tmin tstart ss von beginn début debut inicio")
 END_WORDS = _words("end ends stop stops finish to out until till last offset t1 tmax tend bis ende fin")
@@ -108,10 +109,6 @@ SEVERAL_NUMBERS = re.compile(r"(?i)(array\()?(?!\[\[)((?=[^a-z]*\Z)\D*\d[^a-z]+\
 # The web page of a video, which cannot be opened as a file.
 VIDEO_PAGE_URL = re.compile(
     r"(?i)https?://(www\.|m\.|music\.)?(youtube(-nocookie)?\.com|youtu\.be|(vimeo|dailymotion|bilibili|tiktok)\.com)/"
-)
-# Time ranges within a cell: [{"start": 1, …}], [{"segment": [1, 2]}] or [[1, 2], [3, 4]].
-NESTED_RANGES = re.compile(
-    r"""(?i)["'](\w*(start|begin|onset)\w*|segments?|timestamps?)["']\s*:\s*["'\[]*\d|\[\s*[\[(][\d.]+,\s*[\d.]+[\])]"""
 )
 
 
@@ -245,25 +242,42 @@ def _infer_columns(
 ) -> dict[str, str]:
     """Return {role: column}, such as {"path": "video", "start": "start_ms"}. See `assign_columns` for the arguments."""
     mapped = column_map.columns
-    # The column that names a video may also be its ID or its label.
-    taken = {
-        name for role, name in mapped.items() if role not in ("id", "label") or column_role(name) not in PATH_ROLES
-    }
     by_role: dict[str, list[str]] = {}  # each role's columns, with the preferred unit first
     units = list(UNIT_WORDS)
     for name in sorted(_list_relevant_columns(rows), key=lambda name: units.index(column_unit(name))):
-        if name not in taken and not is_excluded(name, rows[0], column_map):
+        if name not in column_map.names and not is_excluded(name, rows[0], column_map):
             by_role.setdefault(column_role(name), []).append(name)
 
     times = _find_standard_times(rows[0], column_map) if column_map.has_times else _choose_time_columns(by_role, rows)
-    path = mapped.get("path", "")
-    if "path" not in column_map:
-        path = _find_path_column(by_role, rows[0], fields, has_root=has_root)
+    path = find_video_column(rows, column_map, has_root=has_root, fields=fields)
     columns = {"path": path, "fps": by_role.get("fps", [""])[0], **times, **mapped}
     # If the videos are listed by their IDs, `id` is a row ID or the path, not an output name.
     if "id" not in column_map and column_role(path) not in ("video_id", "id"):
         columns["id"] = _choose_column("id", by_role, rows)
     return {role: name for role, name in columns.items() if name}
+
+
+def find_video_column(
+    rows: Sequence[Mapping[str, Any]], column_map: ColumnMap, *, has_root: bool, fields: Sequence[str]
+) -> str:
+    """Return the column that identifies the videos, or "". See `assign_columns` for the arguments.
+
+    A column that is mapped to the ID or the label is used only if no other column can lead to a video.
+    """
+    if "path" in column_map:
+        return column_map["path"]
+    shared = [column_map.columns.get(role) for role in ("id", "label")]
+    names = [name for name in _list_relevant_columns(rows) if name in shared or name not in column_map.names]
+    row = rows[0]
+    unmapped = {name: row[name] for name in names if name not in shared}
+    column = _find_path_column(unmapped, fields, has_root=has_root)
+    if column:
+        # A file name beats an ID that cannot be opened without `video_root`, and a mere row number.
+        is_weak = not looks_like_path(cell_text(row[column])) and (not has_root or column_role(column) == "id")
+        has_mapped_file = any(looks_like_path(cell_text(row[name])) for name in names if name in shared)
+        if not (is_weak and has_mapped_file):
+            return column
+    return _find_path_column({name: row[name] for name in names}, fields, has_root=has_root)
 
 
 def is_excluded(column: str, names: Iterable[str], column_map: ColumnMap) -> bool:
@@ -386,20 +400,13 @@ def _list_time_keys(columns: Iterable[str], unit: str) -> list[str]:
     return [key for key, meaning in KEYS.items() if meaning.role in roles and meaning.unit == unit]
 
 
-def find_nested_column(row: Mapping[str, Any]) -> str | None:
-    """Return the column that contains a list of time ranges, if the row has no range of its own."""
-    containers = (name for name, cell in row.items() if not isinstance(cell, str) or cell.startswith(("[", "{")))
-    nested = next((name for name in containers if NESTED_RANGES.search(str(row[name]))), None)
-    if nested is None or any(_has_time(name, cell) for name, cell in row.items() if name != nested):
-        return None
-    return nested
-
-
-def _has_time(column: str, cell: Any) -> bool:
-    role = column_role(column)
-    if role in ("start", "end", "offset"):
-        return bool(cell_value(cell))
-    return role == "when" and parse_time_pair(cell) is not None
+def flatten_known_cells(item: dict[str, Any]) -> dict[str, Any]:
+    """Flatten `"segment": {"start": 1.5}` to `"segment start": 1.5`, if that is a recognized column name."""
+    flattened: dict[str, Any] = {}
+    for name, cell in item.items():
+        if isinstance(cell, dict):
+            flattened |= {f"{name} {key}": value for key, value in cell.items() if column_role(f"{name} {key}")}
+    return flattened
 
 
 def is_label_table(names: Iterable[str]) -> bool:
@@ -412,16 +419,11 @@ def is_label_table(names: Iterable[str]) -> bool:
     )
 
 
-def _find_path_column(
-    by_role: Mapping[str, list[str]], row: Mapping[str, Any], fields: Sequence[str], *, has_root: bool
-) -> str:
-    """Return the column that identifies the videos, or "".
-
-    `by_role` is {role: columns}, `row` is the table's first row, and `fields` are the columns that a `video_root`
-    pattern names.
-    """
-    role = _choose_path_role(by_role, has_root=has_root)
-    texts = {name: cell_text(row[name]) for name in by_role.get(role, []) if not isinstance(row[name], (list, dict))}
+def _find_path_column(row: Mapping[str, Any], fields: Sequence[str], *, has_root: bool) -> str:
+    """Return the column of `row` that identifies the video, or "". `fields` are named by a `video_root` pattern."""
+    role = _choose_path_role(set(map(column_role, row)), has_root=has_root)
+    names = (name for name in row if column_role(name) == role)
+    texts = {name: cell_text(row[name]) for name in names if not isinstance(row[name], (list, dict))}
     if not texts or role == "id":  # recognize a column such as `name` or `Datei` by its values
         file_names = {name: cell_text(cell) for name, cell in row.items() if has_media_suffix(cell_text(cell))}
         if file_names:
@@ -431,7 +433,7 @@ def _find_path_column(
     return _choose_fullest_path(texts, fields)
 
 
-def _choose_path_role(by_role: Mapping[str, list[str]], *, has_root: bool) -> str:
+def _choose_path_role(roles: Collection[str], *, has_root: bool) -> str:
     """Return the kind of column to take paths from: the first of `PATH_ROLES` that the table has.
 
     With a `video_root`, a column of URLs is used only if there is no other choice.
@@ -439,7 +441,7 @@ def _choose_path_role(by_role: Mapping[str, list[str]], *, has_root: bool) -> st
     for role in PATH_ROLES:
         if role == "link" and has_root:
             continue
-        if role in by_role:
+        if role in roles:
             return role
     return "link"
 
@@ -579,7 +581,8 @@ def _unpack_column(rows: Iterable[TableRow], column: str, warn: Callable[[str], 
                 continue
             cells = {**row.cells, column: label, "start_seconds": start, "end_seconds": end}
             cells.setdefault("label", label)
-            yield row._replace(cells=cells)
+            derived_from = dict.fromkeys(cells.keys() - row.cells.keys(), repr(column))
+            yield row._replace(cells=cells, derived_from={**row.derived_from, **derived_from})
     if empty_rows:
         warn(f"skipped {pluralize(len(empty_rows), 'row')} with nothing in {column!r}, such as {empty_rows[0]}")
     if empty_ranges:

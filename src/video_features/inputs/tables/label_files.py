@@ -56,8 +56,9 @@ def read_label_rows(first: str, lines: NumberedLines) -> Iterable[TableRow] | No
     for pattern, name in UNSUPPORTED_FORMATS.items():
         if re.fullmatch(pattern, first):
             raise SettingsError(f"this is {name}, which is not supported; {CONVERT_HINT}")
-    if re.match(r"WEBVTT(\s|$)", first) or CUE.fullmatch(first):
-        return _parse_labels(CUE, "text", _iter_cues(lines))
+    is_webvtt = re.match(r"WEBVTT(\s|$)", first) is not None
+    if is_webvtt or CUE.fullmatch(first):
+        return _parse_labels(CUE, "text", _iter_cues(lines, is_webvtt=is_webvtt))
     if AUDACITY.fullmatch(first):
         return _parse_labels(AUDACITY, "label", _iter_audacity_labels(lines))
     return None
@@ -74,20 +75,23 @@ def _iter_audacity_labels(lines: NumberedLines) -> Iterator[tuple[int, str, str]
             yield number, line, text
 
 
-def _iter_cues(lines: NumberedLines) -> Iterator[tuple[int, str, str]]:
+def _iter_cues(lines: NumberedLines, *, is_webvtt: bool) -> Iterator[tuple[int, str, str]]:
     """Yield each subtitle's line number, timing line and text without markup."""
     cues: list[tuple[int, str, list[str]]] = []
     is_in_cue = False
     for number, line in lines:
         if TIMING.match(line):
+            texts = cues[-1][2] if is_in_cue else []
+            if len(texts) > 2 and not texts[-2]:  # spaces have separated two cues, and this cue has an identifier
+                texts.pop()
             cues.append((number, line, []))
             is_in_cue = True
-        elif not line.strip():
+        elif not line.strip("\r\n" if is_webvtt else None):  # in WebVTT, a line of spaces belongs to the cue
             is_in_cue = False
         elif is_in_cue:
             cues[-1][2].append(line.strip())
     for number, timing, texts in cues:
-        yield number, timing, html.unescape(MARKUP.sub("", " ".join(texts)))
+        yield number, timing, html.unescape(MARKUP.sub("", " ".join(filter(None, texts))))
 
 
 def _parse_labels(pattern: re.Pattern[str], column: str, labels: Iterable[tuple[int, str, str]]) -> Iterator[TableRow]:
@@ -101,7 +105,8 @@ def _parse_labels(pattern: re.Pattern[str], column: str, labels: Iterable[tuple[
         if try_parse_time(start) is not None and try_parse_time(start) == try_parse_time(end):
             num_point_labels += 1
         else:
-            yield TableRow(f"line {number}", {"start_seconds": start, "end_seconds": end, column: text})
+            cells = {"start_seconds": start, "end_seconds": end, column: text}
+            yield TableRow(f"line {number}", cells, derived_from=dict.fromkeys(cells, "its entries"))
     if num_point_labels:
         log.warning("skipped %s without a duration", pluralize(num_point_labels, "label"))
 
@@ -194,4 +199,6 @@ def _event_to_row(event: _EdlEvent, is_name: Callable[[str], bool]) -> TableRow:
     # EDLs that this package exports have a FRAME RATE note. Their timecodes start at zero unless a note says otherwise.
     default_origin = "0:0:0:0" if "frame rate" in notes else ""
     origin = Timecode.parse(notes.get("start timecode", default_origin))
-    return TableRow(f"line {event.line}", cells, is_event=True, origin=origin)
+    return TableRow(
+        f"line {event.line}", cells, is_event=True, origin=origin, derived_from=dict.fromkeys(cells, "its events")
+    )

@@ -237,9 +237,10 @@ def _iter_episodes(
                 continue
             name = f"episode_{index:06d}_{camera.replace('/', '_')}"
             cells = {"path": prefix + file, "start_seconds": start, "end_seconds": end, "id": name, "camera": camera}
+            derived_from = dict.fromkeys(cells, "the episodes")
             cells |= other_cells
             video = prefix + file if prefix else find_video(file)
-            yield Episode(row._replace(cells=cells), video, length)
+            yield Episode(row._replace(cells=cells, derived_from=derived_from), video, length)
 
 
 class _View(NamedTuple):

@@ -9,6 +9,7 @@ from ...errors import SettingsError
 from .cells import NumberedLines
 
 MAX_LINE_CHARACTERS = MAX_CELL_CHARACTERS  # except in JSON, where a whole dataset may be on one line
+MAX_LITERAL_CHARACTERS = 1_000_000  # Python's parser needs over 100 times as much memory
 MAX_PATH_CHARACTERS = 16_384  # leaves room for signed URLs
 MAX_COLUMNS = 16_384  # as in Excel
 

@@ -85,7 +85,7 @@ def _iter_rows(archive: Archive, table: Any, location: str, has_root: bool) -> I
         for number, member in enumerate(islice(archive.iter_members(), table.metadata.num_rows), 1):
             # A member has a `target` if its row holds a path instead of bytes. `video_root` applies to that path.
             path = member.target if has_root and member.target else get_member_location(location, member)
-            yield TableRow(f"row {number}", {"path": path, **next(other_cells, {})})
+            yield TableRow(f"row {number}", {"path": path, **next(other_cells, {})}, derived_from={"path": "its files"})
     # Optional members are the files in media columns other than the main column.
     skipped_members = [member for member in archive.list_members() if member.is_optional]
     if skipped_members:

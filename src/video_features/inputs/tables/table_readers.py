@@ -36,7 +36,7 @@ from .cells import (
     try_parse_time,
 )
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
-from .columns import PATH_ROLES, column_role, column_words, is_excluded, is_header, looks_like_data
+from .columns import PATH_ROLES, column_role, column_words, flatten_known_cells, is_excluded, is_header, looks_like_data
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
 from .limits import check_column_count, check_line_length, limit_line_length
 from .path_resolution import suggest_pattern
@@ -218,7 +218,7 @@ class _TextFormatDetector:
                 continue
             _check_is_text(text)
             if JSON_START.match(text) and not has_media_suffix(text) and not self._is_name(text):
-                return _read_json_rows(chain([(number, line)], lines), self._column_map.columns.get("path"))
+                return _read_json_rows(chain([(number, line)], lines), self._column_map)
             check_line_length(number, line)
             rows = self._try_known_formats(number, line, following)
             if rows is None:
@@ -321,6 +321,8 @@ class _TextFormatDetector:
             self._tentative_header = header
 
     def _find_header(self, text: str) -> _Header | None:
+        if text.startswith((r"path\t", r"start_seconds\t")) and not looks_like_path(text):
+            text = text.replace(r"\t", "\t")  # pasted from an error message, which spells a tab like this
         mapped_header = _parse_mapped_header(text, self._separators, set(self._column_map.names))
         if mapped_header is not None:
             return mapped_header
@@ -371,11 +373,10 @@ def _check_has_no_labels(lines: list[tuple[int, str]], separators: str, is_name:
         may_be_one_name = separator in (",", " ") or looks_like_path(texts[0])
         if may_be_one_name and not any(is_name(cells[0]) for cells in rows):
             continue
-        middle_names = [f"column_{number}" for number in range(2, len(rows[0]))]
-        header = separator.join(["path", *middle_names, "label"])
+        header = separator.join(_complete_header(["path"], max(map(len, rows))))
         raise SettingsError(
             f"{short_repr(texts[0])} is not a file, but may be a name and a label",
-            hints=[f"name the columns in a line above, such as {shorten(header, MAX_REPR_CHARACTERS)}"],
+            hints=[f"name the columns in a line above, such as {header}"],
         )
 
 
@@ -460,7 +461,8 @@ def _check_is_path(place: str, text: str, separators: str) -> None:
     if has_media_suffix(text):
         return
     for separator in (*separators, " "):
-        cells = [cell for cell in _split_cells(text, separator) if cell]
+        all_cells = _split_cells(text, separator)
+        cells = [cell for cell in all_cells if cell]
         if len(cells) < 2:
             continue
         path, *others = cells
@@ -468,19 +470,35 @@ def _check_is_path(place: str, text: str, separators: str) -> None:
         has_times_after_path = may_have_times and _starts_with_two_times(others)
         starts_with_times = may_have_times and _starts_with_two_times(cells)
         if starts_with_times and not has_times_after_path:
-            header = separator.join(("start_seconds", "end_seconds", "label")[: len(cells)])
+            header = separator.join(_complete_header(_name_times(cells), len(all_cells)))
             raise SettingsError(
                 f"{place}: {short_repr(text)} may be a start and an end, a start and a duration, or a name and a "
                 f"label; name the columns in a line above, such as {header}"
             )
         if has_media_suffix(path) or has_times_after_path:
-            names = ("path", "label") if len(others) == 1 else ("path", "start_seconds", "end_seconds")
-            header = separator.join(names)
+            header = separator.join(_complete_header(["path", *_name_times(all_cells[1:])], len(all_cells)))
             raise SettingsError(
                 f"{place}: {short_repr(separator.join(others))} after {shorten(path, MAX_REPR_CHARACTERS)} "
                 "may be a start and an end, a start and a duration, a label, or belong to the name; "
                 f"name the columns in a line above, such as {header}"
             )
+
+
+def _name_times(cells: list[str]) -> list[str]:
+    """Return column names that suit the first two cells, or [] unless both are times."""
+    if not _starts_with_two_times(cells):
+        return []
+    start, second = (try_parse_time(cell) or 0 for cell in cells[:2])
+    return ["start_seconds", "end_seconds" if second > start else "duration_seconds"]
+
+
+def _complete_header(names: list[str], num_columns: int) -> list[str]:
+    """Add a name for each further column. The last is the label, unless several columns follow the times."""
+    prefix = "column" if "path" in names else "note"  # an unknown column might name the videos
+    others = [f"{prefix}_{number + 1}" for number in range(len(names), num_columns)]
+    if len(others) == 1 or (others and names == ["path"]):
+        others[-1] = "label"
+    return [*names, *others]
 
 
 def _read_list_rows(lines: NumberedLines, is_name: Callable[[str], bool]) -> Iterator[TableRow]:
@@ -690,12 +708,22 @@ def _contains_rows(cell: str, separator: str) -> bool:
     return (separator == "\t" and separator in continued) or any(map(has_media_suffix, cells))
 
 
-def _read_json_rows(lines: NumberedLines, path_column: str | None) -> Iterator[TableRow]:
-    """Yield the rows that name videos. `path_column` is the key that does so, if the user has mapped one."""
+class _KeyedRow(dict[str, Any]):
+    """An object whose key in the JSON file is its video, and has become the cell `video_id`."""
+
+
+def _read_json_rows(lines: NumberedLines, column_map: ColumnMap) -> Iterator[TableRow]:
+    """Yield the rows that name videos."""
     for number, value in _iter_json_values(lines):
-        for position, item in enumerate(_list_json_items(value, number, path_column), 1):
+        for position, item in enumerate(_list_json_items(value, number, column_map), 1):
             check_column_count(item)
-            yield TableRow(f"line {number}, item {position}", item | _flatten_known_cells(item))
+            row = TableRow(f"line {number}, item {position}", item | flatten_known_cells(item))
+            if isinstance(item, _KeyedRow):
+                texts = (name for name, cell in item.items() if isinstance(cell, str | None))
+                other_videos = {name for name in texts if column_role(name) in ("file", "video")}
+                ignored = frozenset(other_videos.difference(column_map.names))
+                row = row._replace(ignored=ignored, derived_from={"video_id": "the keys"})
+            yield row
 
 
 def _iter_json_values(lines: NumberedLines) -> Iterator[tuple[int, Any]]:
@@ -721,11 +749,14 @@ def _parse_json(text: str, line_number: int) -> Any:
         raise SettingsError(f"line {line_number}: this JSON is nested too deeply") from None
 
 
-def _list_json_items(value: Any, line_number: int, path_column: str | None) -> list[dict[str, Any]]:
+def _list_json_items(value: Any, line_number: int, column_map: ColumnMap) -> list[dict[str, Any]]:
     """Return the table rows in a JSON value, each as {column: cell}."""
     if isinstance(value, dict) and "OTIO_SCHEMA" in value:
         raise SettingsError(f"OpenTimelineIO files are not supported; export an EDL, or {CONVERT_HINT}")
+    path_column = column_map.columns.get("path")
     items = [] if path_column is None else _find_objects_with(path_column, value)
+    if not items and isinstance(value, dict) and column_map.columns.get("ranges") in value:  # as yt-dlp writes it
+        items = _transpose_columns(value)
     if not items:
         items = _find_video_items(value)
     if not items:
@@ -734,15 +765,6 @@ def _list_json_items(value: Any, line_number: int, path_column: str | None) -> l
     if not all(isinstance(row, dict) for row in rows):
         raise SettingsError(f"line {line_number}: expected objects with a path, or a list of paths")
     return rows
-
-
-def _flatten_known_cells(item: dict[str, Any]) -> dict[str, Any]:
-    """Flatten `"segment": {"start": 1.5}` to `"segment start": 1.5`, if that is a recognized column name."""
-    flattened: dict[str, Any] = {}
-    for name, cell in item.items():
-        if isinstance(cell, dict):
-            flattened |= {f"{name} {key}": value for key, value in cell.items() if column_role(f"{name} {key}")}
-    return flattened
 
 
 def _find_objects_with(key: str, value: Any) -> list[Any]:
@@ -770,7 +792,9 @@ def _find_video_items(value: Any) -> list[Any]:
         return rows
     if all(map(_is_json_row, value.values())):
         # The keys are video names, as in ActivityNet, or the indices of rows that name their own video.
-        return [row if _names_video(row) else {"video_id": key, **row} for key, row in value.items()]
+        return [
+            row if _names_own_video(row, key) else _KeyedRow({"video_id": key, **row}) for key, row in value.items()
+        ]
     names = _list_names_in_splits(value)  # as in {"train": ["a", "b"], "test": ["c"]}
     if names:
         return names
@@ -845,6 +869,19 @@ def _names_video(item: Any) -> bool:
         return isinstance(item, str) and has_media_suffix(item)
     texts = [(name, cell) for name, cell in item.items() if isinstance(cell, str)]
     return any(column_role(name) in ("file", "video", "video_id") or has_media_suffix(cell) for name, cell in texts)
+
+
+def _names_own_video(row: dict[str, Any], key: str) -> bool:
+    """Return whether an object's video is in one of its cells, and is not its `key`."""
+    texts = {name: cell for name, cell in row.items() if isinstance(cell, str)}
+    if key.isdigit() or any(Path(cell).stem == Path(key).stem for cell in texts.values() if has_media_suffix(cell)):
+        return _names_video(row)
+    if not _get_time_cells(row):  # a range may well be one of the original
+        derived_words = {"original", "source", "src"} if has_media_suffix(key) else {"original"}
+        texts = {name: cell for name, cell in texts.items() if not column_words(name) & derived_words}
+    if has_media_suffix(key):  # only a column's name can outweigh this
+        texts = dict.fromkeys(texts, "")
+    return _names_video(texts)
 
 
 def read_parquet_rows(content: bytes, *, skipped_prefix: str | None = None) -> Iterator[TableRow]:

@@ -65,10 +65,12 @@ def make_segment(start_seconds: float | None, end_seconds: float | None) -> Segm
 
 
 def is_empty_range(start_seconds: float | None, end_seconds: float | None) -> bool:
-    """Return whether two valid times are equal, perhaps but for rounding, as 0.3 and 0.1 + 0.2 are."""
+    """Return whether two valid times are reversed or equal, perhaps but for rounding, as 0.3 and 0.1 + 0.2 are."""
     start = start_seconds or 0
     if not (isinstance(start, Real) and isinstance(end_seconds, Real) and 0 <= start <= MAX_SECONDS):
         return False
+    if 0 <= end_seconds < start:
+        return True
     is_close = abs(end_seconds - start) <= MAX_ROUNDING_SECONDS
     return is_close and as_fraction(float(start)) == as_fraction(float(end_seconds))
 

@@ -30,13 +30,13 @@ from functools import cache, partial
 from multiprocessing.connection import Connection
 
 from ..._utils.garbage_collection import garbage_collection_paused
+from ..._utils.log_once import warn_about_unsupported_libraries
 from ..._utils.logs import PACKAGE, log_and_ignore, log_traceback
 from ..._utils.process import mark_as_own_process, on_fork
 from ..._utils.signals import unblock_signals
 from ...errors import (
     UnexpectedError,
     VideoFeaturesError,
-    add_version_hints,
     error_message,
     escape_unprintable,
     format_exception,
@@ -273,7 +273,7 @@ def _get_probe_device(device: Device) -> str:
 
 
 def _to_start_error(error: Exception, device_name: str | None) -> VideoFeaturesError:
-    add_version_hints(error)
+    warn_about_unsupported_libraries(error)
     if isinstance(error, VideoFeaturesError):
         return error
     where = "" if device_name is None else f" on {device_name}"
@@ -300,7 +300,7 @@ def _probe_models(config: WorkerConfig) -> ProbeDone:
             device = _claim_device(config.run.device_names[0], num_sharing=1)  # no other worker has started yet
             return ProbeDone(findings=collect_findings(config.build(_get_probe_device(device))))
         except VideoFeaturesError as error:
-            add_version_hints(error)
+            warn_about_unsupported_libraries(error)
             return ProbeDone(error)
     return ProbeDone()
 
@@ -321,6 +321,7 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
         while in_progress and in_progress[0].is_ready:
             video = in_progress.popleft()
             outcomes = video.finish()
+            warn_about_unsupported_libraries()
             cpu_seconds = time.process_time() - reported_cpu_seconds
             reported_cpu_seconds += cpu_seconds
             usage = Usage(cpu_seconds, get_peak_gpu_bytes(), get_peak_host_bytes())

@@ -7,11 +7,18 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...extraction import Extractor
+from ...media.file_kinds import RAW_H26X_SUFFIXES
 from ...messages import Message
 from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION
 from ...outputs.provenance import REVISION_KEY, get_revision
 from ...results import Features
-from .decoding_defects import could_seek, had_guessed_times, may_skip_first_keyframe, skipped_first_keyframe
+from .decoding_defects import (
+    could_seek,
+    had_collapsed_times,
+    had_guessed_times,
+    may_skip_first_keyframe,
+    skipped_first_keyframe,
+)
 from .family_defects import (
     dropped_last_frames,
     had_other_clip_length,
@@ -120,6 +127,13 @@ CORRECTIONS = (
         "it did not normalize the prompts of its predictions; the embeddings are correct",
         is_videoprism_with_texts,
         has_predictions,
+    ),
+    Correction(
+        10,
+        "it gave the frames after the 50th almost no duration",
+        lambda extractor: True,
+        had_collapsed_times,
+        RAW_H26X_SUFFIXES,
     ),
 )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from itertools import islice
 from typing import Any
@@ -106,6 +107,22 @@ def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
         if not isinstance(track, VideoFileTrack):
             return False
         return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
+
+
+def had_collapsed_times(probe: VideoProbe, features: Features) -> bool:
+    """Return whether an output reaches the frames of a raw stream to which older releases gave almost no duration."""
+    # These modules import FFmpeg.
+    from ...media.containers.container import iter_packets
+    from ...media.video.video_track import VideoFileTrack, is_placeholder_duration
+
+    with probe.task.open(probe.source_fps) as source:
+        track = source.frame_track(ReadOptions.of(probe.extractor.settings))
+        if not isinstance(track, VideoFileTrack) or not track.needs_source_fps:
+            return False
+        end_seconds = probe.task.video.end_seconds
+        num_frames = None if end_seconds is None else math.ceil(end_seconds * track.fps)
+        packets = islice(iter_packets(track.container.handle, track.stream), num_frames)
+        return any(is_placeholder_duration(track.container, packet.duration) for packet in packets)
 
 
 def could_seek(extractor: Extractor) -> bool:

@@ -11,7 +11,7 @@ from itertools import takewhile
 from pathlib import Path
 
 from ..._utils.garbage_collection import garbage_collection_paused
-from ..._utils.log_once import warn_if_pyav_is_unsupported
+from ..._utils.log_once import warn_if_unsupported
 from ..._utils.signals import raise_on_interrupt
 from ...errors import escape_unprintable
 from ...extraction import Extractor
@@ -109,7 +109,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
     features = list(dict.fromkeys(map(request.get_feature, request.features)))
     config = WorkerConfig(request.features, run, feature_by_name=request.feature_by_name, origins=request.origins)
     log.info("%s", _describe_run(request))
-    warn_if_pyav_is_unsupported()
+    warn_if_unsupported("av")
     devices = get_local_devices(run)  # fail early if a device is not available
     check_can_retry(run)
     request.check_list_file()

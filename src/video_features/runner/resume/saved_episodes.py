@@ -159,7 +159,8 @@ class SurplusOutputs:
             if output.entry.stem in self._names_by_root.get(dataset, self._names):
                 continue
             camera = _parse_camera(output)
-            if camera in self._cameras or (_is_in_camera_folder(source, camera) and self._covers(source)):
+            is_own = dataset in self._roots or self._covers(source)  # another dataset may have the same cameras
+            if (camera in self._cameras and is_own) or (_is_in_camera_folder(source, camera) and self._covers(source)):
                 deleted.append((source, output))
         return deleted
 

@@ -1,0 +1,79 @@
+"""Streams without a container, as cameras write them. They are longer than the 50 frames that FFmpeg probes."""
+
+import json
+import shlex
+import shutil
+import subprocess
+from fractions import Fraction
+from pathlib import Path
+
+import av
+import numpy as np
+import pytest
+
+from support.media.media_files import gray_frames, write_video
+from support.running import check_line, extract_all
+from video_features import MediaError, open_video, plan
+
+FRAMES = list(gray_frames(30, 64, 64)) * 5
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write_without_rate(name, frames):
+    encoder = av.CodecContext.create("libx265", "w")
+    encoder.width, encoder.height, encoder.pix_fmt, encoder.time_base = 64, 64, "yuv420p", Fraction(1, 30)
+    encoder.options = {"preset": "ultrafast", "x265-params": "vui-timing-info=0:log-level=none"}
+    packets = []
+    for index, rgb in enumerate(frames):
+        frame = av.VideoFrame.from_ndarray(rgb).reformat(format="yuv420p")
+        frame.pts = index
+        packets += encoder.encode(frame)
+    Path(name).write_bytes(b"".join(map(bytes, packets + encoder.encode(None))))
+    return name
+
+
+@pytest.mark.parametrize(("source_fps", "fps"), [(30, 30), (None, 25)])
+def test_every_frame_lasts_equally_long(source_fps, fps):
+    with open_video(write_without_rate("a.hevc", FRAMES), source_fps=source_fps) as video:
+        assert video.frame_seconds == pytest.approx(np.arange(150) / fps)
+        assert video.end_seconds == pytest.approx(150 / fps)
+
+
+@pytest.mark.parametrize(("name", "codec"), [("a.h264", "libx264"), ("a.m2v", "mpeg2video")])
+@pytest.mark.parametrize("fps", [10, 60])
+def test_declared_rate_is_reported(name, codec, fps):
+    (planned,) = plan(write_video(Path(name), FRAMES, fps=Fraction(fps), codec=codec), "quality")
+    assert planned.fps == fps
+
+
+def test_only_collapsed_outputs_of_older_releases_are_named():
+    videos = [write_without_rate("long.hevc", FRAMES), write_without_rate("short.hevc", FRAMES[:40])]
+    videos.append(write_video(Path("timed.h264"), FRAMES))
+    extract_all(videos, "quality", source_fps=30)
+    for sidecar in Path("out").rglob("*_quality.json"):
+        metadata = json.loads(sidecar.read_text())
+        metadata["versions"]["video_features_revision"] = "9"
+        sidecar.write_text(json.dumps(metadata))
+    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", source_fps=30)] == [1, 0, 0]
+    outcomes = extract_all(videos, "quality", source_fps=30, overwrite=True)
+    assert [outcome.status for outcome in outcomes] == ["done", "skipped", "skipped"]
+
+
+@pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")
+def test_advice_for_raw_frames_works():
+    Path("my clip.yuv").write_bytes(bytes(64 * 48 * 3 // 2) * 10)
+    with pytest.raises(MediaError, match="no header") as raised:
+        open_video("my clip.yuv")
+    command = str(raised.value).partition(": ffmpeg")[2].replace("WIDTHxHEIGHT", "64x48").replace("FPS", "5")
+    subprocess.run(["ffmpeg", *shlex.split(command)], check=True, capture_output=True)
+    with open_video("my clip.mkv") as video:
+        assert (len(video), video.end_seconds) == (10, 2)
+
+
+def test_model_file_is_not_taken_for_a_video():
+    Path("model.onnx").touch()
+    assert "a Python file that loads it" in check_line("extract model.onnx a.mp4", 2)
