@@ -30,6 +30,7 @@ ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conver
 	tests/extraction/preprocessing/test_device_transform.py::test_matches_cpu_on_real_videos \
 	tests/models/test_sscd.py::test_features_match_original_code
 ACTIONLINT := .venv-actionlint
+POSTGRES := .venv-postgres
 # The oldest systems that docs/reference/platforms.md names, and each supported Python.
 PLATFORMS := x86_64-manylinux_2_28 aarch64-manylinux_2_35 x86_64-pc-windows-msvc aarch64-apple-darwin
 OLDEST_MACOS := 14.0
@@ -68,8 +69,9 @@ test-slow: $(READY)
 	$(PYTEST) -m "(slow or downloads) and not sweep" $(TESTS)
 
 # With real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
-test-all: lint
-	$(INSTALL) accelerate lightning peft sentence-transformers onnxruntime colorlog omegaconf pyclipper shapely
+# Without micromamba, the tests on PostgreSQL are skipped.
+test-all: lint $(if $(shell command -v micromamba),$(POSTGRES))
+	$(INSTALL) accelerate lightning peft sentence-transformers onnxruntime colorlog omegaconf pyclipper shapely 'dask[dataframe]' 'psycopg[binary]'
 	$(INSTALL) --no-deps rapidocr
 	$(PYTEST)
 
@@ -206,5 +208,8 @@ $(ARM)/.ready: pyproject.toml constraints.txt scripts/arm.sh | $(UV)
 $(ACTIONLINT):
 	micromamba create --yes --quiet --channel conda-forge --prefix $(CURDIR)/$@ actionlint shellcheck
 
+$(POSTGRES):
+	micromamba create --yes --quiet --channel conda-forge --prefix $(CURDIR)/$@ postgresql pgvector
+
 clean:
-	rm -rf $(VENV) $(NEWEST) $(LOWEST) $(WINDOWS) $(ARM) $(ACTIONLINT) build dist site
+	rm -rf $(VENV) $(NEWEST) $(LOWEST) $(WINDOWS) $(ARM) $(ACTIONLINT) $(POSTGRES) build dist site

@@ -18,6 +18,7 @@ LINE_LENGTH = 88  # a longer signature gets one line per parameter
 MEMBERS = {
     "Extractor": ["extract", "iter_extract"],
     "Run": ["run"],
+    "SavedOutput": ["name", "model_name", "digest", "version", "load"],
     "Video": ["location"],
     "OutputIndex": ["videos", "features", "outputs", "find", "load"],
 }

@@ -32,7 +32,7 @@ from .extraction.color_notice import ColorNotice
 from .inputs.open_video import open_video
 from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import read_list
-from .inputs.videos import VideoInputs
+from .inputs.videos import VideoInputs, unpack_column
 from .media.video_reader import VideoReader
 from .media.video_spec import Video
 from .messages import ALIASES, Message, Setting, join_messages
@@ -45,6 +45,7 @@ from .models.loading import load_extractor, with_absolute_paths
 from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
 from .outputs.export.push import push
+from .outputs.readers.base import SavedOutput
 from .outputs.readers.index import OutputIndex, open_index
 from .outputs.readers.load_features import iter_features, load_features
 from .outputs.readers.stack_features import stack_features
@@ -87,6 +88,7 @@ __all__ = [
     "Prediction",
     "Run",
     "RunSummary",
+    "SavedOutput",
     "SavedVideo",
     "Score",
     "SegmentRow",
@@ -319,7 +321,15 @@ def extract(
         return job.prepared.inputs.restore_order(job.outcomes(observer))
 
     spellings = find_keyword_spellings(settings)  # so that messages name each setting as the caller did
-    return Run("extract", start, job.root, num_features=len(job.names), progress=progress, spellings=spellings)
+    return Run(
+        "extract",
+        start,
+        job.root,
+        num_features=len(job.names),
+        progress=progress,
+        spellings=spellings,
+        count_pruned=lambda: job.num_pruned,
+    )
 
 
 @names_keywords_as_written
@@ -687,7 +697,7 @@ def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInp
     if features and loaded:
         # The run inherits the `device`, `show_pred` and `recipe` with which the extractors were loaded.
         keywords = add_run_settings(keywords, loaded, has_other_features=len(features) > len(loaded))
-    request = Request.from_settings(features, _rename_to_settings(keywords, features), paths, loaded)
+    request = Request.from_settings(features, _rename_to_settings(keywords, features), unpack_column(paths), loaded)
     request, _ = request.share_column_map()
     return request
 

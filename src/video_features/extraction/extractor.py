@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import logging
 import sys
@@ -211,6 +212,12 @@ class Extractor:
         if loader is None:
             return super().__reduce_ex__(protocol)
         return loader.restore.func, loader.restore.args
+
+    def __dask_tokenize__(self) -> str:
+        """Identify the extractor by its pickle. Dask would hash the fields of a dataclass, which hold the models."""
+        import cloudpickle
+
+        return hashlib.sha256(cloudpickle.dumps(self)).hexdigest()
 
     def __copy__(self) -> Extractor:
         """Return a shallow copy that shares the loaded models. The default, `__reduce_ex__`, would reload them."""

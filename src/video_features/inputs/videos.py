@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any, cast
 
 import numpy as np
 
@@ -49,6 +50,14 @@ MAX_BRACE_RANGE = 1_000_000
 
 
 VideoInputs = Source | Frames | Video | Iterable[Source | Frames | Video | SegmentRow] | Mapping[str, Source | Frames]
+
+
+def unpack_column(paths: VideoInputs) -> VideoInputs:
+    """Return a NumPy or Arrow array of paths as a list, and any other input unchanged."""
+    if isinstance(paths, np.ndarray) and paths.ndim == 1 and paths.dtype.kind in "OTU":  # objects or strings
+        return paths.tolist()
+    is_arrow_array = hasattr(paths, "to_pylist") and hasattr(paths, "null_count")
+    return cast(Any, paths).to_pylist() if is_arrow_array else paths
 
 
 def collect_videos(

@@ -30,6 +30,7 @@ class RunSummary:
             because saved features are not kept in memory.
         text: The printed summary.
         not_applicable_outcomes: If no `output` folder was given, the outcomes that `not_applicable` counts.
+        pruned: The number of videos whose outputs `prune` has removed.
     """
 
     done: int
@@ -40,6 +41,7 @@ class RunSummary:
     features: list[Features]
     text: str
     not_applicable_outcomes: tuple[Outcome, ...] = ()
+    pruned: int = 0
 
     def __repr__(self) -> str:
         return self.text
@@ -61,10 +63,12 @@ class Run(Generator[Outcome, None, None]):
         num_features: int = 1,
         progress: bool = False,
         spellings: Mapping[str, str] = ALIASES,
+        count_pruned: Callable[[], int] = lambda: 0,
     ) -> None:
         self._name = name
         # Starts the work. Its argument says whether to show progress.
         self._start = start
+        self._count_pruned = count_pruned
         self._root = root
         self._num_features = num_features
         self._progress = progress
@@ -135,6 +139,8 @@ class Run(Generator[Outcome, None, None]):
                 self._outcomes = self._start(self._progress)
             outcome = next(self._outcomes)
         except StopIteration:
+            if self._state == "started":
+                self._counter.finish(pruned=self._count_pruned())
             self._end("finished")
             raise
         except BaseException:
@@ -165,8 +171,8 @@ class Run(Generator[Outcome, None, None]):
         self._state = state
         self._finalizer.detach()
         self._outcomes = iter(())
-        # Free the models that `_start` references: a notebook keeps the result of every cell alive.
-        del self._start
+        # Free the models that these functions reference: a notebook keeps the result of every cell alive.
+        del self._start, self._count_pruned
 
     def _create_counter(self) -> RunCounter:
         return RunCounter(None, self._num_features, time.monotonic(), self._root)
@@ -185,6 +191,7 @@ class Run(Generator[Outcome, None, None]):
             features=unsaved,
             text="\n".join(lines),
             not_applicable_outcomes=tuple(self._not_applicable),
+            pruned=self._counter.num_pruned,
         )
 
 

@@ -13,6 +13,7 @@ from ..extraction import Extractor
 from ..extraction.color_notice import ColorNotice
 from ..extraction.filler_notice import is_mostly_padding
 from ..messages import Hint, Message, Setting, either, to_message
+from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import get_model_folder
 from ..results import Outcome
 from ..results.vectors import NON_EMBEDDING_FEATURES
@@ -61,11 +62,15 @@ class RunNotices:
         }
         self._num_kept = 0
         self._has_replaced = False
+        self._writes_dataset = isinstance(context.sink, DatasetSink)
+        self._num_renamed = 0
 
     def add_decision(self, decision: Decision) -> None:
         self._mixed_settings.add(decision)
         self._reencoded.add(decision)
         self._unverified.add(decision)
+        if decision.origin is not None and any(action.verb is Verb.COPY for action in decision.actions.values()):
+            self._num_renamed += 1
         for action in decision.actions.values():
             had_outputs = action.match is not None or action.damage is not None
             if had_outputs and action.verb in (Verb.EXTRACT, Verb.COPY):
@@ -88,8 +93,14 @@ class RunNotices:
         if is_alone:
             self._mixed_settings.finish()
             self._reencoded.finish()
+        if self._run.prune:  # with `overwrite`, this keeps a folder up to date, and there may be nothing to replace
+            return
         if self._run.overwrite and self._num_kept and not self._has_replaced and (is_alone or self._run.shard):
             self._warn_about_kept_outputs()
+        if self._num_renamed and self._writes_dataset:
+            count = pluralize(self._num_renamed, "renamed video")
+            hint = Hint("{prune} on the videos' folder removes the old rows", prune=True)
+            log.warning(Message("other readers of the dataset also find {} under the old name", count, hints=[hint]))
 
     def _warn_about_kept_outputs(self) -> None:
         """Warn that `overwrite` has recomputed nothing, because the saved outputs already match the run."""

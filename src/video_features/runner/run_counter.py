@@ -92,6 +92,10 @@ class RunCounter:
         return bool(self._changes["missing"] or self._changes["pruned"])
 
     @property
+    def num_pruned(self) -> int:
+        return self._changes["pruned"]
+
+    @property
     def has_failures(self) -> bool:
         return self.statuses["failed"] > 0
 
@@ -136,6 +140,8 @@ class RunCounter:
         where = f", in {escape_unprintable(display_location(self._root))}" if self._root is not None else ""
         if self.statuses["done"]:
             yield f"{counts}: {self.describe_work()}{where}"
+        elif self.num_pruned:
+            yield f"{counts}: removed the outputs of {pluralize(self.num_pruned, 'video')}{where}"
         elif self.statuses["skipped"]:
             yield f"{counts}: nothing new{where}"
         else:

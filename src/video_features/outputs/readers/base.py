@@ -16,7 +16,9 @@ from ...errors import DamagedError
 from ...results import TEXTS_KEY, Features, LazyArrays, LazyFeatures
 from ...results.selectors import matches_selector
 from ...results.vectors import Vectors, get_vector_dim, has_vector_shapes, is_flow, to_vectors
+from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import Location, display_location
+from ..output_digest import compute_output_digest
 from ..provenance import OutputMetadata
 from .caching.catalog_entry import CatalogEntry
 
@@ -25,12 +27,15 @@ VECTOR_BLOCK_SIZE = 1 << 20  # array elements that are read at once
 
 
 class SavedOutput(ABC):
-    """One feature of one video, saved in any format. Objects are cheap to create, and hashed by identity.
+    """One feature of one video, saved in any format. `SavedVideo.outputs` has them.
 
-    `OutputIndex` lists them. Arrays are read by `load`, `iter_vectors` and, for outputs without stored metadata,
-    by `metadata` and `num_steps`. Methods such as `choose_default_key` may load the arrays of a user's model too.
-    Reading raises OutputError if the files are damaged or gone.
+    Attributes:
+        feature: The feature, such as `clip`.
     """
+
+    # Objects are cheap to create, and hashed by identity. Arrays are read by `load`, `iter_vectors` and, for outputs
+    # without stored metadata, by `metadata` and `num_steps`. Methods such as `choose_default_key` may load the arrays
+    # of a user's model too. Reading raises OutputError if the files are damaged or gone.
 
     # Declared only for the type checker. A real property would conflict with the field `ReferenceOutput.feature`.
     if TYPE_CHECKING:
@@ -52,6 +57,26 @@ class SavedOutput(ABC):
     @abstractmethod
     def version(self) -> str:
         """A string that is unique to this output and changes when the output is rewritten."""
+
+    @property
+    def digest(self) -> str:
+        """A string that differs whenever the saved values or times may differ. No arrays are read.
+
+        It covers the video's content and time range, the settings, the weights, the model's code and the versions that
+        computed the output. Compare it with a stored digest to find the videos that a database needs again.
+
+        It stays the same after a run that changes nothing, after the folder is copied or moved, and in later releases.
+        If the metadata has the video's SHA-256, it also survives touching or renaming the video. Identical videos may
+        share a digest, and later edits of the saved files are not detected.
+
+        For outputs without metadata, it follows the files' names, sizes and times, so a copy has another digest.
+        """
+        metadata = self.stored_metadata
+        return short_hash(self.version) if metadata is None else compute_output_digest(metadata, self.list_checksums)
+
+    def list_checksums(self) -> list[str | None]:
+        """Return the recorded checksums of the saved values and times."""
+        return []
 
     @property
     @abstractmethod

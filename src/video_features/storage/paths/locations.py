@@ -14,7 +14,7 @@ from pathlib import Path, PurePath, PurePosixPath
 from ...errors import VERDICT_ERRNOS, describe_os_error, redact_location
 
 Location = Path | str  # a local path, or a remote URL
-URL_PREFIX = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://")
+URL_PREFIX = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://|file:/")  # Spark writes `file:/a.mp4`
 # HTTP URLs are special: they cannot be listed, and `?` starts a query. In other URLs, `?` is part of the name.
 HTTP_SCHEMES = ("http:", "https:")
 REDACTED_SUFFIX = "?…"  # marks a stored URL whose query or credentials were removed
@@ -81,14 +81,23 @@ def is_redacted(location: str) -> bool:
 
 
 def to_local_path(location: str) -> Path:
-    """Convert a path string or `file://` URL to a Path."""
+    """Convert a path string or `file://` URL to a Path.
+
+    Daft puts `file://` before any path, even a relative one, and escapes nothing. That reading is the fallback.
+    """
     if not URL_PREFIX.match(location):
         return Path(location)
     from urllib.request import url2pathname  # takes 20 ms to import
 
     parts = urllib.parse.urlsplit(location)
     host = "" if parts.netloc in ("", "localhost") else f"//{parts.netloc}"  # a Windows share
-    return Path(url2pathname(host + parts.path))
+    path = Path(url2pathname(host + parts.path))
+    literal = Path(re.sub(r"(?i)^file:(//)?(/(?=[a-z]:))?", "", location))  # also `file:///C:/a.mp4`
+    if literal == path or os.path.isfile(path):  # noqa: PTH113  # `Path.is_file` may raise
+        return path
+    # `file:///videos/#1.mp4` would otherwise be the folder.
+    is_literal = os.path.isfile(literal) or (os.path.isdir(literal) and not os.path.isdir(path))  # noqa: PTH112, PTH113
+    return literal if is_literal else path
 
 
 def parse_location(value: str | os.PathLike[str]) -> Location:

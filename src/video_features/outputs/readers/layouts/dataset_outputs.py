@@ -39,6 +39,9 @@ class DatasetOutput(CatalogedOutput):
     def version(self) -> str:
         return self.entry.id  # unchanged by packing
 
+    def list_checksums(self) -> list[str | None]:
+        return [self.video.entry.checksum, self.video.entry.texts_checksum]
+
     @property
     def has_predictions(self) -> bool:
         return self.video.has_predictions

@@ -53,6 +53,11 @@ class SidecarOutput(CatalogedOutput):
         key = self.entry.key or make_key(self.entry.details)  # the details include the checksums
         return f"{key} {self.folder.get_version(names)}"
 
+    def list_checksums(self) -> list[str | None]:
+        checksums = self.stored_metadata.checksums or {}
+        endings = list_array_endings(sorted(self.stored_metadata.arrays), self.feature, self.format)
+        return [checksums.get(self.entry.stem + ending) for ending in endings]
+
     @property
     def has_predictions(self) -> bool:
         return basename(self.paths.predictions) in self.folder.files
