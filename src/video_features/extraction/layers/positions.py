@@ -11,6 +11,10 @@ label for its position, and each operator is applied to the labels too:
 The channel axis is the axis along which the label stays the same. Labels stay exact in deep layers and need no real
 weights, which would not be true of perturbing the input and watching the output. Labels are attached to a tensor's
 storage, so views share them.
+
+A model that mirrors or transposes its input before the first convolution gets a mirrored or transposed grid. Strided
+convolutions on local windows of a frame, or along each patch's time axis, lose the positions. Audio models are traced
+at one length.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Selects the inputs among the files that a scan has listed, and reports the files that it leaves out.
 
-Folders, archives and object storage all use `select_inputs`, each with its own `SelectionRules`. The rules are also
-listed in docs/reference/folders.md. Changing a rule changes which videos users' existing commands extract.
+Folders, archives and object storage all use `select_inputs`, each with its own `SelectionRules`. The rules are
+summarized in docs/reference/folders.md. Changing a rule changes which videos users' existing commands extract.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The files and folders that scans skip, such as recycle bins and proxies (low-resolution copies of videos).
 
-docs/reference/folders.md lists them too.
+docs/reference/folders.md summarizes them.
 """
 
 from __future__ import annotations
