@@ -13,7 +13,7 @@ from fractions import Fraction
 from weakref import WeakKeyDictionary
 
 from ..errors import escape_unprintable, pluralize
-from ..media.timeline.frame_rates import as_fraction
+from ..media.timeline.frame_rates import RATE_TOLERANCE, as_fraction
 from ..media.timeline.windows import AudioWindow
 from ..messages import AnyHint, Hint, Message, Setting, either, join_messages
 from ..settings.lengths import Length
@@ -24,7 +24,6 @@ from .sampling.visual_sampler import VisualSampler
 from .stream import ModelSlot, Stream, flatten_streams
 
 MAX_FILLER_SHARE = Fraction(1, 4)
-RATE_TOLERANCE = Fraction(1, 100)  # 29.97 fps count as 30
 DENSE_STEPS = "dense steps"  # a topic of `warn_once`
 
 _notices: WeakKeyDictionary[ModelSlot, FillerNotice] = WeakKeyDictionary()

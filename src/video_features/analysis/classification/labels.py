@@ -14,8 +14,9 @@ import math
 import os
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path, PurePath, PurePosixPath
 from typing import Literal, cast
 
@@ -41,7 +42,7 @@ from ...results import Features
 from ...results.time_ranges import TimeRanges, Times, check_timestamps, find_steps, starts_with_frame
 from ...results.vectors import Vectors
 from ...settings import unknown_name_message
-from ...settings.column_map import parse_column_map
+from ...settings.column_map import ColumnMap, parse_column_map
 from ...storage.paths.locations import (
     Location,
     canonical_location,
@@ -213,50 +214,18 @@ def read_labels(
     columns = {"label_column": label_column, "group": group_column, "split_column": split_column}
     # By setting, the columns that every source must have.
     required = {setting: column for setting, column in columns.items() if column and not has_name(pattern, column)}
-
-    def read(source: LabelSource) -> list[LabelRow]:
-        if isinstance(source, SegmentTable):
-            return _read_table(labels, source, "labels", columns, required)
-        if not isinstance(source, str | os.PathLike):
-            raise SettingsError(f"labels must be a file, a folder or a SegmentTable, got {type(source).__name__}")
-        if os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
-            _check_only_labels_required(required)
-            return _read_class_folders(labels, parse_location(source), required.get("label_column", "label"))
-        if column_map.excludes("label") and required.get("label_column") == "label":
-            raise SettingsError(
-                Message("{column_map} says that no column holds labels"),
-                hints=[Hint("name the column with {column_map}", column_map="label=COLUMN")],
-            )
-        named = [column for column in columns.values() if column]
-        used = zip(("labels", "groups", "splits"), columns.values(), strict=True)
-        entries = iter_annotated_videos(
-            source,
-            video_root,
-            source_fps,
-            allow_names=True,
-            precut=precut,
-            column_map=column_map,
-            named_columns=named,
-            used_columns={noun: [column] for noun, column in used if column},
-        )
-        table = build_segment_table(list(entries), column_map)
-        return _read_table(labels, table, display_location(os.fspath(source)), columns, required)
-
+    read = partial(
+        _read_source,
+        labels,
+        columns=columns,
+        required=required,
+        video_root=video_root,
+        source_fps=source_fps,
+        precut=precut,
+        column_map=column_map,
+    )
     rows = [row for source in main_sources for row in read(source)]
-    if held_out_sources:
-        # A folder with splits gives its training split as `sources`, and its held-out split as `test_sources`.
-        rows = [row for row in rows if not row.is_held_out]
-        num_blank = len(labels.blank_rows)
-        for source_rows in map(read, held_out_sources):
-            test_rows = [row for row in source_rows if row.is_held_out] or source_rows
-            rows += [replace(row, is_held_out=True) for row in test_rows]
-        if len(labels.blank_rows) > num_blank and not any(row.is_held_out for row in rows):
-            raise _explain_blank_labels(Message("every row of {test_labels}"), label_column, "test_labels")
-        labels.held_out_sources = list(map(_name_source, held_out_sources))
-    else:  # a video in a test folder stays held out, even if a table labels it too
-        held_out = {video for row in rows if row.is_held_out for video in row.videos}
-        for row in rows:
-            row.is_held_out = row.is_held_out or not held_out.isdisjoint(row.videos)
+    rows = _mark_held_out(labels, rows, held_out_sources, read, label_column)
     if not main_sources and has_name(pattern, label_column):
         _check_only_labels_required(required)
         rows += _list_other_videos(labels, rows)
@@ -278,6 +247,70 @@ def read_labels(
             labels.add(video, labeled, row.cells[group_column.casefold()] if group_column else None)
     _check_labels(labels, label_column)
     return labels
+
+
+def _read_source(
+    labels: Labels,
+    source: LabelSource,
+    *,
+    columns: dict[str, str | None],
+    required: dict[str, str],
+    video_root: str | os.PathLike[str] | None,
+    source_fps: float | None,
+    precut: bool | None,
+    column_map: ColumnMap,
+) -> list[LabelRow]:
+    """Return the rows of one table or folder of classes. `columns` and `required` are {setting: column}."""
+    if isinstance(source, SegmentTable):
+        return _read_table(labels, source, "labels", columns, required)
+    if not isinstance(source, str | os.PathLike):
+        raise SettingsError(f"labels must be a file, a folder or a SegmentTable, got {type(source).__name__}")
+    if os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
+        _check_only_labels_required(required)
+        return _read_class_folders(labels, parse_location(source), required.get("label_column", "label"))
+    if column_map.excludes("label") and required.get("label_column") == "label":
+        raise SettingsError(
+            Message("{column_map} says that no column holds labels"),
+            hints=[Hint("name the column with {column_map}", column_map="label=COLUMN")],
+        )
+    nouns = zip(("labels", "groups", "splits"), columns.values(), strict=True)
+    entries = iter_annotated_videos(
+        source,
+        video_root,
+        source_fps,
+        allow_names=True,
+        precut=precut,
+        column_map=column_map,
+        named_columns=[column for column in columns.values() if column],
+        used_columns={noun: [column] for noun, column in nouns if column},
+    )
+    table = build_segment_table(list(entries), column_map)
+    return _read_table(labels, table, display_location(os.fspath(source)), columns, required)
+
+
+def _mark_held_out(
+    labels: Labels,
+    rows: list[LabelRow],
+    held_out_sources: Sequence[LabelSource],
+    read: Callable[[LabelSource], list[LabelRow]],
+    label_column: str,
+) -> list[LabelRow]:
+    """Return the rows with `is_held_out` set, followed by the rows of `held_out_sources`."""
+    if not held_out_sources:  # a video in a test folder stays held out, even if a table labels it too
+        held_out = {video for row in rows if row.is_held_out for video in row.videos}
+        for row in rows:
+            row.is_held_out = row.is_held_out or not held_out.isdisjoint(row.videos)
+        return rows
+    # A folder with splits gives its training split as `sources`, and its held-out split as `test_sources`.
+    rows = [row for row in rows if not row.is_held_out]
+    num_blank = len(labels.blank_rows)
+    for source_rows in map(read, held_out_sources):
+        test_rows = [row for row in source_rows if row.is_held_out] or source_rows
+        rows += [replace(row, is_held_out=True) for row in test_rows]
+    if len(labels.blank_rows) > num_blank and not any(row.is_held_out for row in rows):
+        raise _explain_blank_labels(Message("every row of {test_labels}"), label_column, "test_labels")
+    labels.held_out_sources = list(map(_name_source, held_out_sources))
+    return rows
 
 
 def list_sources(sources: LabelSource | Sequence[LabelSource] | None) -> list[LabelSource]:

@@ -24,6 +24,7 @@ from typing import NamedTuple
 from ...errors import MediaError, SettingsError, escape_unprintable, pluralize
 from ...media import ReadOptions, identify, open_source
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
+from ...media.timeline.frame_rates import RATE_TOLERANCE
 from ...media.timeline.segments import Segment, make_segment
 from ...storage.atomic_write import short_hash
 from ...storage.caches.disk_cache import cache_folder
@@ -35,7 +36,6 @@ from .cells import TableRow, path_exists
 
 log = logging.getLogger(__name__)
 
-RATE_TOLERANCE = 0.01  # 29.97 fps count as 30
 MAX_TIMED_FILES = 64  # whose frame times stay in memory; consecutive episodes alternate between their cameras' files
 
 TOO_SHORT = "the video has fewer frames than `length`, so there are fewer embeddings than actions"

@@ -10,6 +10,7 @@ import math
 from fractions import Fraction
 
 MAX_DENOMINATOR = 1_001_000  # the limit with which FFmpeg parses a frame rate
+RATE_TOLERANCE = Fraction(1, 100)  # rates this close count as equal, as 29.97 and 30 fps do
 
 
 def as_fraction(number: float | Fraction) -> Fraction:
