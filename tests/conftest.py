@@ -110,8 +110,11 @@ def pytest_configure() -> None:
     os.environ["MPLBACKEND"] = "agg"  # no windows
 
 
-def pytest_unconfigure() -> None:
+def pytest_unconfigure(config: pytest.Config) -> None:
     """Let Python free the objects that the tests have frozen. Otherwise, Triton reports its own as leaks at exit."""
+    if hasattr(config, "workerinput"):
+        # On a busy machine, pytest's last collections take over 5 s, after which execnet interrupts its own process.
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
     gc.unfreeze()
 
 
