@@ -123,17 +123,18 @@ def compare_outputs(ours: Path, theirs: Path) -> float:
     return float(np.max(differences))
 
 
-def draw_chart(speedups: Mapping[str, float], path: Path) -> None:
+def draw_chart(speedups: Mapping[str, float], device: str, path: Path) -> None:
     """Save a bar for each case, and one for the reference, on a transparent background."""
     from matplotlib.figure import Figure
 
     labels = sorted(speedups, key=speedups.get)
-    figure = Figure(figsize=(6, 0.25 * (len(labels) + 1)), layout="constrained")
+    figure = Figure(figsize=(6, 0.25 * (len(labels) + 2)), layout="constrained")
     axes = figure.subplots()
     colors = [TEXT_COLOR, *[BAR_COLOR] * len(labels)]
     bars = axes.barh(["v-iashin/video_features", *labels], [1, *map(speedups.get, labels)], height=0.65, color=colors)
     axes.bar_label(bars, fmt="%.1f×", padding=4, color=TEXT_COLOR, weight="bold")
     axes.tick_params(left=False, bottom=False, labelbottom=False, labelcolor=TEXT_COLOR)
+    axes.set_title(f"Speed on a {'CPU' if device == 'cpu' else 'GPU'}", color=TEXT_COLOR, weight="bold", loc="left")
     axes.margins(x=0.1, y=0.01)
     axes.set_frame_on(False)
     figure.savefig(path, transparent=True, metadata={"Date": None})
@@ -163,7 +164,7 @@ def main() -> None:
     header = ["`feature_type=`", "frames", "the reference", "video-features", "our first run", "speedup", "difference"]
     harness.print_table(header, [result.cells() for result in results], "torchvision")
     if arguments.chart:
-        draw_chart({result.case.label: result.speedup for result in results}, arguments.chart)
+        draw_chart({result.case.label: result.speedup for result in results}, arguments.device, arguments.chart)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -38,6 +39,11 @@ def on_page_markdown(markdown: str, page: Page, **kwargs: Any) -> str:
         return markdown
     markdown = rewrite_links(embed_examples(markdown), f"docs/{path}", path)
     return link_features(markdown) if path == "reference/models.md" else markdown
+
+
+def on_page_content(html: str, **kwargs: Any) -> str:
+    """Remove the escape from `|` in table cells. GitHub needs it, and Python-Markdown keeps it within code."""
+    return re.sub(r"(?s)<td\b.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)
 
 
 def on_post_build(config: MkDocsConfig) -> None:

@@ -35,12 +35,14 @@ class Choice:
     Attributes:
         name: A name in the model catalog.
         cpu_time: The time for 20 s of video, from benchmarks/model_choices.py.
+        megabytes: The size of the weights, if the options need only some of those that the catalog counts.
     """
 
     task: str
     name: str
     options: str
     cpu_time: str
+    megabytes: int | None = None
 
 
 CHOICES = (
@@ -50,7 +52,7 @@ CHOICES = (
     Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "4 s"),
     Choice("recognize actions †", "s3d", "", "11 s"),
     Choice("recognize actions in shorter clips †", "r21d", "", "23 s"),
-    Choice("localize or caption actions †", "i3d", "--streams rgb", "10 s"),
+    Choice("localize or caption actions †", "i3d", "--streams rgb", "10 s", megabytes=51),
     Choice("classify audio †", "vggish", "", "3 s"),
     Choice("[transcribe speech](../speech.md)", "speech", "", "11 s"),
     Choice("optical flow: more accurate †", "raft", "--side-size 256", "about 5 min"),
@@ -65,7 +67,8 @@ def render_choices() -> str:
     for choice in CHOICES:
         entry = entries[choice.name]
         command = f"video-features extract {choice.name} videos/ {choice.options}".rstrip()
-        rows.append([choice.task, f"`{command}`", choice.cpu_time, f"{entry.megabytes} MB", entry.license])
+        size = f"{choice.megabytes or entry.megabytes} MB"
+        rows.append([choice.task, f"`{command}`", choice.cpu_time, size, entry.license])
     return format_table(["task", "command", "time for 20 s of video", "weights", "license"], rows)
 
 

@@ -38,7 +38,7 @@ from video_features.runtimes.base import Placement
 from video_features.weights import LocalWeights, Weights
 
 ROOT = Path(__file__).parents[2]
-SKETCH = re.compile(r"# Sketch: \S")  # the first line of a block that no test runs
+SKETCH = re.compile(r"# (Sketch|Not tested): \S")  # the first line of a block that no test runs
 # These lines install the package or start the tests, so the Makefile's targets cover them instead of a test.
 SETUP_LINES = (
     "make demo",
