@@ -8,7 +8,9 @@ The tables mirror one folder: videos that it lacks are deleted. Give each folder
 import argparse
 import logging
 import sys
+from pathlib import Path
 
+import numpy as np
 import psycopg
 
 from video_features import VideoFeaturesError, embed_text, open_index
@@ -32,6 +34,9 @@ class StopAtWarning(logging.Handler):
 
 def list_outputs(folder, feature):
     """Return {name: (path, output)}. Exit if the folder is empty or partly unreadable, which `open_index` only logs."""
+    for path in Path(folder).rglob("*"):
+        if path.is_symlink() and not path.exists():  # perhaps its disk is not mounted
+            sys.exit(f"Nothing was changed: {path} is a broken link")
     logger, handler = logging.getLogger("video_features.outputs"), StopAtWarning(logging.WARNING)
     logger.addHandler(handler)
     index = open_index(folder)
@@ -57,6 +62,7 @@ def sync(database, outputs):
     changed = [name for name, (path, output) in outputs.items() if stored.get(name) != (path, output.digest)]
     removed = stored.keys() - outputs.keys()
     for name in removed:
+        print(f"Deleting {name}: it has no complete output", file=sys.stderr)
         database.execute("DELETE FROM saved_videos WHERE name = %s", [name])
     for name in changed:
         path, output = outputs[name]
@@ -70,7 +76,8 @@ def sync(database, outputs):
             rows = zip(features.start_seconds, features.end_seconds, features.embeddings, strict=True)
             with cursor.copy("COPY moments FROM STDIN") as copy:
                 for step, (start, end, embedding) in enumerate(rows):
-                    copy.write_row([name, float(start), float(end), str(embedding.ravel().tolist()), step])
+                    if np.isfinite(embedding).all():  # NaN means "not measured", and pgvector rejects it
+                        copy.write_row([name, float(start), float(end), str(embedding.ravel().tolist()), step])
     return len(changed) + len(removed)
 
 

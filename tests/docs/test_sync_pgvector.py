@@ -108,6 +108,9 @@ def test_failures_lose_nothing(database, example, installed_families, monkeypatc
     with monkeypatch.context() as patch, pytest.raises(SystemExit, match="Permission denied"):
         fail_to_read(patch, "private/colour/b_colour.json", errno.EACCES)
         example["list_outputs"]("private", None)
+    Path("private/colour/day2").symlink_to("/mnt/unmounted/day2")
+    with pytest.raises(SystemExit, match="day2 is a broken link"):
+        example["list_outputs"]("private", None)
 
     write_video(Path("v/a.mp4"), gray_frames(5))
     extract_colour(overwrite=True)
@@ -115,6 +118,16 @@ def test_failures_lose_nothing(database, example, installed_families, monkeypatc
     with pytest.raises(psycopg.errors.CheckViolation):
         example["sync"](database, example["list_outputs"]("out", None))
     assert database.execute("SELECT count(*) FROM moments WHERE name = 'a'").fetchone() == (3,)
+
+
+def test_steps_with_nan_are_left_out(database, example, installed_families):
+    write_video(Path("v/a.mp4"), gray_frames(3))
+    extract_colour()
+    embeddings = np.load("out/colour/a_colour.npy")
+    embeddings[1, 0] = np.nan
+    np.save("out/colour/a_colour.npy", embeddings)
+    example["sync"](database, example["list_outputs"]("out", None))
+    assert database.execute("SELECT step FROM moments ORDER BY step").fetchall() == [(0,), (2,)]
 
 
 @pytest.mark.downloads
