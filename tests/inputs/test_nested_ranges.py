@@ -46,6 +46,31 @@ def test_fields_come_before_the_outer_row():
     ]
 
 
+def test_pairs_of_start_and_duration():
+    rows = read([{"video": "a", "spans": [[1000, 3], [2000, 5]]}], "ranges=spans,start_ms=spans,duration_seconds=spans")
+    assert [row[1:3] for row in rows] == [(1, 4), (2, 7)]
+
+
+@pytest.mark.parametrize(
+    ("cells", "entries", "message"),
+    [
+        ({"spans": [{"start": 1000, "end": 2000}]}, "start_ms=spans,end_ms=spans", "start_ms=FIELD"),
+        ({"spans": [[1, 2], [3, 4]], "text": "['x', nan]"}, "label=text", "cannot read the list of labels"),
+        ({"spans": [[1, 2]], "qid": 7}, "id=qid", "must be fields of the ranges"),
+        ({"spans": [{"id": "s1", "start": 1}]}, "id=id", "call it id_2"),
+    ],
+)
+def test_entry_that_cannot_apply_is_refused(cells, entries, message):
+    with pytest.raises(SettingsError, match=message):
+        read([{"id": "a"} | cells], f"ranges=spans,{entries}")
+
+
+def test_field_with_the_name_of_the_video_column_can_be_mapped():
+    Path("t.json").write_text(json.dumps([{"id": "a", "spans": [{"id": "s1", "start": 1}]}]))
+    (video,) = read_list("t.json", column_map="ranges=spans,id=id_2", video_root="v/{id}.mp4")
+    assert (Path(video.path).name, video.id) == ("a.mp4", "s1")
+
+
 def test_chapters_of_one_video():
     chapters = [{"start_time": 0.0, "end_time": 5.0, "title": "Intro"}]
     info = {"id": "abc", "title": "Talk", "formats": [{"url": "https://host/1.mp4"}], "chapters": chapters}

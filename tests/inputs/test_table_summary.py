@@ -87,6 +87,9 @@ def test_streamed_list_is_reported_at_its_first_row(caplog):
         ("fake", {"original": "real.mp4"}, "fake"),
         ("a.mp4", {"location": "day1/a.mp4"}, "day1/a.mp4"),
         ("goal.mp4", {"source_video": "match.mp4", "start": 1, "end": 2}, "match.mp4"),
+        ("a.mp4", {"audio": "a.wav", "original_id": "c"}, "a.mp4"),
+        ("s1", {"original_path": "a.mp4"}, "a.mp4"),
+        ("s1", {"original_video": "v/a.mp4"}, "v/a.mp4"),
         ("0", {"original": "real.mp4"}, "real.mp4"),
         ("utterance1", {"name": "a.wav"}, "a.wav"),
     ],
@@ -102,10 +105,20 @@ def test_keys_that_name_videos(key, cells, path):
         ("video,file\na.mp4,b.mp4\n", "label=file", "a.mp4"),
         ("clip_name,label\ngoal,x\n", "id=clip_name", "goal"),
         ("id,video\n1,a.mp4\n", "id=video", "a.mp4"),
+        ("id,video_id\n17,a\n", "id=video_id", "a"),
+        ("path,mask\na.mp4,b.mp4\n", "label=path", "a.mp4"),
+        ("video,audio\na,a.wav\n", "id=video", "a"),
+        ("clip_name,file_name\ngoal,a.mp4\n", "label=file_name", "a.mp4"),
+        ("video_id,name\n17,a.mp4\n", "id=video_id", "a.mp4"),
     ],
 )
 def test_mapped_column_is_the_video_only_as_a_last_resort(content, column_map, path):
     assert read_paths(content, column_map) == [path]
+
+
+def test_id_that_is_the_label_still_names_the_outputs():
+    Path("t.csv").write_text("id,path\n17,a.mp4\n")
+    assert [video.id for video in read_list("t.csv", column_map="label=id")] == ["17"]
 
 
 def test_one_reversed_row_in_a_hundred_costs_only_itself(caplog):
@@ -142,6 +155,7 @@ def test_advised_header_can_be_pasted(row):
     [
         ("WEBVTT\n\n{0}\n \ngood<00:00:00.480><c> morning</c>\n\n{0}\nall\n \n", ["good morning", "all"]),
         ("WEBVTT\n\n1\n{0}\none\n \n2\n{0}\ntwo\n", ["one", "two"]),
+        ("WEBVTT\n\n{0}\nhi\n \nthere\n{0}\ntwo\n", ["hi there", "two"]),
         ("1\n{0}\n \n2\n{0}\ntwo\n", ["", "two"]),  # SRT
     ],
 )

@@ -61,6 +61,8 @@ def fit_column_map(
     missing = {key: column for key, column in column_map.items() if column and column not in names}
     if missing:
         cause = f"no column {format_columns(missing.values())}"
+        if "ranges" in column_map and "ranges" not in missing:
+            cause += "; with ranges=, the ID and the times must be fields of the ranges"
         if _is_plain_list(names):
             cause += f", and it was read as a list of paths that starts with {short_repr(head[0].cells['path'])}"
         raise SettingsError(ColumnError(cause, list(missing)).explain(names, column_map))

@@ -253,7 +253,8 @@ def _infer_columns(
     columns = {"path": path, "fps": by_role.get("fps", [""])[0], **times, **mapped}
     # If the videos are listed by their IDs, `id` is a row ID or the path, not an output name.
     if "id" not in column_map and column_role(path) not in ("video_id", "id"):
-        columns["id"] = _choose_column("id", by_role, rows)
+        label = mapped.get("label", "")
+        columns["id"] = _choose_column("id", by_role, rows) or (label if column_role(label) == "id" else "")
     return {role: name for role, name in columns.items() if name}
 
 
@@ -262,22 +263,29 @@ def find_video_column(
 ) -> str:
     """Return the column that identifies the videos, or "". See `assign_columns` for the arguments.
 
-    A column that is mapped to the ID or the label is used only if no other column can lead to a video.
+    A column that is mapped to the ID or the label is used only if no other column is as likely to name the videos.
     """
     if "path" in column_map:
         return column_map["path"]
     shared = [column_map.columns.get(role) for role in ("id", "label")]
     names = [name for name in _list_relevant_columns(rows) if name in shared or name not in column_map.names]
     row = rows[0]
-    unmapped = {name: row[name] for name in names if name not in shared}
-    column = _find_path_column(unmapped, fields, has_root=has_root)
-    if column:
-        # A file name beats an ID that cannot be opened without `video_root`, and a mere row number.
-        is_weak = not looks_like_path(cell_text(row[column])) and (not has_root or column_role(column) == "id")
-        has_mapped_file = any(looks_like_path(cell_text(row[name])) for name in names if name in shared)
-        if not (is_weak and has_mapped_file):
-            return column
-    return _find_path_column({name: row[name] for name in names}, fields, has_root=has_root)
+    column = _find_path_column({name: row[name] for name in names if name not in shared}, fields, has_root=has_root)
+    try:
+        usual = _find_path_column({name: row[name] for name in names}, fields, has_root=has_root)
+    except ColumnError:
+        if not column:
+            raise
+        return column
+    if column and (usual not in shared or _rank_as_video(column, row) >= _rank_as_video(usual, row)):
+        return column
+    return usual
+
+
+def _rank_as_video(column: str, row: Mapping[str, Any]) -> tuple[bool, bool, bool]:
+    """Rank a video above its audio, a file name above an ID, and a column that says "video" above any other."""
+    role = column_role(column)
+    return role != "audio", looks_like_path(cell_text(row[column])), role in PATH_ROLES[:-1]
 
 
 def is_excluded(column: str, names: Iterable[str], column_map: ColumnMap) -> bool:

@@ -82,7 +82,7 @@ def _iter_cues(lines: NumberedLines, *, is_webvtt: bool) -> Iterator[tuple[int, 
     for number, line in lines:
         if TIMING.match(line):
             texts = cues[-1][2] if is_in_cue else []
-            if len(texts) > 2 and not texts[-2]:  # spaces have separated two cues, and this cue has an identifier
+            if len(texts) > 2 and not texts[-2] and texts[-1].isdigit():  # only spaces precede this cue's number
                 texts.pop()
             cues.append((number, line, []))
             is_in_cue = True

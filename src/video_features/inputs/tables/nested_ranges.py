@@ -28,6 +28,7 @@ from .limits import MAX_LITERAL_CHARACTERS, check_column_count
 
 TIME_KEYS = {meaning: key for key, meaning in KEYS.items()}  # {Meaning("start", "ms"): "start_ms", …}
 OUTER_ID = "parent_id"  # a column `id` would give all ranges of a row the same output name
+LIST_OF_TEXTS = re.compile(r"""\s*\[\s*(['"]|nan,)""")
 # Time ranges within a cell: [{"start": 1, …}], [{"segment": [1, 2]}], [[1, 2], [3, 4]] or [["0:01", "0:02"]].
 NESTED_RANGES = re.compile(
     r"""(?i)["'](\w*(start|begin|onset)\w*|segments?|timestamps?)["']\s*:\s*["'\[]*\d"""
@@ -50,7 +51,10 @@ class NestedRanges:
         self._column = column_map["ranges"]
         self._find_video_column = find_video_column
         unit = column_map.units.get(self._column) or column_unit(self._column) or "s"  # as in `start_ms=COLUMN`
-        self._pair_names = [TIME_KEYS[Meaning(role, unit)] for role in ("start", "end")]
+        keys = {role: TIME_KEYS[Meaning(role, unit)] for role in ("start", "end")}
+        keys |= {KEYS[key].role: key for key, name in column_map.items() if name == self._column}
+        self._pair_names = [keys["start"], keys.get("length", keys["end"])]
+        self._has_plain_pairs = self._pair_names == ["start_seconds", "end_seconds"]
         entries = tuple((key, name) for key, name in column_map.items() if name != self._column or key == "ranges")
         self.column_map = replace(column_map, entries=entries)
         self.num_empty = 0
@@ -71,7 +75,10 @@ class NestedRanges:
         if items is None:
             raise SettingsError(f"expected a list of time ranges in {self._column!r}, found {short_repr(cell)}")
         label_column = self.column_map.columns.get("label", "")
-        labels = parse_list(row.cells.get(label_column))
+        label = row.cells.get(label_column)
+        labels = parse_list(label)
+        if labels is None and isinstance(label, str) and LIST_OF_TEXTS.match(label):
+            raise SettingsError(f"cannot read the list of labels in {label_column!r}: {short_repr(label)}")
         if labels is not None and len(labels) != len(items):
             counts = f"{pluralize(len(items), 'range')}, but {label_column!r} has {pluralize(len(labels), 'label')}"
             raise SettingsError(f"{self._column!r} has {counts}", hints=["give each range one label"])
@@ -85,6 +92,11 @@ class NestedRanges:
                 cells[label_column] = labels[index]
             fields = self._read_item(item)
             if video_column in fields:  # as with repeated columns in CSV
+                if video_column in (self.column_map.columns.get("id"), label_column):
+                    raise SettingsError(
+                        f"{video_column!r} is both the column of videos and a field of the ranges",
+                        hints=[f"to map the field, call it {video_column}_2"],
+                    )
                 fields[f"{video_column}_2"] = fields.pop(video_column)
             other_videos = {name for name in fields if video_column and column_role(name) in PATH_ROLES[:-1]}
             derived_from = row.derived_from
@@ -110,6 +122,12 @@ class NestedRanges:
         if isinstance(item, dict):
             check_column_count(item)
             fields = {str(name): cell for name, cell in item.items()}
+            if not (self._has_plain_pairs or self.column_map.has_times or any(map(column_unit, fields))):
+                start, end = self._pair_names
+                raise SettingsError(
+                    f"{start} and {end} apply to pairs, but {self._column!r} lists objects",
+                    hints=[f"map their fields, as in {start}=FIELD,{end}=FIELD"],
+                )
             return fields | flatten_known_cells(fields)
         pair = parse_time_pair(item) if isinstance(item, str) else item
         if not isinstance(pair, list | tuple) or len(pair) != 2:

@@ -720,8 +720,10 @@ def _read_json_rows(lines: NumberedLines, column_map: ColumnMap) -> Iterator[Tab
             row = TableRow(f"line {number}, item {position}", item | flatten_known_cells(item))
             if isinstance(item, _KeyedRow):
                 texts = (name for name, cell in item.items() if isinstance(cell, str | None))
-                other_videos = {name for name in texts if column_role(name) in ("file", "video")}
-                ignored = frozenset(other_videos.difference(column_map.names))
+                is_file_name = has_media_suffix(cell_text(item["video_id"]))
+                roles = ("file", "video", "audio", "video_id") if is_file_name else ("file", "video")
+                other_videos = {name for name in texts if column_role(name) in roles}
+                ignored = frozenset(other_videos.difference(column_map.names, ["video_id"]))
                 row = row._replace(ignored=ignored, derived_from={"video_id": "the keys"})
             yield row
 
@@ -874,14 +876,21 @@ def _names_video(item: Any) -> bool:
 def _names_own_video(row: dict[str, Any], key: str) -> bool:
     """Return whether an object's video is in one of its cells, and is not its `key`."""
     texts = {name: cell for name, cell in row.items() if isinstance(cell, str)}
-    if key.isdigit() or any(Path(cell).stem == Path(key).stem for cell in texts.values() if has_media_suffix(cell)):
+    if key.isdigit() or any(_is_file_of(cell, key) for cell in texts.values()):
         return _names_video(row)
-    if not _get_time_cells(row):  # a range may well be one of the original
-        derived_words = {"original", "source", "src"} if has_media_suffix(key) else {"original"}
-        texts = {name: cell for name, cell in texts.items() if not column_words(name) & derived_words}
+    has_range = bool(_get_time_cells(row))  # a range may well be one of the original
     if has_media_suffix(key):  # only a column's name can outweigh this
-        texts = dict.fromkeys(texts, "")
+        derived_words = set() if has_range else {"original", "source", "src"}
+        return _names_video({name: "" for name in texts if not column_words(name) & derived_words})
+    for name, cell in list(texts.items()):
+        is_path = column_role(name) == "file" or "/" in cell
+        if "original" in column_words(name) and not is_path and not has_range:
+            del texts[name]
     return _names_video(texts)
+
+
+def _is_file_of(cell: str, key: str) -> bool:
+    return has_media_suffix(cell) and Path(key).name in (Path(cell).name, Path(cell).stem)
 
 
 def read_parquet_rows(content: bytes, *, skipped_prefix: str | None = None) -> Iterator[TableRow]:
