@@ -50,17 +50,45 @@ def test_declared_rate_is_reported(name, codec, fps):
     assert planned.fps == fps
 
 
-def test_only_collapsed_outputs_of_older_releases_are_named():
-    videos = [write_without_rate("long.hevc", FRAMES), write_without_rate("short.hevc", FRAMES[:40])]
-    videos.append(write_video(Path("timed.h264"), FRAMES))
-    extract_all(videos, "quality", source_fps=30)
+def mark_as_older(**source):
     for sidecar in Path("out").rglob("*_quality.json"):
         metadata = json.loads(sidecar.read_text())
         metadata["versions"]["video_features_revision"] = "9"
+        metadata["source"] |= source
         sidecar.write_text(json.dumps(metadata))
+
+
+@pytest.mark.parametrize("name", ["long.hevc", "long.mp4"])
+def test_only_collapsed_outputs_of_older_releases_are_named(name):
+    videos = [write_without_rate(name, FRAMES), write_without_rate("short.hevc", FRAMES[:40])]
+    videos.append(write_video(Path("timed.h264"), FRAMES))
+    extract_all(videos, "quality", source_fps=30)
+    mark_as_older()
     assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", source_fps=30)] == [1, 0, 0]
     outcomes = extract_all(videos, "quality", source_fps=30, overwrite=True)
     assert [outcome.status for outcome in outcomes] == ["done", "skipped", "skipped"]
+
+
+def test_collapsed_output_is_named_among_unchanged_videos():
+    videos = [write_video(Path("a.mp4"), FRAMES), write_without_rate("b.mp4", FRAMES)]
+    extract_all(videos, "quality")
+    mark_as_older()
+    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality")] == [0, 1]
+
+
+def test_segments_before_the_collapse_resume():
+    videos = [write_without_rate("a.hevc", FRAMES)]
+    Path("t.csv").write_text("path,start_seconds,end_seconds\na.hevc,0,1\n")
+    extract_all(videos, "quality", segments="t.csv")
+    mark_as_older()
+    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", segments="t.csv")] == [0]
+
+
+def test_rate_measured_from_collapsed_times_is_not_suggested():
+    extract_all([write_without_rate("a.hevc", FRAMES)], "quality", source_fps=30)
+    mark_as_older(fps=88.23)
+    message = check_line("extract quality a.hevc --source-fps 30 -o out", 1)
+    assert "read this raw stream incorrectly" in message and "88" not in message
 
 
 @pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")

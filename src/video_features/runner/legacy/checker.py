@@ -24,7 +24,7 @@ class LegacyChecker:
     def __init__(self, source_fps: float | None) -> None:
         self._source_fps = source_fps
         self._recomputed_verdicts: dict[str, dict[str, bool]] = {}  # by extractor name; see `VideoProbe`
-        self._may_have_defect: dict[tuple[str, str, str], bool] = {}  # by extractor name, `kind_text` and suffix
+        self._may_have_defect: dict[tuple[str, str, str, bool], bool] = {}
 
     def create_probe(self, task: Task, extractor: Extractor) -> VideoProbe:
         verdicts = self._recomputed_verdicts.setdefault(extractor.name, {})
@@ -32,7 +32,8 @@ class LegacyChecker:
 
     def is_legacy(self, entry: CatalogEntry, extractor: Extractor) -> bool:
         """Return whether an output may have a defect of an older release, or lacks a fingerprint of its video."""
-        key = extractor.name, entry.kind_text, os.path.splitext(entry.path)[1]  # noqa: PTH122  # a Path is slower
+        suffix = os.path.splitext(entry.path)[1]  # noqa: PTH122  # a Path is slower
+        key = extractor.name, entry.kind_text, suffix, entry.has_duration
         if key not in self._may_have_defect:
             metadata = entry.to_metadata().as_json()
             self._may_have_defect[key] = has_legacy_reading(metadata) or bool(

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...extraction import Extractor
-from ...media.file_kinds import RAW_H26X_SUFFIXES
 from ...messages import Message
-from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION
+from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION, RAW_STREAM_REVISION
 from ...outputs.provenance import REVISION_KEY, get_revision
 from ...results import Features
 from .decoding_defects import (
     could_seek,
     had_collapsed_times,
     had_guessed_times,
+    may_be_raw_stream,
     may_skip_first_keyframe,
     skipped_first_keyframe,
 )
@@ -68,8 +68,8 @@ class Correction:
         applies: Whether the correction concerns an extractor's model and settings. Must be fast.
         changes: Whether the correction changes a given output. By default, it changes all outputs of the model.
         suffixes: The file suffixes of the videos that may be affected. By default, any video may be.
-        concerns: Whether the correction concerns an output with this metadata. It may read only the settings and the
-            names of the source's fields, which the outputs of a run share.
+        concerns: Whether the correction concerns an output with this metadata. It may read only the settings, the
+            names of the source's fields, and whether the source has a duration, because the answer is cached by these.
     """
 
     revision: int
@@ -129,11 +129,11 @@ CORRECTIONS = (
         has_predictions,
     ),
     Correction(
-        10,
+        RAW_STREAM_REVISION,
         "it gave the frames after the 50th almost no duration",
         lambda extractor: True,
         had_collapsed_times,
-        RAW_H26X_SUFFIXES,
+        concerns=may_be_raw_stream,
     ),
 )
 

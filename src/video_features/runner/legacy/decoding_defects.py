@@ -109,6 +109,11 @@ def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
         return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
 
 
+def may_be_raw_stream(metadata: Mapping[str, Any]) -> bool:
+    """Return whether an output's video declares no duration. Cameras write raw streams under any suffix, even .mp4."""
+    return metadata.get("source", {}).get("duration_seconds") is None
+
+
 def had_collapsed_times(probe: VideoProbe, features: Features) -> bool:
     """Return whether an output reaches the frames of a raw stream to which older releases gave almost no duration."""
     # These modules import FFmpeg.
@@ -119,8 +124,8 @@ def had_collapsed_times(probe: VideoProbe, features: Features) -> bool:
         track = source.frame_track(ReadOptions.of(probe.extractor.settings))
         if not isinstance(track, VideoFileTrack) or not track.needs_source_fps:
             return False
-        end_seconds = probe.task.video.end_seconds
-        num_frames = None if end_seconds is None else math.ceil(end_seconds * track.fps)
+        ends = [end for _, end in features.record["source"].get("segments") or []] or [probe.task.video.end_seconds]
+        num_frames = None if None in ends else math.ceil(max(ends) * track.fps)
         packets = islice(iter_packets(track.container.handle, track.stream), num_frames)
         return any(is_placeholder_duration(track.container, packet.duration) for packet in packets)
 

@@ -12,12 +12,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...errors import redact_location
+from ...media.file_kinds import RAW_H26X_SUFFIXES
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...messages import AnyHint, Hint, Message, Setting, either, join_messages
 from ...outputs.code_versions import get_code_settings, is_same_code, list_equivalent_settings, signatures_agree
+from ...outputs.legacy_revisions import RAW_STREAM_REVISION
 from ...outputs.model_signature import hash_parts, list_changed_parts
-from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
+from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata, get_revision
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
 from ...settings import FeatureSettings
 from ...settings.column_map import NO_ID_HINT
@@ -165,6 +167,11 @@ def describe_settings_conflict(
     """
     old, new = _align_settings(stored.provenance, provenance, overwrite=overwrite)
     if source.fps is not None:  # set only for sources without their own frame rate, such as images
+        if source.fps != stored.source.fps and _may_have_collapsed_rate(stored):
+            return Message(
+                "was extracted with another {source_fps}, or by an older release that read this raw stream incorrectly",
+                hints=[CONFLICT_HINTS],
+            )
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
     if old == new and stored.provenance.is_approximation_of(provenance):
         return Message(
@@ -210,6 +217,12 @@ def describe_settings_conflict(
         if OTHER_WEIGHTS in changes:
             hints += _suggest_original_raft(stored.provenance, provenance)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
+
+
+def _may_have_collapsed_rate(stored: OutputMetadata) -> bool:
+    """Older releases saved a raw stream's rate as measured from wrong frame times, so it must not be suggested."""
+    is_raw_stream = stored.source.path.lower().endswith(RAW_H26X_SUFFIXES)
+    return is_raw_stream and get_revision(stored.provenance.versions) < RAW_STREAM_REVISION
 
 
 def differs_only_in_code(stored: Provenance, current: Provenance) -> bool:

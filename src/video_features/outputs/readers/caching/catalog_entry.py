@@ -117,6 +117,11 @@ class CatalogEntry(NamedTuple):
         return self.path not in ("", self.stem)
 
     @property
+    def has_duration(self) -> bool:
+        source = dict(zip(self.kind.source_fields, json.loads(self.details)[0], strict=True))
+        return source.get("duration_seconds") is not None
+
+    @property
     def extra(self) -> Any:
         return json.loads(self.details)[-1]
 
