@@ -280,6 +280,12 @@ def test_sanity_check_replaces_a_missing_gpu(monkeypatch, caplog):
     assert_warnings(get_warnings(caplog), "device_ids is ignored", "using the CPU")
 
 
+def test_sanity_check_adds_only_a_given_model_to_the_folder():
+    args = Namespace(feature_type="resnet", device="cpu", video_paths=np.array(["a.mp4", "b.mp4"]), output_path="o")
+    sanity_check(args)
+    assert Path(args.output_path) == Path("o/resnet")
+
+
 @pytest.mark.parametrize(
     ("changes", "problem"),
     [
@@ -299,6 +305,7 @@ def test_list_of_videos(caplog):
     Path("list.txt").write_bytes("b c.mp4\r\n \r\na.mp4\r\n".encode("utf-8-sig"))
     assert form_list_from_user_input(file_with_video_paths="list.txt", to_shuffle=False) == names
     assert form_list_from_user_input(Path("a.mp4")) == [Path("a.mp4")]
+    assert form_list_from_user_input(np.array(names), to_shuffle=False) == names
     shuffled = form_list_from_user_input(names * 20)
     assert shuffled != names * 20 and sorted(shuffled) == sorted(names * 20)
     assert_warnings(get_warnings(caplog))
@@ -330,6 +337,13 @@ def test_other_number_of_clips_is_reported_and_kept(small_r21d, caplog):
     extractor._extract("a.mp4")
     assert_warnings(get_warnings(caplog), "have 2 clips, and stack_size=16 with step_size=8 gives 3")
     assert len(np.load("output/a_r21d.npy")) == 2
+
+
+def test_pooled_clips_are_not_counted(small_r21d, caplog):
+    Path("output").mkdir()
+    np.save("output/a_r21d.npy", np.ones(512))
+    ExtractR21D(Namespace(weights=small_r21d, on_extraction="save_numpy"))._extract(make_video(32))
+    assert_warnings(get_warnings(caplog))
 
 
 def test_source_fps(small_i3d):

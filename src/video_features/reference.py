@@ -99,9 +99,12 @@ def sanity_check(args: Any) -> None:
     """
     feature = _get_argument(args, "feature_type")
     defaults = reference_config.get_reference_defaults(feature)
-    values = {key: _get_argument(args, key) or default for key, default in defaults.items()}
+    values = defaults | {key: value for key in defaults if (value := _get_argument(args, key)) is not None}
+    paths = _read_video_paths(values["video_paths"], values["file_with_video_paths"])
+    if not paths and not values["file_with_video_paths"]:
+        raise SettingsError("no videos: video_paths is empty")
     paths_by_stem: dict[str, PathLike] = {}
-    for path in _read_video_paths(values["video_paths"], values["file_with_video_paths"]):
+    for path in paths:
         stem = Path(path).stem
         if stem in paths_by_stem:
             cause = f"{paths_by_stem[stem]} and {path} would be saved under the same name"
@@ -112,7 +115,7 @@ def sanity_check(args: Any) -> None:
         log.warning("device_ids is ignored; to choose a GPU, set device")
     if "cuda" in str(values["device"]):
         _set_argument(args, "device", str(choose_available_device(str(values["device"]))))
-    model_name = _get_argument(args, "model_name") or values.get("model_name")
+    model_name = _get_argument(args, "model_name")
     subfolders = [feature] if model_name is None else [feature, model_name.replace("/", "_")]
     for key in ("output_path", "tmp_path"):
         _set_argument(args, key, os.path.join(values[key], *subfolders))  # noqa: PTH118  # it may be a URL
@@ -130,7 +133,7 @@ def form_list_from_user_input(
         file_with_video_paths: A text file with one path per line. It takes precedence over `video_paths`.
         to_shuffle: Whether to shuffle the list, so that several jobs rarely extract the same video at once.
     """
-    if video_paths and file_with_video_paths:
+    if file_with_video_paths and video_paths is not None:
         log.warning("video_paths is ignored, because file_with_video_paths is set")
     paths = _read_video_paths(video_paths, file_with_video_paths)
     for path in paths:
@@ -282,7 +285,7 @@ class BaseExtractor:
                 log.debug("Extracting %s again: %s", video_path, error.problem)
                 return False
         print(f"{video_path}: skipped, because its features exist in {self.output_path}")
-        if not self._timing_keys:
+        if not self._timing_keys and array.ndim == 2:  # a subclass may have pooled the clips
             self._warn_if_other_clips(len(array), video_path)
         return True
 

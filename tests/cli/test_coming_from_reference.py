@@ -104,6 +104,7 @@ def test_advice_for_unclear_device_ids_names_no_gpu(value, caplog):
     ("options", "advice"),
     [
         ("i3d --device_ids 1", "write feature_type=i3d device=cuda:1 flow_type=pwc"),
+        ("r21d_rgb --device_ids 0 --cpu", "write feature_type=r21d device=cpu"),
         ("r21d_rgb --device_ids 0 2", "write feature_type=r21d devices=cuda:0,cuda:2"),
         ("vggish", "--recipe activitynet-bmt"),
         ("resnet50 --extraction_fps 21.5", "--recipe specvqgan"),

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import shutil
+import subprocess
 from fractions import Fraction
 from pathlib import Path
 
@@ -222,3 +224,12 @@ def test_old_outputs_with_another_number_of_clips_conflict(feature, num_frames, 
     output = check_line(f"feature_type={feature} {SAVE} dry_run=true", 0 if is_kept else 1)
     assert ("would skip" if is_kept else f"they have {num_clips} clips") in output
     assert_warnings(get_warnings(caplog))
+
+
+@pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")
+def test_old_outputs_of_a_video_that_starts_after_its_audio_resume():
+    write_video(Path("silent.mp4"), np.zeros((123, 32, 32, 3), np.uint8))
+    command = "ffmpeg -y -f lavfi -i sine=d=5.2 -itsoffset 0.24 -i silent.mp4 -c:v copy a.mp4"
+    subprocess.run(command.split(), check=True, capture_output=True)
+    save_old_outputs("output/s3d", s3d=np.ones((2, 1024)))  # the reference's FFmpeg fills the first 6 frames
+    assert "would skip" in check_line(f"feature_type=s3d {SAVE} dry_run=true")

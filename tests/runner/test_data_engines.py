@@ -39,6 +39,13 @@ def test_file_urls_of_spark_and_daft(name):
         assert (outcome.features.name, len(outcome.features)) == (path.stem, 4)
 
 
+@pytest.mark.parametrize("name", ["Talk [id].mp4", "clip\uff1a1.mp4"])
+def test_relative_url_that_is_no_valid_host(name):
+    write_video(Path(name), gray_frames(4))
+    (outcome,) = extract_colour(f"file://{name}", None)
+    assert len(outcome.features) == 4
+
+
 def test_escaped_url_keeps_its_meaning():
     write_video(Path("v/%61.mp4"), gray_frames(4))
     (outcome,) = extract_colour(f"{Path('v').absolute().as_uri()}/%61.mp4", None)

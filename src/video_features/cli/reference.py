@@ -74,6 +74,7 @@ HELP_FLAGS = ("-h", "--help")
 CONFIG_KEY = "config"
 # Until December 2021, the reference tool took `--key value`. These arguments have been renamed since.
 RENAMED_ARGUMENTS = {
+    "cpu=true": "device=cpu",
     "feature_type=r21d_rgb": "feature_type=r21d",
     "keep_frames=true": "keep_tmp_files=true",
     "resize_to_larger_edge=true": "resize_to_smaller_edge=false",
@@ -220,6 +221,8 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
 def _explain_options(option: str, words: Sequence[str]) -> SettingsError:
     """Return the error for the legacy `--key value` syntax. It shows the closest `key=value` arguments."""
     pairs = [_rename_argument(pair) for pair in _to_dotlist_syntax(words)]
+    if "device=cpu" in pairs:  # `--cpu` took precedence over `--device_ids`
+        pairs = [pair for pair in pairs if not pair.startswith(("device=cuda", "devices=cuda"))]
     is_old_command = any(word.startswith(f"--{FEATURE_TYPE_KEY}") for word in words)
     hints = []
     if is_old_command:

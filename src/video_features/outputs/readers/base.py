@@ -69,7 +69,7 @@ class SavedOutput(ABC):
         If the metadata has the video's SHA-256, it also survives touching or renaming the video. Identical videos may
         share a digest, and later edits of the saved files are not detected.
 
-        For outputs without metadata, it follows the files' names, sizes and times, so a copy has another digest.
+        For outputs without metadata, it follows the files' names, sizes and times, so a copy or `chmod` changes it.
         """
         metadata = self.stored_metadata
         return short_hash(self.version) if metadata is None else compute_output_digest(metadata, self.list_checksums)

@@ -66,13 +66,15 @@ def find_other_clip_count(num_saved: int, extractor: Extractor, video: Video, so
         num_frames = extractor.sampler(source).expected_count()
     if num_saved == count_clips(num_frames):
         return None
+    num_padded = 0  # FFmpeg repeats the first frame if the video starts after the audio
     if not shared.extraction_total:
         with open_video(video, source_fps=source_fps) as reader:  # the header may be wrong, so count the frames
             num_frames = len(reader)
             if shared.extraction_fps:
                 num_frames = round(reader.duration_seconds * shared.extraction_fps)
+                num_padded = round(reader.start_seconds * shared.extraction_fps)
     margin = REENCODING_MARGIN_FRAMES if shared.extraction_fps else 0
-    if count_clips(max(0, num_frames - margin)) <= num_saved <= count_clips(num_frames + margin):
+    if count_clips(max(0, num_frames - margin)) <= num_saved <= count_clips(num_frames + num_padded + margin):
         return None
     return Message(
         "they have {}, and {stack_size} with {step_size} gives {}",

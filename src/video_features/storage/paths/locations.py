@@ -89,10 +89,13 @@ def to_local_path(location: str) -> Path:
         return Path(location)
     from urllib.request import url2pathname  # takes 20 ms to import
 
-    parts = urllib.parse.urlsplit(location)
-    host = "" if parts.netloc in ("", "localhost") else f"//{parts.netloc}"  # a Windows share
-    path = Path(url2pathname(host + parts.path))
     literal = Path(re.sub(r"(?i)^file:(//)?(/(?=[a-z]:))?", "", location))  # also `file:///C:/a.mp4`
+    try:
+        parts = urllib.parse.urlsplit(location)
+        host = "" if parts.netloc in ("", "localhost") else f"//{parts.netloc}"  # a Windows share
+        path = Path(url2pathname(host + parts.path))
+    except (ValueError, OSError):  # the name is no valid host, as in `file://Talk [id].mp4`
+        return literal
     if literal == path or os.path.isfile(path):  # noqa: PTH113  # `Path.is_file` may raise
         return path
     # `file:///videos/#1.mp4` would otherwise be the folder.
