@@ -48,8 +48,8 @@ class Objects(VideoModel):
         steps = {key: [] for key in ("start_seconds", "end_seconds", "embedding", "box", "score", "texts")}
         for start, end, frame in frames:
             for found in detector(frame, threshold=self.settings.threshold):
-                left, right = np.clip([found["box"]["xmin"], found["box"]["xmax"]], 0, frame.width)
-                top, bottom = np.clip([found["box"]["ymin"], found["box"]["ymax"]], 0, frame.height)
+                left, right = np.clip([found["box"]["xmin"], found["box"]["xmax"]], 0, frame.width).tolist()
+                top, bottom = np.clip([found["box"]["ymin"], found["box"]["ymax"]], 0, frame.height).tolist()
                 if left == right or top == bottom:  # no pixel of the box is in the frame
                     continue
                 crop = frame.crop((left, top, right, bottom))

@@ -20,9 +20,20 @@ def open_image_header(file: Path | IO[bytes]) -> Image.Image:
     """Like `PIL.Image.open`, but accept JPEG and PNG up to `MAX_MEGAPIXELS`. Raises ImageTooLargeError.
 
     Pillow warns about the 108 MP photos of phones, and refuses those of 200 MP. Its limit is a global variable, which
-    belongs to the host program, so these two formats are opened through their plug-ins.
+    belongs to the host program, so these two formats are opened through their plug-ins. In Pillow 13.1, the JPEG
+    plug-in checks that limit too.
     """
-    from PIL import Image, JpegImagePlugin, PngImagePlugin
+    from PIL import Image
+
+    try:
+        return _open_with_plugins(file) or Image.open(file)
+    except Image.DecompressionBombError as error:
+        assert Image.MAX_IMAGE_PIXELS is not None
+        raise ImageTooLargeError(2 * Image.MAX_IMAGE_PIXELS // 1_000_000) from error
+
+
+def _open_with_plugins(file: Path | IO[bytes]) -> Image.Image | None:
+    from PIL import JpegImagePlugin, PngImagePlugin
 
     for open_format in (JpegImagePlugin.jpeg_factory, PngImagePlugin.PngImageFile):
         if not isinstance(file, Path):
@@ -35,8 +46,4 @@ def open_image_header(file: Path | IO[bytes]) -> Image.Image:
             with image:
                 raise ImageTooLargeError
         return image
-    try:
-        return Image.open(file)
-    except Image.DecompressionBombError as error:
-        assert Image.MAX_IMAGE_PIXELS is not None
-        raise ImageTooLargeError(2 * Image.MAX_IMAGE_PIXELS // 1_000_000) from error
+    return None
