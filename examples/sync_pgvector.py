@@ -107,5 +107,5 @@ if __name__ == "__main__":
             for text in args.search:
                 for path, start, end, score in search(database, any_output, text):
                     print(f"{text}\t{path}\t{start:.2f}\t{end:.2f}\t{score:.3f}")
-    except (VideoFeaturesError, psycopg.Error) as error:
+    except (VideoFeaturesError, OSError, psycopg.Error) as error:
         sys.exit(f"Error: {error}")

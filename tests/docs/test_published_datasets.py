@@ -35,6 +35,8 @@ def datasets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_video(Path("anet/train/v_Abcdefghijk.mkv"), gray_frames(4), fps=Fraction(2))
     entry = {"subset": "training", "annotations": [{"segment": [0.5, 1.5], "label": "Sailing"}]}
     Path("activity_net.v1-3.min.json").write_text(json.dumps({"version": "1.3", "database": {"Abcdefghijk": entry}}))
+    captions = {"duration": 2.0, "timestamps": [[0, 2]], "sentences": ["A boat sails."]}
+    Path("val_1.json").write_text(json.dumps({"v_Abcdefghijk": captions}))
 
     write_archive("train_val_videos.zip", {"TrainValVideo/video0.mp4": clip})
     videos = [{"video_id": "video0", "start time": 137.7, "end time": 139.6, "id": 0}]

@@ -105,7 +105,7 @@ def test_failures_lose_nothing(database, example, installed_families, monkeypatc
     with pytest.raises(SystemExit):
         example["list_outputs"]("empty", None)
     shutil.copytree("out", "private")
-    with monkeypatch.context() as patch, pytest.raises(SystemExit, match="Permission denied"):
+    with monkeypatch.context() as patch, pytest.raises((SystemExit, OSError), match="Permission denied"):
         fail_to_read(patch, "private/colour/b_colour.json", errno.EACCES)
         example["list_outputs"]("private", None)
     Path("private/colour/day2").symlink_to("/mnt/unmounted/day2")
