@@ -39,8 +39,10 @@ def list_outputs(folder, feature):
             sys.exit(f"Nothing was changed: {path} is a broken link")
     logger, handler = logging.getLogger("video_features.outputs"), StopAtWarning(logging.WARNING)
     logger.addHandler(handler)
-    index = open_index(folder)
-    logger.removeHandler(handler)
+    try:
+        index = open_index(folder)
+    finally:
+        logger.removeHandler(handler)
     if feature is None and len(index.features) == 1:
         (feature,) = index.features
     if feature not in index.features:
