@@ -160,7 +160,8 @@ def test_warm_run_needs_no_cached_metadata(
     """The original families cache a converted model, but no metadata."""
     monkeypatch.setenv("TORCH_HOME", str(tmp_path / "empty_cache"))
     clip, settings = write_clip(tmp_path / "a.mkv", 1.3, 32), {"weights": vggish_weights, "device": "cpu"}
-    first = load("vggish", **settings).extract(clip)
+    run_command("extract", "vggish", clip, "-o", tmp_path / "first", settings=settings)
+    first = load_features(tmp_path / "first", video=clip)
     run_command("extract", "vggish", clip, "-o", tmp_path / "out", settings=settings, forbidden=tmp_path / "forbidden")
     assert_close(load_features(tmp_path / "out", video=clip).embeddings, first.embeddings)
 

@@ -111,7 +111,8 @@ def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
 
 def may_be_raw_stream(metadata: Mapping[str, Any]) -> bool:
     """Return whether an output's video declares no duration. Cameras write raw streams under any suffix, even .mp4."""
-    return metadata.get("source", {}).get("duration_seconds") is None
+    source = metadata.get("source", {})
+    return "duration_seconds" in source and source["duration_seconds"] is None
 
 
 def had_collapsed_times(probe: VideoProbe, features: Features) -> bool:
