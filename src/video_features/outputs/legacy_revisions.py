@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any
 
-RAW_STREAM_REVISION = 10  # the first revision in which raw H.264 and HEVC without a frame rate keep their times
 PWC_WARP_REVISION = 3  # the first revision in which PWC-Net always aligns corners
 PYTORCH_I3D_REVISION = 4  # the first revision in which the names in an I3D checkpoint select its padding and epsilon
 TENCROP_TAIL_REVISION = 4  # the first revision in which the recipe ucfcrime-i3d-tencrop pads the last clip
+RAW_STREAM_REVISION = 10  # the first revision in which raw H.264 and HEVC without a frame rate keep their times
 
 
 def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:

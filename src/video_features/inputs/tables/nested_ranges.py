@@ -26,7 +26,7 @@ from .columns import PATH_ROLES, SAMPLE_ROWS, column_role, column_unit, flatten_
 from .label_files import CONVERT_HINT
 from .limits import MAX_LITERAL_CHARACTERS, check_column_count
 
-TIME_KEYS = {meaning: key for key, meaning in KEYS.items()}  # {Meaning("start", "ms"): "start_ms", …}
+KEYS_BY_MEANING = {meaning: key for key, meaning in KEYS.items()}  # {Meaning("start", "ms"): "start_ms", …}
 OUTER_ID = "parent_id"  # a column `id` would give all ranges of a row the same output name
 LIST_OF_TEXTS = re.compile(r"""\s*\[\s*(['"]|nan,)""")
 # Time ranges within a cell: [{"start": 1, …}], [{"segment": [1, 2]}], [[1, 2], [3, 4]] or [["0:01", "0:02"]].
@@ -51,7 +51,7 @@ class NestedRanges:
         self._column = column_map["ranges"]
         self._find_video_column = find_video_column
         unit = column_map.units.get(self._column) or column_unit(self._column) or "s"  # as in `start_ms=COLUMN`
-        keys = {role: TIME_KEYS[Meaning(role, unit)] for role in ("start", "end")}
+        keys = {role: KEYS_BY_MEANING[Meaning(role, unit)] for role in ("start", "end")}
         keys |= {KEYS[key].role: key for key, name in column_map.items() if name == self._column}
         self._pair_names = [keys["start"], keys.get("length", keys["end"])]
         self._has_plain_pairs = self._pair_names == ["start_seconds", "end_seconds"]
