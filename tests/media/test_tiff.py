@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import io
 import struct
+import sys
+import zlib
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +16,10 @@ import PIL.TiffImagePlugin
 import pytest
 
 from support.mocks.servers import serving
-from video_features import MediaError, extract, plan
+from support.warning_lists import assert_warnings
+from video_features import MediaError, extract, open_video, plan
 from video_features.media import identify, iter_frames, open_source
+from video_features.outputs.provenance import get_library_versions
 
 FLOATS = r"expected 8 or 16 bits per channel, found 32 \(mode F\): convert the image first"
 
@@ -95,6 +99,94 @@ def test_big_endian_tiff(tmp_path: Path) -> None:
         file += bytes(4)
     (tmp_path / "a.tif").write_bytes(file)
     assert [round(float(rgb.mean())) for rgb in read(tmp_path / "a.tif")] == [0, 50, 100]
+
+
+GREEN = np.arange(256) * np.array([[0], [1], [0]])  # a palette, (3, 256)
+INDICES = np.arange(6 * 8 * 8).reshape(6, 8, 8).astype(np.uint8)  # six pages
+COLOR_MAP, COLOR_PROFILE = 320, 34675
+
+
+def write_shared_tag(
+    path: Path, tag: int, *, order: str = "<", is_big: bool = False, is_compressed: bool = False
+) -> Path:
+    """Write `INDICES` as pages that all point to one palette or color profile, as ImageJ and tifffile do."""
+    pointer, count = ("Q", "Q") if is_big else ("I", "H")
+    file = bytearray(b"II" if order == "<" else b"MM")
+    file += struct.pack(f"{order}3H", 43, 8, 0) if is_big else struct.pack(f"{order}H", 42)
+    link = len(file)
+    file += struct.pack(f"{order}{pointer}", 0)
+    type_and_count = (3, GREEN.size) if tag == COLOR_MAP else (7, 2 * GREEN.size)
+    shared = struct.pack(f"{order}2H2{pointer}", tag, *type_and_count, len(file))
+    file += (GREEN * 257).astype(f"{order}u2").tobytes()
+    for page in INDICES:
+        pixels = zlib.compress(page.tobytes()) if is_compressed else page.tobytes()
+        tags = {256: 8, 257: 8, 258: 8, 259: 8 if is_compressed else 1, 262: 3 if tag == COLOR_MAP else 1}
+        tags |= {273: len(file), 277: 1, 278: 8, 279: len(pixels)}
+        file += pixels
+        struct.pack_into(f"{order}{pointer}", file, link, len(file))
+        file += struct.pack(f"{order}{count}", len(tags) + 1)
+        for number, value in tags.items():
+            file += struct.pack(f"{order}2H{pointer}H", number, 3, 1, value).ljust(len(shared), b"\0")
+        file += shared
+        link = len(file)
+        file += struct.pack(f"{order}{pointer}", 0)
+    path.write_bytes(file)
+    return path
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("layout", [{}, {"order": ">"}, {"is_big": True}, {"is_compressed": True}], ids=str)
+@pytest.mark.parametrize("tag", [COLOR_MAP, COLOR_PROFILE])
+def test_pages_share_a_tag(tag: int, layout: dict[str, Any], tmp_path: Path) -> None:
+    path = write_shared_tag(tmp_path / "a.tif", tag, **layout)
+    expected = GREEN.T[INDICES] if tag == COLOR_MAP else np.stack([INDICES] * 3, axis=-1)
+    np.testing.assert_array_equal(read(path), expected)
+    np.testing.assert_array_equal(read(path.read_bytes()), expected)
+    with open_video(path, source_fps=10) as video:
+        for k in (5, 2, 3, 0):
+            np.testing.assert_array_equal(video.get_frames_at([k])[0], expected[k])
+
+
+def test_work_per_page_does_not_grow_with_the_stack(tmp_path: Path) -> None:
+    def count_lines(pages: int) -> int:
+        """Return how many lines of Python run while a stack is read."""
+        path = write_stack(tmp_path / f"{pages}.tif", "L", pages, dpi=(72, 72))
+        lines = 0
+
+        def trace(frame: object, event: str, argument: object) -> Any:
+            nonlocal lines
+            lines += event == "line"
+            return trace
+
+        read(path)  # imports
+        previous = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            read(path)
+        finally:
+            sys.settrace(previous)
+        return lines
+
+    assert count_lines(80) < 8.4 * count_lines(10)
+
+
+@pytest.mark.parametrize(
+    ("pillow", "tag", "is_affected"),
+    [("13.1.0", COLOR_MAP, True), ("13.0.0", COLOR_MAP, False), ("13.1.0", COLOR_PROFILE, False), ("13.1.0", 0, False)],
+)
+def test_legacy_output_without_its_palette_is_recomputed(
+    pillow: str, tag: int, is_affected: bool, tmp_path: Path, installed_families: None
+) -> None:
+    path = write_shared_tag(tmp_path / "a.tif", tag) if tag else write_stack(tmp_path / "a.tif", "P")
+    options: dict[str, Any] = {"source_fps": 10, "output": tmp_path / "out"}
+    with pytest.MonkeyPatch.context() as older:
+        older.setitem(get_library_versions(), "video_features_revision", "10")
+        older.setitem(get_library_versions(), "pillow", pillow)
+        list(extract(path, "colour", **options))
+    (rerun,) = extract(path, "colour", **options)
+    assert_warnings(rerun.warnings, *(["share a palette"] if is_affected else []))
+    (overwritten,) = extract(path, "colour", overwrite=True, **options)
+    assert overwritten.status == ("done" if is_affected else "skipped")
 
 
 def test_remote_stack_is_read(tmp_path: Path) -> None:

@@ -6,14 +6,15 @@ FFmpeg decodes only the first page, and turns JPEG-compressed pages into noise.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from fractions import Fraction
-from typing import IO
+from typing import IO, Any, cast
 
 import PIL.Image
 
 from ...errors import MediaError, NotApplicableError, one_line_message, raise_if_out_of_resources
 from ..identification.identity import Identity
-from ..parsers.tiff_pages import iter_tiff_pages
+from ..parsers.tiff_pages import build_tiff_header, has_shared_palette, iter_tiff_pages
 from ..source import AudioTrack, ReadOptions
 from ..timeline.segments import Segment
 from .animation import Animation
@@ -36,7 +37,8 @@ class TiffStack(Animation):
         description = _read_description(file, identity.location)
         _check_imagej_stack(description, len(pages), identity.location)
         frame_durations = [seconds] * max(1, len(pages))
-        super().__init__(file, PIL.Image.open, frame_durations, identity, segment, pages)
+        super().__init__(file, PIL.Image.open, frame_durations, identity, segment)
+        self._pages = pages
         # Microscopy stacks declare their number of time points, as `frames=N` (ImageJ) or `SizeT="N"` (OME).
         match = TIME_POINTS.search(description)
         time_points = int(match[1] or match[2]) if match else 0
@@ -48,6 +50,48 @@ class TiffStack(Animation):
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         raise NotApplicableError(f"{self.location}: no audio stream in it, only images")
+
+    def has_shared_palette(self) -> bool:
+        return has_shared_palette(self._file, self._pages)
+
+    def _open_frame(self, k: int) -> PIL.Image.Image:
+        """Open a page as the first page of a file, without `Image.seek`.
+
+        When Pillow 13.1 seeks, it compares the page's tags with those of all pages that it has visited. That takes
+        quadratic time, and discards what the pages share, such as a palette or a color profile.
+        """
+        if not self._pages:  # the file has only previews
+            return super()._open_frame(k)
+        view = _PageView(self._file, self._pages[k])
+        try:
+            return PIL.Image.open(cast("IO[bytes]", view), formats=["TIFF"])
+        except PIL.UnidentifiedImageError as error:  # its message shows only the view's address
+            raise ValueError(f"page {k + 1} is missing, or has an unknown format") from error
+
+    def _iter_images(self) -> Iterator[PIL.Image.Image]:
+        return map(self._open_frame, range(self._count))
+
+
+class _PageView:
+    """A TIFF file whose header points to the page at a given byte offset. It shares the file's position."""
+
+    def __init__(self, file: IO[bytes], page: int) -> None:
+        self._file = file
+        self._header = build_tiff_header(file, page)
+        self.seek = file.seek
+        self.tell = file.tell
+
+    def read(self, size: int = -1) -> bytes:
+        position = self._file.tell()
+        data = self._file.read(size)
+        if position >= len(self._header):
+            return data
+        replaced = self._header[position : position + len(data)]
+        return replaced + data[len(replaced) :]
+
+    def __getattr__(self, name: str) -> Any:
+        # libtiff reads compressed pages through `fileno` or `getvalue`. Pillow passes it the page's offset.
+        return getattr(self._file, name)
 
 
 def _read_description(file: IO[bytes], location: str) -> str:

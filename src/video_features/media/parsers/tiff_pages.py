@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import IO, NamedTuple
 
@@ -12,6 +12,9 @@ TIFF_BYTE_ORDERS = {b"II*\0": "<", b"MM\0*": ">", b"II+\0": "<", b"MM\0+": ">"} 
 NEW_SUBFILE_TYPE, SUBFILE_TYPE = 254, 255  # the tags that mark previews and masks
 PREVIEW_OR_MASK = 1 | 4  # bits of NEW_SUBFILE_TYPE
 REDUCED_RESOLUTION = 2  # a value of SUBFILE_TYPE
+PHOTOMETRIC, COLOR_MAP = 262, 320  # the tags that say how samples become colors
+PALETTE_COLOR = 3  # a value of PHOTOMETRIC
+MAX_ENTRIES = 1 << 16  # a page has each 16-bit tag at most once
 
 
 def is_tiff(head: bytes) -> bool:
@@ -19,30 +22,54 @@ def is_tiff(head: bytes) -> bool:
 
 
 def iter_tiff_pages(file: IO[bytes]) -> Iterator[int]:
-    """Yield the index of each page, except previews and masks.
+    """Yield the byte offset of each page's directory, except for previews and masks.
 
-    For a truncated file, the index of the first missing page is yielded too, so that reading it reports the damage.
+    For a truncated file, the offset of the first missing page is yielded too, so that reading it reports the damage.
     """
     file_bytes = file.seek(0, 2)
     file.seek(0)
     layout = _detect_layout(file.read(4))
     file.seek(layout.first_pointer_offset)
     seen = set()  # the pointers of a damaged file may form a cycle
-    page = 0
     # Each page has a count of entries, the entries, and a pointer to the next page.
     position = _read_int(file, layout.pointer_format)
     while position and position not in seen:
         if position >= file_bytes:
-            yield page
+            yield position
             return
         seen.add(position)
         file.seek(position)
         count = _read_int(file, layout.count_format)
         entries = file.read(min(count * layout.entry_bytes, file_bytes))
         if not _is_preview_or_mask(entries, layout):
-            yield page
-        page += 1
+            yield position
         position = _read_int(file, layout.pointer_format)
+
+
+def build_tiff_header(file: IO[bytes], first_page: int) -> bytes:
+    """Return the file's header, changed so that the page at the byte offset `first_page` comes first."""
+    file.seek(0)
+    magic = file.read(4)
+    layout = _detect_layout(magic)
+    return magic + file.read(layout.first_pointer_offset - len(magic)) + struct.pack(layout.pointer_format, first_page)
+
+
+def has_shared_palette(file: IO[bytes], pages: Iterable[int]) -> bool:
+    """Return whether two of the pages at these byte offsets take their colors from one stored color map."""
+    file.seek(0)
+    layout = _detect_layout(file.read(4))
+    seen = set()
+    for position in pages:
+        file.seek(position)
+        count = min(_read_int(file, layout.count_format), MAX_ENTRIES)
+        values = dict(_iter_entries(file.read(count * layout.entry_bytes), layout))
+        if COLOR_MAP not in values or PHOTOMETRIC not in values:
+            continue
+        if struct.unpack_from(f"{layout.byte_order}H", values[PHOTOMETRIC]) == (PALETTE_COLOR,):
+            if values[COLOR_MAP] in seen:
+                return True
+            seen.add(values[COLOR_MAP])
+    return False
 
 
 class _Layout(NamedTuple):
@@ -70,16 +97,22 @@ def _read_int(file: IO[bytes], struct_format: str) -> int:
     return int(struct.unpack(struct_format, data)[0]) if len(data) == size else 0
 
 
+def _iter_entries(entries: bytes, layout: _Layout) -> Iterator[tuple[int, bytes]]:
+    """Yield each entry's tag and value field. The field holds a short value itself, or the offset of a long value."""
+    for index in range(len(entries) // layout.entry_bytes):
+        start = index * layout.entry_bytes
+        (tag,) = struct.unpack_from(f"{layout.byte_order}H", entries, start)
+        yield tag, entries[start + layout.value_offset : start + layout.entry_bytes]
+
+
 def _is_preview_or_mask(entries: bytes, layout: _Layout) -> bool:
     order = layout.byte_order
     flags = subfile_type = 0
-    for index in range(len(entries) // layout.entry_bytes):
-        start = index * layout.entry_bytes
-        (tag,) = struct.unpack_from(f"{order}H", entries, start)
+    for tag, value in _iter_entries(entries, layout):
         if tag == NEW_SUBFILE_TYPE:
-            (flags,) = struct.unpack_from(f"{order}I", entries, start + layout.value_offset)
+            (flags,) = struct.unpack_from(f"{order}I", value)
         elif tag == SUBFILE_TYPE:
-            (subfile_type,) = struct.unpack_from(f"{order}H", entries, start + layout.value_offset)
+            (subfile_type,) = struct.unpack_from(f"{order}H", value)
     return bool(flags & PREVIEW_OR_MASK) or subfile_type == REDUCED_RESOLUTION
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...extraction import Extractor
+from ...media.parsers.tiff_pages import TIFF_SUFFIXES
 from ...messages import Message
 from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION, RAW_STREAM_REVISION
 from ...outputs.provenance import REVISION_KEY, get_revision
@@ -15,6 +16,7 @@ from .decoding_defects import (
     could_seek,
     had_collapsed_times,
     had_guessed_times,
+    lost_shared_palette,
     may_be_raw_stream,
     may_skip_first_keyframe,
     skipped_first_keyframe,
@@ -134,6 +136,9 @@ CORRECTIONS = (
         lambda extractor: True,
         had_collapsed_times,
         concerns=may_be_raw_stream,
+    ),
+    Correction(
+        11, "it read pages that share a palette as black", lambda extractor: True, lost_shared_palette, TIFF_SUFFIXES
     ),
 )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Mapping
 from itertools import islice
 from typing import Any
@@ -29,6 +30,7 @@ CHECKED_FRAMES = 32  # enough to reach the first B-frames
 MAX_WAV_BYTES = 2**32 - 1  # the size field of a WAV header has 32 bits
 # At this rate or more, the first sampled frame lies in the first second, where x264 by default has no second keyframe.
 MIN_DENSE_FPS = 0.5
+FIRST_PILLOW_TO_DROP_SHARED_TAGS = (13, 1)
 
 
 def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
@@ -129,6 +131,17 @@ def had_collapsed_times(probe: VideoProbe, features: Features) -> bool:
         num_frames = None if None in ends else math.ceil(max(ends) * track.fps)
         packets = islice(iter_packets(track.container.handle, track.stream), num_frames)
         return any(is_placeholder_duration(track.container, packet.duration) for packet in packets)
+
+
+def lost_shared_palette(probe: VideoProbe, features: Features) -> bool:
+    """Return whether a TIFF's pages share a palette, and the output's version of Pillow discarded it when seeking."""
+    from ...media.formats.tiff import TiffStack  # imports Pillow and FFmpeg
+
+    version = features.record.get("versions", {}).get("pillow", "")
+    if tuple(map(int, re.findall(r"\d+", version))) < FIRST_PILLOW_TO_DROP_SHARED_TAGS:
+        return False
+    with probe.task.open(probe.source_fps) as source:
+        return isinstance(source, TiffStack) and source.has_shared_palette()
 
 
 def could_seek(extractor: Extractor) -> bool:
