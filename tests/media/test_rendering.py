@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import shlex
 import struct
+import subprocess
 import zlib
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,7 +19,7 @@ from PIL import Image, features
 from support.media.clean_aperture import with_clean_aperture
 from support.media.corpus import turned
 from support.media.ffmpeg_cli import ffmpeg
-from support.warning_lists import get_warnings
+from support.warning_lists import assert_warnings, get_warnings
 from video_features import MediaError, SettingsError, extract, load, plan
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.settings import FrameSettings
@@ -198,6 +200,126 @@ def test_features_with_different_settings_share_a_tiff_stack(tmp_path: Path) -> 
         for track, frame in source.samples(levels):
             levels[track].append(frame.rgb.max())
     assert list(levels.values()) == [[64, 128, 192], [4, 8, 12]]
+
+
+# A narrow band of 16-bit values
+
+ROOM = (29300 + (X + Y) / (X + Y).max() * 1400).round().astype("<u2")  # in hundredths of a kelvin
+NARROW = "values from 29300 to 30700, so they keep only 6 of 256 brightness levels"
+THERMAL = {
+    "gray.mkv": ("gray16le", "-c:v ffv1"),
+    "the camera's 100%": ("gray16le", ".png -start_number 9"),
+    "color.mov": ("rgb48le", "-c:v png"),
+    "yuv.mkv": ("yuv444p16le", "-c:v ffv1"),
+    "limited range.mkv": ("gray16le", "-c:v ffv1 -color_range tv"),
+    "planar.mkv": ("rgb48le", "-c:v ffv1 -pix_fmt gbrp16le"),
+    "big-endian.mov": ("gray16le", "-c:v png"),
+    "bayer.nut": ("bayer_rggb16le", "-c:v copy"),
+    "pgm": ("gray16le", ".pgm"),
+    "ppm": ("rgb48le", ".ppm"),
+    "tif": ("rgb48le", ".tif -compression_algo lzw"),
+}
+
+
+def write_thermal(path: Path, frames: Array) -> Path:
+    """Write the values (T, H, W) as the brightness of a video or a folder of `THERMAL`."""
+    pixel_format, arguments = THERMAL[path.name]
+    samples = frames.astype("<u2")[..., None]
+    if pixel_format == "rgb48le":
+        samples = samples.repeat(3, axis=-1)
+    elif pixel_format == "yuv444p16le":
+        neutral = np.full_like(frames, 0x8000)
+        samples = np.stack([frames, neutral, neutral], axis=1).astype("<u2").reshape(*frames.shape, 3)
+    if path.suffix:
+        return encode(path, samples, pixel_format, arguments)
+    return encode(path.with_name("frames"), samples, pixel_format, arguments).rename(path)
+
+
+def run_suggested_command(warning: str, folder: Path) -> Path:
+    program, *arguments, output = shlex.split(warning.split("`")[1])
+    subprocess.run([program, *arguments, output], cwd=folder, check=True, capture_output=True, input=b"")
+    return folder / output
+
+
+@pytest.mark.sample(quick=4, ci=7)
+@pytest.mark.parametrize("name", THERMAL)
+def test_suggested_command_stretches_a_narrow_band(tmp_path: Path, name: str) -> None:
+    path = write_thermal(tmp_path / name, np.stack([ROOM] * 3))
+    assert_warnings(warnings := warnings_of(path).splitlines(), NARROW)
+    copy = run_suggested_command(warnings[0], tmp_path)
+    expected = (ROOM[..., None].repeat(3, axis=-1) - 29300) / 1400 * 255
+    assert len(frames := read(copy)) == 3 and difference(frames, expected).mean() < 1.5
+    assert not warnings_of(copy)
+
+
+@pytest.mark.parametrize("name", ["gray.mkv", "ppm"])
+def test_narrow_band_within_the_bit_depth(tmp_path: Path, name: str) -> None:
+    path = write_thermal(tmp_path / name, np.stack([ROOM - 22300] * 2))  # 7000 to 8400 of 14 bits
+    assert_warnings(warnings_of(path).splitlines(), "nearly black")
+    assert_warnings(warnings := warnings_of(path, bit_depth=14).splitlines(), "7000 to 8400, so they keep only 23 of")
+    copy = run_suggested_command(warnings[0], tmp_path)
+    assert np.ptp(read(copy, bit_depth=14)) >= 254 and not warnings_of(copy, bit_depth=14)
+
+
+def test_dead_pixels_do_not_hide_a_narrow_band(tmp_path: Path) -> None:
+    frames = np.stack([ROOM] * 2)
+    frames[:, 5, 5:7] = 0, 0xFFFF
+    assert_warnings(warnings := warnings_of(write_thermal(tmp_path / "gray.mkv", frames)).splitlines(), NARROW)
+    np.testing.assert_allclose(read(run_suggested_command(warnings[0], tmp_path))[0, 5, 5:7, 0], [0, 255], atol=1)
+
+
+@pytest.mark.sample(quick=1)
+@pytest.mark.parametrize("fps", [9, 5000])
+def test_stretched_copy_keeps_the_times_and_the_audio(tmp_path: Path, fps: int) -> None:
+    source = f"-f lavfi -i sine=d=0.5 -f rawvideo -pix_fmt gray16le -s 64x48 -r {fps} -i -"
+    ffmpeg(source, "-map 0 -map 1 -c:v ffv1 -c:a pcm_s16le", tmp_path / "a.mov", stdin=np.stack([ROOM] * 9).tobytes())
+    copy = run_suggested_command(warnings_of(tmp_path / "a.mov"), tmp_path)
+    steps = load("colour").extract(copy)
+    np.testing.assert_allclose(steps.start_seconds * fps, range(9), atol=0.01)
+    np.testing.assert_allclose(steps.end_seconds * fps, range(1, 10), atol=0.02)
+    assert ffmpeg("-i", copy, "-f s16le -") == ffmpeg("-i", tmp_path / "a.mov", "-f s16le -")
+
+
+def test_stretched_copy_keeps_a_variable_frame_rate(tmp_path: Path) -> None:
+    arguments = "-vf settb=1/1000,setpts=N*40+N*N*7 -enc_time_base 1/1000 -c:v ffv1"
+    path = encode(tmp_path / "a.mkv", np.stack([ROOM] * 5), "gray16le", arguments)
+    copy = run_suggested_command(warnings_of(path), tmp_path)
+    np.testing.assert_allclose(load("colour").extract(copy).start_seconds, [0, 0.047, 0.108, 0.183, 0.272])
+
+
+@pytest.mark.parametrize("name", ["stack.tif", "folder"])
+def test_no_command_is_suggested_where_ffmpeg_would_lose_frames(tmp_path: Path, name: str) -> None:
+    """ffmpeg reads only the first page of a TIFF, and stops at a gap in the numbers of images."""
+    image, path = Image.fromarray(ROOM), tmp_path / name
+    if name == "folder":
+        path.mkdir()
+        for number in (1, 2, 4):
+            image.save(path / f"{number}.png")
+    else:
+        image.save(path, save_all=True, append_images=[image])
+    assert_warnings(warnings := warnings_of(path).splitlines(), NARROW)
+    assert "`" not in warnings[0]
+
+
+NOT_NARROW = {
+    "flat": [np.full_like(ROOM, 30000)] * 2,
+    "flat and fading": [np.full_like(ROOM, level) for level in range(30000, 31000, 25)],
+    "a few labels": [30000 + X // 16 * 500],
+    "fading to gray": [30000 + X * gain for gain in (0, 20, 400)],
+    "one bright spot": [np.where((X == 5) & (Y == 5), 60000, ROOM)],
+}
+
+
+@pytest.mark.sample(quick=3, ci=2)
+@pytest.mark.parametrize("name", NOT_NARROW)
+def test_frames_that_stretching_cannot_improve_do_not_warn(tmp_path: Path, name: str) -> None:
+    assert not warnings_of(write_thermal(tmp_path / "gray.mkv", np.stack(NOT_NARROW[name])))
+
+
+@pytest.mark.parametrize("arguments", ["-pix_fmt yuv420p10le", "-color_trc smpte2084"])
+def test_dull_10_bit_or_hdr_video_does_not_warn(tmp_path: Path, arguments: str) -> None:
+    path = encode(tmp_path / "a.mkv", ROOM[None], "gray16le", f"-c:v ffv1 {arguments}")
+    assert not warnings_of(path, tone_map="mobius")
 
 
 # Transparency

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from av.video.frame import VideoFrame
     from torch import Tensor
 
+    from .rendering.narrow_band import ValueBand
+
 log = logging.getLogger(__name__)
 
 RGB = npt.NDArray[np.uint8]
@@ -198,6 +200,8 @@ class SourceWarnings:
         self._location = location
         self._texts: dict[str, None] = {}  # an ordered set
         self._peak_16_bit = 0
+        self._value_bands: dict[object, ValueBand] = {}
+        self._has_reported_band = False
         self._lock = threading.Lock()  # frames are converted in several threads
 
     def add(self, cause: str, *, hints: Iterable[AnyHint] = ()) -> None:
@@ -217,14 +221,25 @@ class SourceWarnings:
         with self._lock:
             self._peak_16_bit = max(self._peak_16_bit, peak)
 
+    def share_value_band(self, band: ValueBand) -> ValueBand:
+        """Register an empty band for `finish`. If another decoder of its track has registered one, return that band."""
+        with self._lock:
+            return self._value_bands.setdefault((band.bits, band.ffmpeg_input), band)
+
     def finish(self) -> None:
-        """Warn if no 16-bit frame has used its upper bits. Call this after all frames have been converted."""
+        """Warn if the 16-bit frames were nearly black or lay in a narrow band. Call this after converting them all."""
         bits = next((bits for bits in LOW_BIT_DEPTHS if 0 < self._peak_16_bit < 1 << bits), None)
         if bits is not None:
             self.add(
                 f"the 16-bit frames use only their lower {bits} bits, so they are read as nearly black",
                 hints=[Hint("{bit_depth} or the camera's bit depth scales them to the full range", bit_depth=bits)],
             )
+        for band in list(self._value_bands.values()):
+            is_nearly_black = bits is not None and band.bits == 16
+            # The features of one source finish one by one, and the band may grow in between.
+            if band.loses_detail and not is_nearly_black and not self._has_reported_band:
+                self._has_reported_band = True
+                self.add(band.describe(), hints=[band.suggest_stretching()])
 
     def texts(self) -> tuple[str, ...]:
         with self._lock:

@@ -31,6 +31,7 @@ from ..checks.image_header import ImageTooLargeError, open_image_header
 from ..checks.placeholders import describe_pointer_file
 from ..identification.identity import Identity
 from ..parsers.tiff_pages import is_multipage_tiff
+from ..rendering.narrow_band import MAX_NARROW_LEVELS, FfmpegInput
 from ..rendering.renderer import ColorTags, Renderer
 from ..source import (
     DEFAULT_READ_OPTIONS,
@@ -44,7 +45,12 @@ from ..source import (
     TrackMetadata,
 )
 from ..sources.image_folders import FolderImages, list_images
-from ..sources.image_series import find_overlapping_series, find_restarting_series, find_samples
+from ..sources.image_series import (
+    find_consecutive_series,
+    find_overlapping_series,
+    find_restarting_series,
+    find_samples,
+)
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import Segment
 from ..timeline.timestamps import FrameTimes
@@ -54,6 +60,7 @@ COLOR_TAG_SEARCH_BYTES = 1 << 14
 COLOR_TAGS = re.compile(rb"\0\0\0\x04cICP(.)(.)|colrnclx\0(.)\0(.)", re.DOTALL)  # in PNG, and in AVIF and HEIC
 # Pillow's raw modes with 16 bits per channel end in the byte order: big, little or native.
 RAW_16_BIT = re.compile(r"(RGB.?|LA);16([BLN])")
+PROBE_STEP = 8  # in pixels: a grid this coarse shows that an ordinary image has many levels
 OPPOSITE_BYTE_ORDER = {"B": "L", "L": "B", "N": "B" if sys.byteorder == "little" else "L"}
 
 
@@ -68,6 +75,7 @@ class Stills:
         identity: Identity of the source.
         fps: Frames per second.
         segment: Time range to read, or None for all frames.
+        ffmpeg_arguments: The arguments with which the ffmpeg command reads the images, if it can.
 
     Attributes:
         kind: What the source is, for messages, such as "an array".
@@ -82,14 +90,23 @@ class Stills:
     has_constant_rate = True
     is_picture = False
 
-    def __init__(self, count: int, identity: Identity, *, fps: float | None, segment: Segment | None) -> None:
+    def __init__(
+        self,
+        count: int,
+        identity: Identity,
+        *,
+        fps: float | None,
+        segment: Segment | None,
+        ffmpeg_arguments: Sequence[str] = (),
+    ) -> None:
         self.identity = identity
         self.segment = segment
         self.location = identity.location
         self.warnings = SourceWarnings(self.location)
         self._count = count
         self.fps = require_fps(fps, self.location, self.kind)
-        self._renderer = Renderer(DEFAULT_READ_OPTIONS, self.warnings)
+        self._ffmpeg_input = FfmpegInput(tuple(ffmpeg_arguments), float(self.fps)) if ffmpeg_arguments else None
+        self._renderer = Renderer(DEFAULT_READ_OPTIONS, self.warnings, self._ffmpeg_input)
         self._other_tracks: dict[ReadOptions, Stills] = {}  # tracks with non-default rendering options
 
     def __enter__(self) -> Stills:
@@ -122,7 +139,7 @@ class Stills:
             return self
         if options not in self._other_tracks:
             track = copy.copy(self)
-            track._renderer = Renderer(options, self.warnings)
+            track._renderer = Renderer(options, self.warnings, self._ffmpeg_input)
             track._other_tracks = {}
             self._other_tracks[options] = track
         return self._other_tracks[options]
@@ -191,7 +208,8 @@ class ImageFolder(Stills):
             _check_no_other_media(listed, identity.location)
         names = [image.name for image in self._images]
         _check_one_series(names, identity.location)
-        super().__init__(len(self._images), identity, fps=fps, segment=segment)
+        arguments = _build_ffmpeg_arguments(listed.paths, require_fps(fps, identity.location, self.kind))
+        super().__init__(len(self._images), identity, fps=fps, segment=segment, ffmpeg_arguments=arguments)
         self._warn_about_contents(names, listed)
 
     def _warn_about_contents(self, names: list[str], listed: FolderImages) -> None:
@@ -246,6 +264,16 @@ class ImageFolder(Stills):
                 return image.height, image.width
         except Exception:  # `_picture` reports the error
             return None
+
+
+def _build_ffmpeg_arguments(paths: Sequence[Path], fps: Fraction) -> list[str]:
+    """Return the arguments with which ffmpeg reads exactly these images, or [] if it cannot."""
+    series = find_consecutive_series([path.name for path in paths])
+    if series is None:
+        return []
+    template, first_number = series
+    folder = Path(str(paths[0].parent.absolute()).replace("%", "%%"))
+    return ["-framerate", str(fps), "-start_number", str(first_number), "-i", str(folder / template)]
 
 
 def _check_no_other_media(listed: FolderImages, location: str) -> None:
@@ -315,12 +343,13 @@ def render_image(
 ) -> RGB:
     """Decode an image that is not loaded yet to RGB, with its EXIF orientation applied.
 
-    `reopen` returns a second unloaded copy, and is called only for 16-bit color. Raises MediaError if a channel has
+    `reopen` returns another unloaded copy, and is called only for 16-bit color. Raises MediaError if a channel has
     32 bits, or if `bit_depth` needs bits that Pillow does not decode.
     """
     is_16_bit_pgm = image.mode == "I" and image.format == "PPM"  # Pillow widens it to 32 bits
     if image.mode.startswith("I;16") or is_16_bit_pgm:
         gray = np.asarray(ImageOps.exif_transpose(image)).astype(np.uint16)
+        renderer.note_values([gray], "gray", tags)
         renderer.apply_bit_depth([gray])
         return renderer.render(np.dstack([gray] * 3), tags)
     if image.mode in ("I", "F"):
@@ -331,25 +360,38 @@ def render_image(
     match = RAW_16_BIT.fullmatch(raw_mode)
     if match is None:  # at most 8 bits per channel
         return renderer.render(_pixels(image), tags)
+    channels, byte_order = match.groups()
+    can_read_16_bits = channels not in ("LA", "RGBa")
     if renderer.options.bit_depth is None:
         pixels = _pixels(image)
+        if can_read_16_bits and renderer.may_be_narrow(tags):
+            values: npt.NDArray[Any] = pixels[::PROBE_STEP, ::PROBE_STEP, :3].astype(np.uint16) << 8
+            if len(np.unique(values)) <= 2 * MAX_NARROW_LEVELS:  # not clearly wide, so the lower bytes matter
+                values = _read_16_bit_color(reopen(), reopen, channels, byte_order)[..., :3]
+            renderer.note_values([values], "rgb", tags)
         # Without `bit_depth`, this call only records the brightest value, to warn about frames that are nearly black.
         # Pillow has reduced the samples to 8 bits, so scale them back. It rounds PPM values, such as the 12-bit maximum
         # 4095 to 16. Multiplying by 256 would give 4096, which needs 13 bits, so multiply by 255.
         renderer.apply_bit_depth([pixels[..., :3].astype(np.uint16) * 255])
         return renderer.render(pixels, tags)
-    channels, byte_order = match.groups()
-    if channels in ("LA", "RGBa"):
+    if not can_read_16_bits:
         raise MediaError(
             Message("{}: {bit_depth} does not support this 16-bit alpha format", location),
             hints=["save it without alpha"],
         )
-    # Pillow keeps only the upper byte of 16-bit color. Decoding with the opposite byte order gives the lower byte.
-    lower = _pixels(_with_raw_mode(reopen(), f"{channels};16{OPPOSITE_BYTE_ORDER[byte_order]}"))
-    upper = _pixels(_with_raw_mode(image, raw_mode))
-    pixels = (upper.astype(np.uint16) << 8) | lower
+    pixels = _read_16_bit_color(image, reopen, channels, byte_order)
+    renderer.note_values([pixels[..., :3]], "rgb", tags)
     renderer.apply_bit_depth([pixels[..., :3]])
     return renderer.render(pixels, tags)
+
+
+def _read_16_bit_color(
+    image: Image.Image, reopen: Callable[[], Image.Image], channels: str, byte_order: str
+) -> npt.NDArray[np.uint16]:
+    # Pillow keeps only the upper byte of 16-bit color. Decoding with the opposite byte order gives the lower byte.
+    lower = _pixels(_with_raw_mode(reopen(), f"{channels};16{OPPOSITE_BYTE_ORDER[byte_order]}"))
+    upper = _pixels(_with_raw_mode(image, f"{channels};16{byte_order}"))
+    return cast("npt.NDArray[np.uint16]", (upper.astype(np.uint16) << 8) | lower)
 
 
 def _open_image(path: Path | MemberFile) -> Image.Image:

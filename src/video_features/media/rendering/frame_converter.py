@@ -26,6 +26,7 @@ from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout
 from .alpha import decode_first_frame, find_heif_alpha, has_webm_alpha
 from .container_crop import choose_crop
 from .frame_filters import BT601, CHROMA_BY_FIELD, COLOR_MATRICES, Cropper, Scaler, create_scaler
+from .narrow_band import ColorModel, FfmpegInput, get_ffmpeg_path
 from .renderer import TRANSFER_NAMES, ColorTags, Renderer
 from .scaler_tags import UNSPECIFIED, FrameTags
 
@@ -61,7 +62,7 @@ class FrameConverter:
         self._field_scaler = Scaler(Fraction(1), None, container.location, chroma_options=CHROMA_BY_FIELD)
         margins = choose_crop(container, stream, apply=options.container_crop)
         self._cropper = None if margins is None else Cropper(margins, container.location)
-        self._renderer = Renderer(options, container.warnings)
+        self._renderer = Renderer(options, container.warnings, _build_ffmpeg_input(container, stream))
         self._stream_tags = ColorTags(stream.codec_context.color_primaries, stream.codec_context.color_trc)
         # Called only for its warning about HDR, so that a dry run, which converts no frames, also shows the warning.
         self._renderer.needs_tone_mapping(self._stream_tags)
@@ -138,7 +139,9 @@ class FrameConverter:
         if _has_16_bits(decoded.format.name):
             if self._renderer.options.bit_depth is not None:
                 decoded.make_writable()  # the decoder may still use its buffer as a reference
-            self._renderer.apply_bit_depth(_color_samples(decoded))  # modifies the frame in place
+            samples = _color_samples(decoded)
+            self._renderer.note_values(samples, _get_color_model(decoded.format.name), tags)
+            self._renderer.apply_bit_depth(samples)  # modifies the frame in place
         if self._renderer.needs_tone_mapping(tags):
             rgb48 = self._frame_scaler.to_rgb(decoded, is_transposed=is_transposed, format="rgb48le", is_hdr=True)
             rgb = self._renderer.render(rgb48.to_ndarray(), tags)
@@ -171,6 +174,13 @@ class FrameConverter:
         return converted.to_ndarray()
 
 
+def _build_ffmpeg_input(container: Container, stream: VideoStream) -> FfmpegInput:
+    arguments = ["-i", get_ffmpeg_path(container.identity), "-map", f"0:{stream.index}"]
+    if container.handle.streams.audio:
+        arguments += ["-map", "0:a", "-c:a", "copy"]
+    return FfmpegInput(tuple(arguments), float(stream.average_rate or 0))
+
+
 def _warn_about_unsupported_matrix(container: Container, stream: VideoStream) -> None:
     name = UNSUPPORTED_MATRICES.get(int(stream.codec_context.colorspace))
     if name is not None and _has_chroma(stream):
@@ -197,6 +207,14 @@ def _has_16_bits(format_name: str) -> bool:
     if format.is_bayer:  # FFmpeg divides the bits of a sample among the three colors
         return format.bits_per_pixel == 16
     return format.components[0].bits == 16 and "f16" not in format_name  # integers, not half floats
+
+
+@cache
+def _get_color_model(format_name: str) -> ColorModel:
+    format = VideoFormat(format_name)
+    if format.is_rgb:
+        return "rgb"
+    return "yuv" if len(format.components) >= 3 else "gray"
 
 
 def _color_samples(decoded: VideoFrame) -> list[npt.NDArray[np.uint16]]:

@@ -18,6 +18,7 @@ from PIL import ImageColor
 
 from ...messages import Hint, Message
 from ..source import RGB, ReadOptions, SourceWarnings
+from .narrow_band import ColorModel, FfmpegInput, ValueBand
 
 MIN_OPAQUE_ALPHA = 250  # of 255; lossy codecs do not preserve full opacity exactly
 
@@ -50,11 +51,15 @@ class ColorTags(NamedTuple):
 
 
 class Renderer:
-    """Reduces pixels to 8-bit RGB, by the same rules for FFmpeg's frames and Pillow's images. Thread-safe."""
+    """Reduces pixels to 8-bit RGB, by the same rules for FFmpeg's frames and Pillow's images. Thread-safe.
 
-    def __init__(self, options: ReadOptions, warnings: SourceWarnings) -> None:
+    `ffmpeg_input` is for the command that a warning suggests. It is None if ffmpeg cannot read the source.
+    """
+
+    def __init__(self, options: ReadOptions, warnings: SourceWarnings, ffmpeg_input: FfmpegInput | None = None) -> None:
         self.options = options
         self._warnings = warnings
+        self._band = warnings.share_value_band(ValueBand(options.bit_depth or 16, ffmpeg_input))
 
     def needs_tone_mapping(self, tags: ColorTags) -> bool:
         """Return whether pixels with these tags are to be tone-mapped. Warns about HDR without `tone_map`."""
@@ -66,6 +71,15 @@ class Renderer:
                 hints=[Hint("{tone_map} converts them", tone_map="mobius")],
             )
         return self.options.tone_map is not None
+
+    def may_be_narrow(self, tags: ColorTags) -> bool:
+        """Return whether `note_values` still needs frames. HDR has a fixed scale, which must not be stretched."""
+        return not self._band.is_wide and tags.transfer not in TRANSFER_NAMES
+
+    def note_values(self, planes: Sequence[npt.NDArray[np.uint16]], color_model: ColorModel, tags: ColorTags) -> None:
+        """Record a frame's 16-bit values before `apply_bit_depth`, for the warning about a narrow band."""
+        if self.may_be_narrow(tags):
+            self._band.include(planes, color_model)
 
     def apply_bit_depth(self, planes: Sequence[npt.NDArray[np.uint16]]) -> None:
         """Scale samples that use only the lowest `bit_depth` bits to the full 16-bit range, in place.

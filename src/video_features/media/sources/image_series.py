@@ -15,6 +15,7 @@ from statistics import median_low
 from typing import NamedTuple
 
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
+LAST_NUMBER = re.compile(r"(.*?)([0-9]+)(\D*\.\w+)")  # the text before it, the number, and the rest of a name
 SAMPLE_FRAME = re.compile(r"(?P<prefix>[^.]+\.[^\d.]*)(?P<number>\d+)(?P<suffix>\.\w+)")  # KEY.000.jpg, KEY.frame_0.jpg
 # Matches templates for names like 1.0.png and 1.1.png, which may mean SECOND.FRAME within one video. A WebDataset key
 # looks similar, but is usually zero-padded to five or more digits.
@@ -62,6 +63,19 @@ def compile_template(template: str) -> re.Pattern[str]:
     prefix, width, suffix = NUMBER_FIELD.split(template, maxsplit=1)
     digits = int(width or 1)
     return re.compile(rf"{re.escape(prefix)}(\d{{{digits}}}|[1-9]\d{{{digits},}}){re.escape(suffix)}")
+
+
+def find_consecutive_series(names: Sequence[str]) -> tuple[str, int] | None:
+    """Return the template and the first number if the names count up in steps of 1, as ffmpeg requires."""
+    match = LAST_NUMBER.fullmatch(names[0]) if names else None
+    if match is None:
+        return None
+    prefix, digits, suffix = (part.replace("%", "%%") for part in match.groups())
+    template = f"{prefix}%0{len(digits)}d{suffix}"
+    first_number = int(digits)
+    if any(name != template % number for number, name in enumerate(names, first_number)):
+        return None
+    return template, first_number
 
 
 def find_overlapping_series(names: Sequence[str]) -> list[str]:
