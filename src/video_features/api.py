@@ -165,6 +165,7 @@ def extract(
     token_grid: int | None = DEFAULT,
     normalize: bool = DEFAULT,
     colors: Literal["bt601", "tagged"] = DEFAULT,
+    salvage: bool = DEFAULT,
     device: str | TorchDevice | None = DEFAULT,
     devices: Sequence[str | TorchDevice] | str | None = DEFAULT,
     workers: int | None = DEFAULT,
@@ -231,6 +232,7 @@ def extract(
         normalize: Whether to scale each embedding to unit length.
         colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
             declared in the file.
+        salvage: Whether to read damaged and truncated files as far as FFmpeg can, however much is lost.
         device: "cpu", "cuda:N", "mps" or a `torch.device`. By default, a GPU if one is available.
         devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
         workers: The number of worker processes, spread over the devices. Each decodes one video at a time.
@@ -297,6 +299,7 @@ def extract(
         token_grid=token_grid,
         normalize=normalize,
         colors=colors,
+        salvage=salvage,
         device=device,
         devices=devices,
         workers=workers,
@@ -361,6 +364,7 @@ def load(
     token_grid: int | None = DEFAULT,
     normalize: bool = DEFAULT,
     colors: Literal["bt601", "tagged"] = DEFAULT,
+    salvage: bool = DEFAULT,
     batch_size: int | None = DEFAULT,
     fast: bool = DEFAULT,
     precision: Literal["fp32", "bf16", "fp16"] = DEFAULT,
@@ -410,6 +414,7 @@ def load(
         normalize: Whether to scale each embedding to unit length.
         colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
             declared in the file.
+        salvage: Whether to read damaged and truncated files as far as FFmpeg can, however much is lost.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.
@@ -450,6 +455,7 @@ def load(
         token_grid=token_grid,
         normalize=normalize,
         colors=colors,
+        salvage=salvage,
         batch_size=batch_size,
         fast=fast,
         precision=precision,

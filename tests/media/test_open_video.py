@@ -133,7 +133,7 @@ def test_frames_that_a_lost_packet_takes_along_are_not_counted(lost_keyframe, ca
     with open_video(lost_keyframe) as video:
         assert video.num_frames == len(expected) < 89
         np.testing.assert_array_equal(video.get_frames_at([70, 31]), expected[[70, 31]])
-    assert f"89 frames, but {len(expected)} are displayed" in caplog.text
+    assert f"{(89 - len(expected)) / 25:.2f} s of the video cannot be decoded" in caplog.text
 
 
 def test_index_that_proves_wrong_while_reading_is_replaced(lost_keyframe, monkeypatch, caplog):

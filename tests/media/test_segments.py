@@ -426,10 +426,7 @@ def test_damage_and_truncation_outside_the_segment_are_ignored(
     (found,) = extracted(tmp_path / "broken.mp4", middle, every)
     assert assert_is_part(found, whole, middle) == 20
     early, late, later = (Segment(Fraction(start), Fraction("3.9")) for start in ("0.6", "2", "3.6"))
-    for segment in (None, early):
-        with pytest.raises(MediaError, match=r"broken\.mp4: decoding failed after 0\.\d\d s \(Invalid data"):
-            extracted(tmp_path / "broken.mp4", segment, every)
-    for segment in (late, later):
+    for segment in (None, early, late, later):
         with pytest.raises(MediaError, match=r"broken\.mp4: truncated: it ends at 2\.[89]\d s of the declared 4\.00 s"):
             extracted(tmp_path / "broken.mp4", segment, every)
 

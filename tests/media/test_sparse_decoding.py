@@ -19,6 +19,7 @@ import pytest
 
 from support.media.encoded_videos import COUNT, WRITE, moving, swapped, written
 from support.models.identity_extractors import extracted, frames, samples
+from support.warning_lists import assert_warnings
 from video_features import Features, MediaError
 from video_features.extraction.extractor import run_extractors
 from video_features.extraction.pipelines import feature_pipeline
@@ -331,7 +332,6 @@ def test_damage_is_reported_only_in_needed_packets(tmp_path: Path, folder: Path)
     for frame in (60, 62):
         with open_source(broken(frame)) as source:
             (result,) = run_extractors(source, [frames(folder, extraction_fps=1)])
-        assert isinstance(result, MediaError)
-        assert str(result).startswith(f"{tmp_path / str(frame)}.mp4: decoding failed after 2.")
+        assert_warnings(result.warnings, f"cannot be decoded, from {frame / 25:.2f} s to")
     (found,) = extracted(broken(45), None, frames(folder, extraction_fps=1))
     assert_same(found, whole)

@@ -75,6 +75,7 @@ class SourceCutter:
                 if is_remote(self._location) and self._is_worth_downloading():
                     self._download(stack)
                 source = stack.enter_context(self._open())
+                stack.callback(source.warnings.log_lost_ranges)
                 for task, result in self._cut(source, stack):
                     del unfinished[task]
                     if isinstance(result, WrittenClip):

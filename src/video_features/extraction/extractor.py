@@ -641,7 +641,7 @@ class Extractor:
 
     @property
     def _read_options(self) -> ReadOptions:
-        return ReadOptions.of(self.settings, self._models.decoding_gpu)
+        return ReadOptions.of(self.settings, self._models.decoding_gpu, salvage=read_shared(self.settings).salvage)
 
     def segment_sampler(
         self,

@@ -35,6 +35,7 @@ def open_video(
     end_seconds: float | None = None,
     colors: Literal["tagged", "bt601"] = "tagged",
     memory_limit: int | str | None = None,
+    salvage: bool = False,
     **settings: Any,
 ) -> VideoReader:
     """Open a video to read its frames by index or by time, and its audio. Use the result in a `with` statement.
@@ -48,6 +49,7 @@ def open_video(
         colors: Whether YUV is converted to RGB with the video's tagged matrix, or always with BT.601.
         memory_limit: The largest array that one call may return, such as "4GB". By default, a quarter of the
             machine's memory.
+        salvage: Whether to read a damaged or truncated file as far as FFmpeg can, however much is lost.
         **settings: Other settings of decoding, such as `video_stream`, `box`, `tone_map` and `channels`.
 
     Raises:
@@ -57,12 +59,14 @@ def open_video(
     unknown = settings.keys() - {"box", "channels", *(field.name for field in fields(ReadOptions))}
     if unknown:
         raise TypeError(f"open_video() got an unexpected keyword argument {min(unknown)!r}")
-    decoding = parse_settings(VideoModelSettings, {"colours": colors, **settings}, owner="open_video")
+    decoding = parse_settings(
+        VideoModelSettings, {"colours": colors, "salvage": salvage, **settings}, owner="open_video"
+    )
     run = parse_settings(RunSettings, {"memory_limit": memory_limit}, owner="open_video")
     video, opened = open_single_video(source, source_fps, start_seconds, end_seconds, caller="open_video")
     return VideoReader(
         opened,
-        ReadOptions.of(decoding),
+        ReadOptions.of(decoding, salvage=decoding.salvage),
         segment=opened.segment,
         columns=dict(video.columns or {}),
         max_bytes=run.memory_limit or default_memory_limit(processes=1),

@@ -19,6 +19,7 @@ import numpy.typing as npt
 from ..errors import MediaError, escape_unprintable
 from ..messages import AnyHint, Hint, Message, to_message
 from .identification.identity import Identity
+from .losses import LossWarning, LostRange, describe_lost_ranges
 from .timeline.segments import Segment
 from .timeline.timestamps import FrameTimes
 
@@ -90,7 +91,15 @@ class Frame:
         size: Stored height and width, for memory estimates. None if unknown, and for skipped frames.
         is_damaged: Whether the decoder marked the frame as corrupt, as after packet loss.
         is_keyframe: Whether the file marks the frame as a keyframe. True for images.
+        lost_from: If the frames after this one cannot be decoded, the time at which the first of them would appear.
+            This frame lasts until the next decoded frame all the same.
+        precedes_gap: Whether that loss is so long that only `salvage` accepts it.
+        precedes_error: Whether the decoder has failed right after this frame.
     """
+
+    lost_from: Fraction | None = None
+    precedes_gap = False
+    precedes_error = False
 
     def __init__(
         self,
@@ -193,23 +202,33 @@ class AudioChunk:
 
 
 class SourceWarnings:
-    """Collects the warnings about one source. Each distinct warning is logged once, and `texts` returns them all."""
+    """Collects the warnings about one source. Each distinct warning is logged once, and `texts` returns them all.
+
+    Attributes:
+        lost_ranges: What any decoding pass has found to be lost. `finish` logs the ranges that affect `segment`.
+    """
 
     def __init__(self, location: str) -> None:
         self.is_quiet = False  # True if the caller reports `texts` itself
+        self.lost_ranges: set[LostRange] = set()
+        self.segment = Segment()
         self._location = location
         self._texts: dict[str, None] = {}  # an ordered set
+        self._logged_losses: list[LossWarning] = []
         self._peak_16_bit = 0
         self._value_bands: dict[object, ValueBand] = {}
         self._has_reported_band = False
         self._lock = threading.Lock()  # frames are converted in several threads
 
     def add(self, cause: str, *, hints: Iterable[AnyHint] = ()) -> None:
-        text = to_message(cause, hints=hints)
+        text = cause if isinstance(cause, LossWarning) else to_message(cause, hints=hints)
         with self._lock:
             if text in self._texts:
                 return
             self._texts[text] = None
+        self._log(text)
+
+    def _log(self, text: str) -> None:
         if not self.is_quiet:
             log.warning(Message("{}: {}", escape_unprintable(self._location), text))
 
@@ -227,7 +246,21 @@ class SourceWarnings:
             return self._value_bands.setdefault((band.bits, band.ffmpeg_input), band)
 
     def finish(self) -> None:
-        """Warn if the 16-bit frames were nearly black or lay in a narrow band. Call this after converting them all."""
+        """Log the warnings that sum up the source. Call this after all frames have been converted."""
+        self.log_lost_ranges()
+        self._check_16_bit_values()
+
+    def log_lost_ranges(self) -> None:
+        for warning in self._describe_lost_ranges():
+            if warning not in self._logged_losses:
+                self._logged_losses.append(warning)
+                self._log(warning)
+
+    def _describe_lost_ranges(self) -> list[LossWarning]:
+        return describe_lost_ranges(self.lost_ranges.copy(), self.segment) if self.lost_ranges else []
+
+    def _check_16_bit_values(self) -> None:
+        """Warn if the 16-bit frames were nearly black or lay in a narrow band."""
         bits = next((bits for bits in LOW_BIT_DEPTHS if 0 < self._peak_16_bit < 1 << bits), None)
         if bits is not None:
             self.add(
@@ -241,9 +274,14 @@ class SourceWarnings:
                 self._has_reported_band = True
                 self.add(band.describe(), hints=[band.suggest_stretching()])
 
-    def texts(self) -> tuple[str, ...]:
+    def texts(self, *, with_lost_ranges: bool = True) -> tuple[str, ...]:
+        losses = self._describe_lost_ranges() if with_lost_ranges else []
         with self._lock:
-            return tuple(self._texts)
+            return (*self._texts, *losses)
+
+    def list_losses(self, media_types: Collection[str]) -> list[str]:
+        """Return the warnings about what is missing from these media types: "video", "audio" or both."""
+        return [str(text) for text in self.texts() if isinstance(text, LossWarning) and text.media_type in media_types]
 
 
 @dataclass(frozen=True)
@@ -264,6 +302,7 @@ class ReadOptions:
         bit_depth: Number of bits in use in 16-bit samples. By default, all.
         background: Color behind transparent pixels. By default, alpha is ignored.
         container_crop: Apply the crop that the container declares.
+        salvage: Read a file despite large losses or truncation.
     """
 
     video_stream: str | None = None
@@ -279,18 +318,20 @@ class ReadOptions:
     bit_depth: int | None = None
     background: str | None = None
     container_crop: bool = False
+    salvage: bool = False
 
     @classmethod
-    def of(cls, settings: object, gpu: int | None = None) -> ReadOptions:
-        """Collect the options from a feature's settings."""
-        ignored = {"gpu", *getattr(settings, "shadowed_settings", ())}
+    def of(cls, settings: object, gpu: int | None = None, *, salvage: bool = False) -> ReadOptions:
+        """Collect the options from a feature's settings. A plug-in's attribute `salvage` may mean something else."""
+        ignored = {"gpu", "salvage", *getattr(settings, "shadowed_settings", ())}
         names = [field.name for field in fields(cls) if field.name not in ignored]
-        return cls(**{name: getattr(settings, name) for name in names if hasattr(settings, name)}, gpu=gpu)
+        values = {name: getattr(settings, name) for name in names if hasattr(settings, name)}
+        return cls(**values, gpu=gpu, salvage=salvage)
 
 
 DEFAULT_READ_OPTIONS = ReadOptions()
-# For frames that are shown to the user, such as thumbnails. Tone mapping and cropping are on, as in a video player.
-PLAYBACK_READ_OPTIONS = ReadOptions(tone_map="mobius", container_crop=True)
+# For frames that are shown to the user, such as thumbnails. A video player tone-maps, crops and skips damage too.
+PLAYBACK_READ_OPTIONS = ReadOptions(tone_map="mobius", container_crop=True, salvage=True)
 
 # (start, end) in seconds → whether any frame displayed in that range is needed.
 FramePredicate = Callable[[Fraction, Fraction], bool]

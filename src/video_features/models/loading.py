@@ -76,6 +76,7 @@ PICKLED_ONLY_IF_SET = (
     "resize",
     "crop_size",
     "crop_rounding",
+    "salvage",
 )
 
 
@@ -509,6 +510,7 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     settings_class: type[FeatureSettings] = registry.family(feature).Settings
     raw = read_raw(consumer)
     inherited = raw.inherited_by_shots if feature == SHOTS else raw.inherited_by_speech
+    inherited["salvage"] = read_shared(consumer).salvage
     provenance = _find_saved_provenance(feature, root)
     saved_settings = {} if provenance is None else _restore_settings(provenance, settings_class)
     if feature == SHOTS and saved_settings:

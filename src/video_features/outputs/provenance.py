@@ -45,6 +45,7 @@ OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recor
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
     *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns", "default_name"),
+    "losses",
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
@@ -301,6 +302,7 @@ class SourceMetadata:
         columns: The digests of the cells that a `VideoModel` has read from the video's row in the input table.
         default_name: The output name that the run derived from a local video's path, or "" if the user gave an ID. An
             output under any other name is the user's. None in legacy metadata.
+        losses: The warnings about frames or audio that could not be decoded. None if nothing was lost.
     """
 
     path: str
@@ -325,6 +327,7 @@ class SourceMetadata:
     former_paths: list[str] | None = None
     columns: dict[str, str] | None = None
     default_name: str | None = None
+    losses: list[str] | None = None
 
     @property
     def is_local(self) -> bool:

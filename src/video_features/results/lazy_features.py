@@ -75,6 +75,11 @@ class LazyFeatures(Features):
         predictions: dict[str, list[Prediction]] | None = vars(self)["known_predictions"]
         return self._loaded.predictions if vars(self)["reads_predictions"] else predictions
 
+    @cached_property
+    def warnings(self) -> tuple[str, ...]:
+        """The warnings that are saved, which are those about lost frames or audio."""
+        return tuple(self.record.get("source", {}).get("losses", ()))
+
     @property
     def shapes(self) -> dict[str, tuple[int, ...]]:
         if "shapes" not in self.record:

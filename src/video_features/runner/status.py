@@ -85,6 +85,7 @@ class Status:
             `videos` and `left` are then lower bounds.
         failed_videos: The sorted locations of the videos that `failed` counts, by reason.
         conflicting_videos: Likewise for `conflicting`.
+        videos_with_losses: The sorted locations of the finished videos that lack frames or audio because of damage.
     """
 
     feature: str
@@ -104,6 +105,7 @@ class Status:
     is_total_known: bool = True
     failed_videos: dict[str, list[str]] = field(default_factory=dict)
     conflicting_videos: dict[str, list[str]] = field(default_factory=dict)
+    videos_with_losses: list[str] = field(default_factory=list)
 
     def __repr__(self) -> str:
         return format_statuses([self])
@@ -211,7 +213,11 @@ def _format_title(state: Status, latest: Status) -> str:
 
 def _describe_progress(state: Status) -> Iterator[str]:
     """Yield the lines that count the videos that are done, in progress and left."""
-    yield f"{state.done:8} done\n{len(state.under_way):8} in progress"
+    yield f"{state.done:8} done"
+    if state.videos_with_losses:
+        yield f"{DETAIL_INDENT}{len(state.videos_with_losses):8} with lost frames or audio"
+        yield from _name_videos(state.videos_with_losses, MAX_VIDEOS_PER_REASON, REASON_INDENT)
+    yield f"{len(state.under_way):8} in progress"
     yield from _name_videos(state.under_way, MAX_LISTED_VIDEOS, DETAIL_INDENT)
     if state.is_total_known:
         yield f"{state.left:8} left"
@@ -296,7 +302,9 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     ):
         if not would_skip:
             undecided.append(expected)
-        elif expected.saved_video is not None and expected.saved_video.is_missing:
+            continue
+        _note_losses(report, expected)
+        if expected.saved_video is not None and expected.saved_video.is_missing:
             num_missing += 1
         else:
             report.videos += 1
@@ -307,7 +315,7 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     if isinstance(sink, DatasetSink):
         report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
     report.damaged.sort()
-    for videos in (*report.failed_videos.values(), *report.conflicting_videos.values()):
+    for videos in (*report.failed_videos.values(), *report.conflicting_videos.values(), report.videos_with_losses):
         videos.sort()
     return report, num_missing
 
@@ -322,10 +330,16 @@ def _count_settled(report: Status, group: RunGroup, index: OutputIndex, rerun: _
         if expected.is_settled:
             report.videos += 1
             report.done += 1
+            _note_losses(report, expected)
         else:
             videos.append(expected)
     videos += group.iter_unlogged_videos(index, output_names)
     return videos
+
+
+def _note_losses(report: Status, finished: ExpectedVideo) -> None:
+    if any(output.entry.has_losses for output in finished.outputs):
+        report.videos_with_losses.append(finished.video.location)
 
 
 def _count_by_decision(report: Status, group: RunGroup, rerun: _Rerun, videos: Sequence[ExpectedVideo]) -> None:
@@ -446,6 +460,8 @@ def _count_video(
     elif action.verb in (Verb.SKIP, Verb.UPDATE) or (action.lacks_metadata and logged_status == "skipped"):
         # Legacy arrays without metadata count as done once a run has checked and skipped them.
         report.done += 1
+        if action.output is not None and action.output.features.record.get("source", {}).get("losses"):
+            report.videos_with_losses.append(task.location)
     elif action.error is not None:
         reason = categorize(action.error)
         if isinstance(action.error, LongNameError | MediaError) or is_access_error(action.error):

@@ -18,7 +18,7 @@ from .feature_settings import CheckpointDefault, FastFlag
 from .parsing import check_not_empty, get_ordered_fields
 from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
-from .shared import is_recent
+from .shared import is_recent, is_shared
 from .validation import list_choices
 
 FEATURE_KEY = "feature"
@@ -229,6 +229,8 @@ def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
     value = getattr(settings, field.name)
     if field.name == "weights":
         return value is not None
+    if field.name == "salvage" and is_shared(settings, field.name):  # a retry with it is the same run
+        return False
     if is_recent(settings, field.name) and not field.metadata["is_recorded_by_default"]:
         # Saving a new setting's default would change the config's file name, which contains a hash. Resuming the run of
         # an older release would then write a second file.

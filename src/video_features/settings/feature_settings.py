@@ -214,6 +214,14 @@ class FeatureSettings:
         ),
         group=Group.STEPS,
     )
+    salvage: bool = setting(
+        False,
+        "Read damaged and truncated files as far as FFmpeg can, however much is lost. Other files are not affected, "
+        "so their outputs stay valid with and without this setting.",
+        group=Group.DECODING,
+        changes_values=False,
+        is_recorded_by_default=False,
+    )
 
     def __init_subclass__(cls, without: Iterable[str] = (), **keywords: Any) -> None:
         """Remove the inherited settings that `without` names from the subclass.

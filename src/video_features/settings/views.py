@@ -51,6 +51,7 @@ class SharedSettings:
     std: tuple[float, ...] | None
     interpolation: Interpolation | None
     channels: Literal["mean", "left", "right", "loudest", "downmix"]
+    salvage: bool
 
 
 def read_shared(settings: FeatureSettings) -> SharedSettings:

@@ -138,8 +138,8 @@ class VisualSettings(FeatureSettings):
     )
     gaps: Literal["skip", "hold", "fail"] = processing_setting(
         "skip",
-        "How to handle forward jumps in timestamps, as in transport streams: skip (no features for the gap), hold "
-        "(repeat the previous frame, like FFmpeg's fps filter) or fail.",
+        "How to handle forward jumps in timestamps, as in transport streams and salvaged files: skip (no features for "
+        "the gap), hold (repeat the previous frame, like FFmpeg's fps filter) or fail.",
         group=Group.DECODING,
     )
     colours: Literal["bt601", "tagged"] = processing_setting(
@@ -177,7 +177,7 @@ class VisualSettings(FeatureSettings):
     damaged: Literal["keep", "drop", "fail"] = processing_setting(
         "keep",
         "How to handle frames that the decoder flags as corrupt, as after packet loss: keep (with a warning), drop "
-        "(use the previous frame instead) or fail.",
+        "(use the previous frame instead) or fail. fail also refuses packets that cannot be decoded.",
         group=Group.DECODING,
     )
     decoder: Literal["cpu", "nvdec"] = processing_setting(

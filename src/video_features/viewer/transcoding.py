@@ -142,8 +142,9 @@ def _transcode(location: str, path: Path, progress: Callable[[float], object]) -
         tracks: list[Any] = [video]
         sample_rate = None
         with log_and_ignore(MediaError, log, "Transcoding without audio"):  # no audio
-            tracks.append(source.audio)
-            sample_rate = source.audio.describe().sample_rate or FALLBACK_SAMPLE_RATE
+            audio = source.sound_track(options)
+            tracks.append(audio)
+            sample_rate = audio.describe().sample_rate or FALLBACK_SAMPLE_RATE
         end = float(video.end_seconds or 0)
         scale = min(1.0, PREVIEW_HEIGHT / height)
         even_width, even_height = (2 * max(1, round(side * scale / 2)) for side in (width, height))  # as H.264 needs
@@ -156,7 +157,7 @@ def _transcode(location: str, path: Path, progress: Callable[[float], object]) -
                 if isinstance(sample, AudioChunk) and audio_encoder is not None:
                     mono = sample.waveform.mean(axis=1, keepdims=True)
                     audio_encoder.write(mono, round(sample.seconds * sample.rate), sample.rate)
-                # Other samples are decoding errors. They are ignored, so a damaged video is previewed up to the damage.
+                # Other samples are decoding errors. They are ignored, so such a video is previewed up to the error.
                 elif isinstance(sample, Frame):
                     scaled = av.VideoFrame.from_ndarray(sample.rgb).reformat(even_width, even_height, "yuv420p")
                     video_encoder.write(scaled, sample.seconds, sample.end_seconds)

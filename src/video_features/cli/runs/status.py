@@ -20,8 +20,9 @@ from ..error_handling import EXIT_FAILED, EXIT_OK
 def status(folder: str, as_json: bool, verify: bool) -> None:
     """Count the videos in FOLDER that are done, in progress, left, failed or conflicting.
 
-    Failed and conflicting videos are named under each reason: the first few, or all with --json. An output is
-    conflicting if it does not match the latest run's settings, the current weights or the current video file.
+    Failed and conflicting videos, and finished videos that lost frames or audio, are named: the first few, or all with
+    --json. An output is conflicting if it does not match the latest run's settings, the current weights or the current
+    video file.
     """
     from ...runner.status import format_statuses
     from ...runner.status import status as read_status

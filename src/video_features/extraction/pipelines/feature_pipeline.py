@@ -38,7 +38,7 @@ from ..sampling.audiovisual_sampler import AudioPairing, share_resamplers
 from ..sampling.base import Sampler
 from ..sampling.keyframe_sampler import build_keyframe_filter
 from ..sampling.shared_audio import read_with_shared_audio
-from ..sampling.visual_sampler import build_frame_filter
+from ..sampling.visual_sampler import HOLD_HINT, build_frame_filter
 from ..segments.segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from ..segments.segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
 from ..segments.temporal_pooling import SegmentPooler
@@ -197,6 +197,8 @@ class FeaturePipeline(Pipeline):
         try:
             self._append(self._processor.drain())
             self._store_pooled()
+            if not self.num_steps and self.sampler.has_lost_gaps:
+                raise MediaError("all time steps lie where the video has no frames", hints=[HOLD_HINT])
             for check in self._checks.values():
                 check.finish()  # raises if an embedding was not finite
             self._source.warnings.finish()

@@ -8,6 +8,7 @@ from dataclasses import replace
 from fractions import Fraction
 
 from ...media import Frame, MediaSource, Track
+from ...media.containers.file_track import FileTrack
 from ...outputs.buffers import Array
 from ...outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
 from ...results import Features, Prediction
@@ -26,6 +27,7 @@ class ResultBuilder:
         self._frame_size: tuple[int, int] | None = None
         self._is_transposed = False
         self._source_metadata: SourceMetadata | None = None
+        self._media_types: set[str] = set()  # of the tracks that were decoded from a file
 
     def note_sample(self, sample: object) -> None:
         """Record the size and orientation of the first frame."""
@@ -57,6 +59,7 @@ class ResultBuilder:
             # Releases differ in which frames belong to a time range, so record the version of that rule.
             metadata = replace(metadata, range_rule=RANGE_RULE_VERSION)
         self._source_metadata = metadata
+        self._media_types = {track.kind for track in tracks if isinstance(track, FileTrack)}
 
     def build(
         self,
@@ -83,7 +86,10 @@ class ResultBuilder:
             cell_hashes: The hash of each cell of the input table that the model has read, by column.
         """
         assert self._source_metadata is not None
-        source = replace(self._source_metadata, languages=languages or None, columns=cell_hashes or None)
+        losses = self._source.warnings.list_losses(self._media_types)
+        source = replace(
+            self._source_metadata, languages=languages or None, columns=cell_hashes or None, losses=losses or None
+        )
         if fps is None:
             fps = float(source.fps or source.sample_rate or math.nan)
         shapes = {key: list(array.shape) for key, array in values.items()}

@@ -43,6 +43,7 @@ class Sampler:
     has_uneven_steps = False
     step_grid: StepGrid | None = None  # the time steps of `every` or `steps`
     makes_clips = False  # whether all items of a time step together form one input of the model
+    has_lost_gaps = False  # whether `is_in_gap` applies to any time
     # Phrases for messages:
     media_type: ClassVar[str] = "video"
     padding_hint: AnyHint = Hint("{tail} repeats the last frame to fill the window", tail="pad")
@@ -103,6 +104,10 @@ class Sampler:
     def min_samples(self, items: int, *, padded: bool) -> int:
         """Return how many frames or audio samples `items` items need. `padded` assumes that `tail` is "pad"."""
         return items
+
+    def is_in_gap(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        """Return whether a time step gets no embedding, because it lies where a salvaged video has no frames."""
+        return False
 
     def warnings(self) -> Iterator[str]:
         return iter(())

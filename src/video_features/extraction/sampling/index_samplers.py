@@ -118,6 +118,10 @@ class ListSampler(IndexSampler):
         return len(self._indices) * SPARSE_RATIO <= len(self._inside)
 
     @property
+    def _counts_frames(self) -> bool:
+        return False
+
+    @property
     def is_count_exact(self) -> bool:
         return self.change_filter is None
 
@@ -147,7 +151,8 @@ class ListSampler(IndexSampler):
         self._effective_end(sample)  # called only to record timestamp gaps
         self._last = sample
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
-        if sample.size is not None and stop != first + 1:  # a decoded frame should cover exactly one frame number
+        is_intact = sample.size is not None and sample.lost_from is None
+        if is_intact and stop != first + 1:  # a decoded frame should cover exactly one frame number
             self._has_unexpected_frames = True
         if sample.seconds == sample.end_seconds:  # it shares its timestamp with the next frame
             stop = max(first, self._num_seen) + 1

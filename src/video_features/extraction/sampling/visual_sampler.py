@@ -86,6 +86,11 @@ class VisualSampler(Sampler):
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
         self._gaps_found = TimestampFaults("gap")
+        self._lost_gaps: list[tuple[Fraction, Fraction]] = []  # the skipped gaps of a salvaged video
+        # Clips, steps and numbered frames must stay where they are in the intact video. So lost frames are replaced by
+        # the previous frame, and the time steps in gaps are dropped only afterward.
+        has_numbered_frames = self.choices.total is not None or (self.choices.frame_step or 1) > 1
+        self._holds_over_losses = isinstance(settings, ClipSettings) or self.choices.has_steps or has_numbered_frames
         min_change = shared.min_change
         self.change_filter = None if min_change is None else ChangeFilter(min_change)
         self.has_uneven_steps = min_change is not None
@@ -96,6 +101,8 @@ class VisualSampler(Sampler):
 
     @property
     def rate_hint(self) -> AnyHint:  # type: ignore[override]
+        if self.has_lost_gaps:
+            return HOLD_HINT
         if self.choices.total is not None:
             return Hint("a higher {extraction_total} selects more frames")
         if self._gaps_found.count and self._gaps == "skip":
@@ -129,11 +136,47 @@ class VisualSampler(Sampler):
         return True
 
     def push(self, sample: Frame) -> Iterator[Frame]:
-        yield from self._filter(self._select(sample))
+        if sample.lost_from is None:
+            yield from self._filter(self._select(sample))
+        else:
+            for frame in self._apply_loss(sample, sample.lost_from):
+                yield from self._filter(self._select(frame))
         self.is_done = self._is_last_needed(sample)
         if self.is_done:
             yield from self._filter(self._select_remaining())
         self.is_done |= self.num_selected == self._limit
+
+    def _apply_loss(self, frame: Frame, lost_from: Fraction) -> Iterator[Frame]:
+        """Yield the frames to sample in place of a frame that lost frames follow. Applies `gaps` to a long loss."""
+        start, end = self.segment.overlap(lost_from, frame.end_seconds)
+        if frame.precedes_gap and start < end:
+            if self._gaps == "fail":
+                raise _gap_error(lost_from, frame.end_seconds)
+            if self._gaps == "skip":
+                self._lost_gaps.append((lost_from, frame.end_seconds))
+                self.has_lost_gaps = True
+        if not self._holds_over_losses or not self._counts_frames:
+            yield frame
+            return
+        if frame.seconds < lost_from:
+            yield frame.retimed(frame.seconds, lost_from)
+        count = max(1, round((frame.end_seconds - lost_from) * self.track.fps))
+        duration = (frame.end_seconds - lost_from) / count
+        for index in range(count):
+            yield frame.retimed(lost_from + index * duration, lost_from + (index + 1) * duration)
+
+    @property
+    def _counts_frames(self) -> bool:
+        """Whether frames are selected by counting them as they arrive, and not by their times."""
+        return not self.has_rate
+
+    def is_in_gap(self, seconds: Fraction, end_seconds: Fraction) -> bool:
+        if not self.has_lost_gaps:
+            return False
+        if self.has_uneven_steps:  # such a step shows its first frame, however long it lasts
+            return any(start <= seconds < end for start, end in self._lost_gaps)
+        overlaps = (min(end, end_seconds) - max(start, seconds) for start, end in self._lost_gaps)
+        return 2 * sum(overlap for overlap in overlaps if overlap > 0) > end_seconds - seconds
 
     def finish(self) -> Iterator[Frame]:
         yield from self._filter(self._select_remaining())
@@ -169,7 +212,10 @@ class VisualSampler(Sampler):
         end = self._effective_end(sample)
         if self._locate(sample, end) == RangePosition.INSIDE:
             start = self.frame_range.effective_start(sample.seconds, end)
-            yield sample if start == sample.seconds else sample.retimed(start, sample.end_seconds)
+            if sample.precedes_gap:
+                yield sample.retimed(start, end)
+            else:
+                yield sample if start == sample.seconds else sample.retimed(start, sample.end_seconds)
 
     def _select_remaining(self) -> Iterator[Frame]:
         """Yield the frames that are selected at the end of the segment."""
@@ -247,19 +293,24 @@ class VisualSampler(Sampler):
 
         "skip" ends the frame before the gap, "hold" extends it across the gap, and "fail" raises MediaError.
         """
+        if frame.precedes_gap and frame.lost_from is not None and not self._holds_over_losses:
+            return frame.lost_from if self._gaps == "skip" else frame.end_seconds
         if self._gap_finder is None:
             return frame.end_seconds
         end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)
         if end == frame.end_seconds:  # no gap follows
             return end
         if self._gaps == "fail":
-            before, after = format_seconds(frame.seconds), format_seconds(frame.end_seconds)
-            raise MediaError(
-                f"the video timestamps jump from {before} to {after}",
-                hints=[Hint("{gaps} computes no embeddings for such a gap", gaps="skip"), HOLD_HINT],
-            )
+            raise _gap_error(frame.seconds, frame.end_seconds)
         self._gaps_found.add(frame.seconds, frame.end_seconds - frame.seconds)
         return frame.end_seconds if self._gaps == "hold" else end
+
+
+def _gap_error(start: Fraction, end: Fraction) -> MediaError:
+    return MediaError(
+        f"the video timestamps jump from {format_seconds(start)} to {format_seconds(end)}",
+        hints=[Hint("{gaps} computes no embeddings for such a gap", gaps="skip"), HOLD_HINT],
+    )
 
 
 def build_frame_filter(samplers: Sequence[Sampler]) -> FramePredicate | None:

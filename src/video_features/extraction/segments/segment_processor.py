@@ -86,6 +86,7 @@ class SegmentProcessor:
                 self.joiners[stream.key] = StepPooler(stream, sampler)
             elif stream.steps or stream.join:
                 self.joiners[stream.key] = (stream.join or OverlapJoiner)()
+        self._keys_with_own_steps = {stream.key for stream in streams if stream.join}  # such as shots
         self._counts = dict.fromkeys(self._chains, 0)  # embeddings so far, by stream
         self._padded: dict[str, TimedEmbedding] = {}  # the latest embedding of each stream, if it is padded
         self._on_frame = on_frame
@@ -120,7 +121,7 @@ class SegmentProcessor:
         for key, chain in self._chains.items():
             yield from self._join_steps(key, chain.drain())
             if key in self.joiners:
-                yield from self._defer_padded(key, self.joiners[key].finish())
+                yield from self._defer_padded(key, self._drop_gaps(key, self.joiners[key].finish()))
         # Keep the streams equally long: a tail of one frame can be padded for RGB, but flow needs a pair of frames.
         for key, embedding in self._padded.items():
             if self._counts[key] == min(self._counts.values()):
@@ -177,7 +178,12 @@ class SegmentProcessor:
         """Turn the outputs of a stream's windows into time steps. Without a joiner, each output is one time step."""
         if key in self.joiners:
             embeddings = (step for embedding in embeddings for step in self.joiners[key].push(embedding))
-        return self._defer_padded(key, embeddings)
+        return self._defer_padded(key, self._drop_gaps(key, embeddings))
+
+    def _drop_gaps(self, key: str, steps: Iterable[TimedEmbedding]) -> Iterable[TimedEmbedding]:
+        if key in self._keys_with_own_steps:
+            return steps
+        return (step for step in steps if not self.sampler.is_in_gap(step.span.seconds, step.span.end_seconds))
 
     def _defer_padded(self, key: str, embeddings: Iterable[TimedEmbedding]) -> KeyedEmbeddings:
         """Yield (stream key, embedding), but hold back an embedding of a padded window until another one follows.

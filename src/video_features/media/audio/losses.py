@@ -7,9 +7,8 @@ from fractions import Fraction
 from typing import IO
 
 from ...errors import pluralize
+from ..losses import LossWarning
 
-MAX_LOSS_SECONDS = Fraction(1)  # in one place; a 4 kB disk sector holds half a second at 64 kbit/s
-MAX_LOST_SHARE = 0.25
 MIN_INTACT_SECONDS = 0.1  # less audio between two losses does not separate them, because garbage sometimes decodes
 MAX_LISTED_PLACES = 5
 # ID3v2 with its size in 7-bit digits, the header (not the footer) of APEv2 with its size, or a whole ID3v1 tag.
@@ -51,7 +50,8 @@ class AudioLosses:
         repair = "replaced with silence" if self.filled else "skipped"
         if 0 < self.filled < self.total:
             repair += f", except for {float(self.total - self.filled):.2f} s that are skipped"
-        return [f"{float(self.total):.2f} s of the audio cannot be decoded, at {', '.join(places)}: {repair}"]
+        text = f"{float(self.total):.2f} s of the audio cannot be decoded, at {', '.join(places)}: {repair}"
+        return [LossWarning(text, "audio")]
 
 
 def skip_tags(data: bytes, position: int = 0) -> int:

@@ -126,7 +126,8 @@ class SharedPass:
             source = stack.enter_context(open_source(self._origin, identity=track.container.identity))
             assert isinstance(source, MediaFile)
             source.warnings.is_quiet = True  # each reader reports the warnings of the blocks that it reads
-            own_track = AudioFileTrack(source.container, get_same_stream(source.container.handle, track.stream))
+            stream = get_same_stream(source.container.handle, track.stream)
+            own_track = AudioFileTrack(source.container, stream, track.options)
             self._source = stack.pop_all()
         self._unread = self._decode(own_track)
         self._num_decoded = 0

@@ -1,7 +1,7 @@
 """Keeps, drops or fails on frames that the decoder marks as corrupt (ffmpeg's `corrupt decoded frame`).
 
 With several decoder threads, FFmpeg's error concealment is not deterministic, because the result depends on how far the
-other threads have got. So from the first damaged frame on, the video is decoded again with a single thread.
+other threads have got. So from the first damaged or lost frame on, the video is decoded again with a single thread.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from itertools import islice
 
 from ...errors import MediaError, pluralize
 from ...messages import Hint, Setting
-from ..containers.file_track import decode_track
+from ..seeking.seek import decode_after
 from ..source import Frame
 from ..timeline.segments import Segment, format_seconds
 from ..video.nvdec import GpuDecodeError
@@ -61,11 +61,14 @@ class DamagedFrameHandler:
             self._fallback = _decode_single_threaded(self._track, self._decoded_until)
         elif isinstance(sample, Frame):
             self._decoded_until = sample.end_seconds
-            if not sample.is_damaged or self._track.container.is_live:  # a live stream cannot be read again
+            if self._track.container.is_live:  # a live stream cannot be read again
                 return
-            may_be_partial_last_frame = self._count == 0 and self._is_near_end(sample.seconds)
-            if not may_be_partial_last_frame:
-                self._fallback = _decode_single_threaded(self._track, sample.seconds)
+            if sample.precedes_error:
+                self._fallback = _decode_single_threaded(self._track, sample.seconds, may_seek=True)
+            elif sample.is_damaged:
+                may_be_partial_last_frame = self._count == 0 and self._is_near_end(sample.seconds)
+                if not may_be_partial_last_frame:
+                    self._fallback = _decode_single_threaded(self._track, sample.seconds)
 
     def finish(self) -> Iterator[Frame | MediaError]:
         """Yield the frames that remain after the last `push`."""
@@ -111,7 +114,7 @@ class DamagedFrameHandler:
             yield from self._release_held()
             self._held = sample  # hold it back, because damaged frames may follow
         elif self._held is not None:
-            self._held = self._held.retimed(self._held.seconds, sample.end_seconds)
+            self._held = _extend_over(self._held, sample)
 
     def _count_if_in_segment(self, damaged: Frame) -> None:
         """Count a damaged frame if it overlaps the segment that is read. For a live source, also report it at once."""
@@ -144,14 +147,18 @@ class DamagedFrameHandler:
         return end is not None and seconds + max(Fraction(1), MAX_REORDERED_FRAMES / self._track.fps) >= end
 
 
-def _decode_single_threaded(track: VideoFileTrack, since: Fraction) -> Generator[Frame | MediaError, None, None]:
-    """Decode a track from the beginning, and yield the frames that end after `since` seconds."""
+def _extend_over(held: Frame, damaged: Frame) -> Frame:
+    """Return an intact frame that also lasts as long as a damaged frame, and precedes the losses of both."""
+    extended = held.retimed(held.seconds, damaged.end_seconds)
+    extended.lost_from = held.lost_from or damaged.lost_from
+    extended.precedes_gap = held.precedes_gap or damaged.precedes_gap
+    return extended
+
+
+def _decode_single_threaded(
+    track: VideoFileTrack, since: Fraction, *, may_seek: bool = False
+) -> Generator[Frame | MediaError, None, None]:
+    """Decode a track again, and yield the frames that end after `since` seconds."""
     with track.reopen() as reopened:
-        reopened.stream.codec_context.thread_type = "NONE"
-        reopened.stream.codec_context.thread_count = 1
-        if reopened.options.gpu is not None:
-            reopened.decoder = reopened.stream.codec_context
-        for sample in decode_track(reopened):
-            if isinstance(sample, MediaError) or sample.end_seconds > since:
-                yield sample
-            del sample
+        reopened.use_one_cpu_thread()
+        yield from decode_after(reopened, since, may_seek=may_seek)

@@ -63,13 +63,13 @@ def is_truncated(container: Container, last_packet: Packet[Stream] | None) -> bo
         for _, _, end in container_elements.iter_elements(file, ELEMENT_PARSERS[container.format]):
             if end > size:
                 return True
-    if container.format == MP4 and _last_indexed_byte(container) > size:
+    if container.format == MP4 and find_last_indexed_byte(container) > size:
         return True
     # AIFF's sizes wrap around at 4 GB, so any data after the last chunk and its padding byte would go unread.
     return container.format == "aiff" and end < size - 1
 
 
-def _last_indexed_byte(container: Container) -> int:
+def find_last_indexed_byte(container: Container) -> int:
     streams = container.handle.streams
     return max((entry.pos + entry.size for stream in streams for entry in stream.index_entries), default=0)
 

@@ -16,8 +16,17 @@ import av.error
 from ..._utils.logs import log_and_ignore
 from ..._utils.process import leak_after_fork
 from ...errors import MediaError, raise_if_out_of_resources
+from ...storage.file_versions import is_unchanged_at
 from ..checks.encryption import EncryptionGuard
+from ..checks.skipped_bytes import (
+    SkipDetector,
+    SkippedBytes,
+    estimate_skipped_seconds,
+    has_unread_end,
+    has_unread_fragments,
+)
 from ..checks.truncation import can_prove_truncation, is_truncated
+from ..losses import SALVAGE_HINT, LossWarning, LostRange
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, SourceWarnings, Track, TrackMetadata
 from .container import MP4, Container, get_same_stream, get_stream, get_time_base, has_side_data, iter_packets
 from .ffmpeg_calls import FFMPEG_ERRORS, decoding_error, ffmpeg_error_text
@@ -42,7 +51,7 @@ MAX_MISSING_SECONDS = 1
 MAX_LOST_SECONDS = Fraction(1, 4)
 END_ROUNDING_SECONDS = Fraction(1, 40)  # an intact stream may end this early: less than a frame, or one AAC packet
 MAX_INDEX_MISMATCH_SAMPLES = 2  # the durations in an MP4 file's index and header may differ by this many samples
-BROADCAST_FORMATS = {"mpeg", "mpegts"}  # packet loss is normal here, so MAX_LOST_SECONDS is tolerated mid-stream too
+BROADCAST_FORMATS = {"mpeg", "mpegts"}  # packet loss is normal here, so MAX_LOST_SECONDS is skipped mid-stream too
 
 
 @dataclass(frozen=True)
@@ -57,8 +66,8 @@ class IndexSummary:
 class FileTrack(Generic[S, StreamT_co]):
     """One pass over a PyAV stream. Implements `Track`. Raises MediaError if FFmpeg has no decoder for the stream.
 
-    Undecodable data at the very start or end of the stream is skipped with a warning. In a live stream, all
-    undecodable data is skipped with a warning.
+    Undecodable data is skipped with a warning, within the limits in `media/losses.py`. With the option `salvage`, and
+    in a live stream, there are no limits.
     """
 
     kind: ClassVar[str]  # "video" or "audio", for messages
@@ -76,6 +85,8 @@ class FileTrack(Generic[S, StreamT_co]):
         self.options = options
         self.decoded_until: Fraction | None = None  # seconds; None before the first sample
         self.has_read_all_packets = False  # if True, only the buffered samples and the final checks remain
+        self.is_salvaged = False  # True once more was lost than the limits allow
+        self._skipped_seconds = Fraction(0)  # in AVI: by how much the times have become early
         self._start_ticks = container.start_ticks(stream)
         self._error: Exception | None = None  # the first error after the last decoded sample
         self._failed_pts: int | None = None  # the PTS of the packet that caused the error
@@ -190,9 +201,27 @@ class FileTrack(Generic[S, StreamT_co]):
             if self.container.is_live:
                 detail = f"it is skipped ({ffmpeg_error_text(error)})"
                 self._report_live_fault(f"a packet of the {self.kind} cannot be decoded", detail)
-            elif self._error is None:
-                self._error = error
-                self._failed_pts = packet.pts
+            else:
+                self._note_error(error, packet)
+
+    def _note_error(self, error: Exception, packet: Packet[Stream]) -> None:
+        if self._error is None:
+            self._error = error
+            self._failed_pts = packet.pts
+
+    def note_skipped_bytes(self, skipped: SkippedBytes) -> None:
+        """Called before `decode` if the demuxer has skipped damaged bytes to reach the packet."""
+        if self.container.format != "avi":
+            return
+        seconds = estimate_skipped_seconds(self.stream, skipped)
+        if seconds:
+            start = self._to_seconds(skipped.after.ticks) + self._skipped_seconds
+            lost = LostRange(self.kind, start, start + seconds, moves_later_times=True)
+            self.container.warnings.lost_ranges.add(lost)
+            self._skipped_seconds += seconds
+
+    def note_resync(self) -> None:
+        """Called if the demuxer has searched many bytes without finding a packet."""
 
     def _report_live_fault(self, kind: str, detail: str) -> None:
         self.container.live_faults.report(kind, self.decoded_until or Fraction(0), detail)
@@ -235,37 +264,69 @@ class FileTrack(Generic[S, StreamT_co]):
         location = self.container.location
         declared_end = self.declared_end()
         end = self.decoded_until
-        if self._error is not None:  # decoding failed, and no later sample was decoded
-            # An estimated end may include trailing data that is not audio, so tolerate more.
-            tolerance = MAX_MISSING_SECONDS if self.is_end_estimated else MAX_LOST_SECONDS
-            if end is None or self._is_data_missing(max(self._packets_end, declared_end or 0), end, tolerance):
-                raise decoding_error(location, end, self._error)
-            self._warn_skipped(f"from {float(end):.2f} s on")
+        if end is None and self._error is not None:
+            raise decoding_error(location, end, self._error)
         if end is None:
             raise MediaError(f"{location}: no {self.sample_noun} in the {self.kind} stream could be decoded")
+        if self._error is not None:  # decoding failed, and no later sample was decoded
+            expected_end = max(self._packets_end, declared_end or 0)
+            if self._is_data_missing(expected_end, end, self._end_tolerance):
+                self.raise_unless_salvaging(decoding_error(location, end, self._error))
+            self._warn_skipped(f"from {float(end):.2f} s on")
+            has_all_packets = self._packets_end + END_ROUNDING_SECONDS >= expected_end
+            if self.is_salvaged or (has_all_packets and end + MAX_LOST_SECONDS < (declared_end or 0)):
+                return
+        if has_unread_fragments(self.container):
+            self.warn_about_loss(f"the {self.kind} after {float(end):.2f} s is lost: FFmpeg stops at a damaged place")
         if declared_end is None:  # use the end of the container, which any of its streams may reach
             declared_end = self.container.end_seconds
+            if end + MAX_MISSING_SECONDS < (declared_end or 0) <= file_end and self.lacks_bytes():
+                self.warn_about_loss(f"the file is damaged or truncated: the {self.kind} ends at {float(end):.2f} s")
             end = max(end, file_end)
         if declared_end is not None and not self.is_end_estimated:
             self._check_reaches_declared_end(end, declared_end)
+
+    @property
+    def _end_tolerance(self) -> Fraction | int:
+        """How many seconds at the end may be undecodable. An estimated end may include data that is not audio."""
+        return MAX_MISSING_SECONDS if self.is_end_estimated else MAX_LOST_SECONDS
+
+    def raise_unless_salvaging(self, error: MediaError) -> None:
+        """Raise the error for a loss beyond the limits. `salvage` accepts the loss, unless the file is still growing."""
+        if not self.options.salvage:
+            raise MediaError(error, hints=[SALVAGE_HINT])
+        identity = self.container.identity
+        is_plain_file = identity.local_path is not None and identity.packed is None and self.container.format != "hls"
+        if is_plain_file and not is_unchanged_at(identity.address, identity):
+            raise MediaError(f"{identity.location}: changed while it was being read", hints=["run the command again"])
+        self.is_salvaged = True
 
     def _check_reaches_declared_end(self, end: Fraction, declared: Fraction) -> None:
         """Compare the time at which decoding ended with the end that the header declares, both in seconds.
 
         A shortfall of up to `MAX_LOST_SECONDS` causes at most a warning. A larger shortfall raises MediaError if the
-        file is missing data, and is otherwise a warning.
+        file is missing data and is not salvaged, and is otherwise a warning.
         """
         if end + END_ROUNDING_SECONDS >= declared:
             return
         if end + MAX_LOST_SECONDS >= declared:
             # A fragmented file does not declare its missing fragments, so the loss may be larger than it seems.
             if self.lacks_bytes():
-                self.container.warnings.add(f"the file is truncated: the {self.kind} ends at {float(end):.2f} s")
+                self.warn_about_loss(f"the file is truncated: the {self.kind} ends at {float(end):.2f} s")
             return
         ends_early = f"ends at {float(end):.2f} s of the declared {float(declared):.2f} s"
         if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):
-            raise MediaError(f"{self.container.location}: truncated: it {ends_early}")
-        self.container.warnings.add(f"the {self.kind} {ends_early}")
+            self.raise_unless_salvaging(MediaError(f"{self.container.location}: truncated: it {ends_early}"))
+            self.warn_about_loss(f"the file is truncated: the {self.kind} {ends_early}")
+        elif end + self._skipped_seconds + MAX_LOST_SECONDS >= declared:
+            return  # the skipped chunks of an AVI, which are reported, explain the difference
+        elif has_unread_end(self.container, self._last_packet):
+            self.warn_about_loss(f"the {self.kind} {ends_early}")
+        else:
+            self.container.warnings.add(f"the {self.kind} {ends_early}")
+
+    def warn_about_loss(self, warning: str) -> None:
+        self.container.warnings.add(LossWarning(warning, self.kind))
 
     def lacks_bytes(self) -> bool:
         """Return whether the structure of the file proves that its end is missing."""
@@ -282,23 +343,28 @@ class FileTrack(Generic[S, StreamT_co]):
         return has_undecoded_packets or self._read_failed or is_truncated(self.container, self._last_packet)
 
     def _check_loss(self, ticks: int | None) -> None:
-        """Check how much data a decoding error has cost. `ticks` is the PTS of the next sample that was decoded.
-
-        A short loss at either end of the stream, or anywhere in a broadcast, is a warning. Otherwise, raise MediaError.
-        """
+        """Check how much data a decoding error has cost. `ticks` is the PTS of the next sample that was decoded."""
         assert self._error is not None
         if ticks is not None and self._failed_pts is not None and ticks < self._failed_pts:
             return  # decoders delay their output: this sample comes from a packet before the one that failed
-        declared_end = self.declared_end()
         loss_start = self.start_seconds if self.decoded_until is None else self.decoded_until
         loss_end = self._packets_end if ticks is None else self._to_seconds(ticks)
-        is_at_edge = self.decoded_until is None or (
-            declared_end is not None and loss_start + MAX_LOST_SECONDS >= declared_end
-        )
-        is_tolerated = is_at_edge or self.container.format in BROADCAST_FORMATS
-        if not is_tolerated or loss_end - loss_start > MAX_LOST_SECONDS:
-            raise decoding_error(self.container.location, self.decoded_until, self._error)
-        self._skip_loss(loss_start, loss_end)
+        if self._is_loss_normal and loss_end - loss_start <= MAX_LOST_SECONDS:
+            self._skip_loss(loss_start, loss_end)
+        else:
+            self._limit_loss(loss_start, None if ticks is None else loss_end)
+
+    @property
+    def _is_loss_normal(self) -> bool:
+        """Whether a short loss is to be expected here: at either end of the stream, or anywhere in a broadcast."""
+        if self.decoded_until is None or self.container.format in BROADCAST_FORMATS:
+            return True
+        declared_end = self.declared_end()
+        return declared_end is not None and self.decoded_until + MAX_LOST_SECONDS >= declared_end
+
+    def _limit_loss(self, start: Fraction, end: Fraction | None) -> None:
+        """Clear the error, or raise MediaError if too much is lost. `end` is None if there are no timestamps."""
+        raise NotImplementedError
 
     def _skip_loss(self, start: Fraction, end: Fraction) -> None:
         self._warn_skipped(f"from {float(start):.2f} s to {float(end):.2f} s")
@@ -307,7 +373,7 @@ class FileTrack(Generic[S, StreamT_co]):
         """Warn about an undecodable range and clear the error."""
         assert self._error is not None
         text = ffmpeg_error_text(self._error)
-        self.container.warnings.add(f"the {self.kind} {where} cannot be decoded ({text}) and is skipped")
+        self.warn_about_loss(f"the {self.kind} {where} cannot be decoded ({text}) and is skipped")
         self._error = self._failed_pts = None
 
     @cached_property
@@ -351,12 +417,21 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     """
     reading: dict[Stream, AnyFileTrack] = {track.stream: track for track in active}
     ends: dict[Stream, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
+    detectors = {track: SkipDetector.create(container, track.stream) for track in active}
     read_error: Exception | None = None
+
+    def note_resync() -> None:
+        for track in reading.values():
+            track.note_resync()
+
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
-        for packet in iter_packets(container.handle, ends=ends):
+        for packet in iter_packets(container.handle, ends=ends, on_resync=note_resync):
             track = reading.get(get_stream(packet))
             if track is not None:
+                detector = detectors[track]
+                if detector is not None and (skipped := detector.check(packet)):
+                    track.note_skipped_bytes(skipped)
                 try:
                     for sample in track.decode(packet):
                         yield track, sample

@@ -59,11 +59,12 @@ class MediaFile:
         self.location = identity.location
         self.container = self.container_class(file, identity, warnings, source_fps=source_fps)
         self.warnings = self.container.warnings
+        self.warnings.segment = segment or Segment()
         # Cache the streams and tracks, so that callers with equal options share a track, which is decoded only once.
         self._video_streams: dict[str | None, VideoStream] = {}
         self._audio_streams: dict[str | None, AudioStream] = {}
         self._video_tracks: dict[tuple[int, ReadOptions], VideoFileTrack] = {}
-        self._audio_tracks: dict[int, AudioFileTrack] = {}
+        self._audio_tracks: dict[tuple[int, bool], AudioFileTrack] = {}
         self._has_been_read = False
 
     def __enter__(self) -> MediaFile:
@@ -102,9 +103,11 @@ class MediaFile:
         if selector not in self._audio_streams:
             self._audio_streams[selector] = select_audio_stream(self.container, selector)
         stream = self._audio_streams[selector]
-        if stream.index not in self._audio_tracks:
-            self._audio_tracks[stream.index] = self.audio_track_class(self.container, stream)
-        return self._audio_tracks[stream.index]
+        key = stream.index, options.salvage
+        if key not in self._audio_tracks:
+            decoding = ReadOptions(salvage=options.salvage)  # the other options concern frames
+            self._audio_tracks[key] = self.audio_track_class(self.container, stream, decoding)
+        return self._audio_tracks[key]
 
     def read_frame_times(self, options: ReadOptions) -> FrameTimes:
         return read_frame_times(self.frame_track(options))
@@ -121,7 +124,8 @@ class MediaFile:
         try:
             for samples in self._passes(tracks, wants, in_step=in_step):
                 for track, sample in samples:
-                    if isinstance(sample, Frame) and sample.is_damaged and isinstance(track, VideoFileTrack):
+                    has_damage = isinstance(sample, Frame) and (sample.is_damaged or sample.precedes_error)
+                    if has_damage and isinstance(track, VideoFileTrack):
                         handlers.setdefault(track, DamagedFrameHandler(track, self.segment))
                     if track in handlers and not isinstance(sample, AudioChunk):
                         yield from _while_requested(track, tracks, handlers[track].push(sample))

@@ -10,6 +10,7 @@ from functools import wraps
 from typing import Concatenate, Generic, ParamSpec, TypeVar
 
 from ..._utils.process import on_fork
+from ..losses import LostRange
 from ..source import SourceWarnings
 from .file_track import AnyFileTrack
 
@@ -89,7 +90,7 @@ def cached_scan(*, max_hours: int) -> Callable[[Scan[AnyTrack, P, T]], Scan[AnyT
     """
 
     def decorate(scan: Scan[AnyTrack, P, T]) -> Scan[AnyTrack, P, T]:
-        cache = ScanCache[tuple[T, tuple[str, ...]]](max_hours)
+        cache = ScanCache[tuple[T, tuple[str, ...], set[LostRange]]](max_hours)
 
         @wraps(scan)
         def get_result(track: AnyTrack, /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -98,9 +99,11 @@ def cached_scan(*, max_hours: int) -> Callable[[Scan[AnyTrack, P, T]], Scan[AnyT
                 warnings = SourceWarnings(track.container.location)
                 warnings.is_quiet = True
                 with track.reopen(warnings) as reopened:
-                    cached = scan(reopened, *args, **kwargs), warnings.texts()
+                    result = scan(reopened, *args, **kwargs)
+                cached = result, warnings.texts(with_lost_ranges=False), warnings.lost_ranges
                 cache.put(track, cached)
-            result, texts = cached
+            result, texts, lost_ranges = cached
+            track.container.warnings.lost_ranges.update(lost_ranges)
             for text in texts:
                 track.container.warnings.add(text)
             return result

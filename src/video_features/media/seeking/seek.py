@@ -80,6 +80,38 @@ def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
         backoff *= BACKOFF_FACTOR
 
 
+def decode_after(track: VideoFileTrack, seconds: Fraction, *, may_seek: bool) -> FramesOrError:
+    """Yield the frames that end after `seconds`, to take over from another pass. The track must be unread."""
+    samples = _seek_or_decode(track, seconds) if may_seek else decode_track(track)
+    for sample in samples:
+        if isinstance(sample, MediaError):
+            yield sample
+        elif sample.end_seconds > seconds:
+            yield _drop_yielded_part(sample, seconds)
+        del sample  # free a large frame before the next one is decoded
+
+
+def _seek_or_decode(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
+    has_seeked = False
+    if track.can_start_at_keyframes:
+        for sample in decode_from(track, seconds):
+            has_seeked = True
+            yield sample
+    if not has_seeked:
+        yield from decode_track(track)
+
+
+def _drop_yielded_part(frame: Frame, end: Fraction) -> Frame:
+    """Shorten a frame that was already yielded up to `end`, before it turned out that the next frames are lost."""
+    if frame.seconds >= end or frame.lost_from is None:
+        return frame
+    rest = frame.retimed(end, frame.end_seconds)
+    rest.lost_from = max(end, frame.lost_from)
+    rest.precedes_gap = frame.precedes_gap
+    rest.precedes_error = frame.precedes_error
+    return rest
+
+
 def is_seekable(track: VideoFileTrack) -> bool:
     return track.container.format in SEEKABLE_FORMATS and track.codec in SEEKABLE_CODECS and track.time_scale == 1
 

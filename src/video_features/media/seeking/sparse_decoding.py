@@ -26,13 +26,12 @@ from ...errors import MediaError
 from ...messages import Message
 from ..containers.container import iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
-from ..containers.file_track import decode_track
 from ..source import ExactPredicate, Frame, FramePredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds
 from ..video.video_track import VideoFileTrack
 from .keyframe_times import can_decode_only_keyframes
 from .packet_index import PacketIndex, get_avi_index, get_packet_index
-from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, FramesOrError, is_seekable
+from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, FramesOrError, decode_after, is_seekable
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -67,6 +66,7 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
         return
     track.skips_frames = True
     end: Fraction | None = None  # the end of the last frame that was yielded
+    trusts_index = True
     with log_and_ignore((_PacketMismatch, *FFMPEG_ERRORS), log, "Sparse decoding failed"), track.reopen() as reopened:
         try:
             for frame in _SparseReader(reopened, packets, wants).frames():
@@ -78,6 +78,9 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
             yield from reopened.finish(packets.file_end)
         except MediaError as error:
             yield error
+        except _PacketMismatch:
+            trusts_index = False
+            raise
         return
     # `log_and_ignore` has caught an error of sparse decoding.
     # If no frame was yielded yet, the caller decodes the video instead.
@@ -87,7 +90,8 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
             "as a frame is damaged or does not match its packet"
         )
     if end is not None:
-        yield from _decode_all_after(track, end)
+        with track.reopen() as reopened:
+            yield from decode_after(reopened, end, may_seek=trusts_index)
 
 
 def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_keyframes: bool) -> PacketIndex | None:
@@ -114,7 +118,7 @@ def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_k
         return None
     if packets is None or not packets.can_skip_gops or len(packets.display_order) < min_frames:
         return None
-    return packets
+    return None if packets.has_skipped_bytes else packets  # only a full decode finds what is lost
 
 
 def _is_short(track: VideoFileTrack, segment: Segment | None, min_share: Fraction) -> bool:
@@ -122,14 +126,6 @@ def _is_short(track: VideoFileTrack, segment: Segment | None, min_share: Fractio
     if segment is None or not track.end_seconds:
         return False
     return segment.coverage(track.start_seconds, track.end_seconds) < min_share
-
-
-def _decode_all_after(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
-    """Decode the track from its start, and yield the frames that end after `seconds`."""
-    with track.reopen() as reopened:
-        for sample in decode_track(reopened):
-            if isinstance(sample, MediaError) or sample.end_seconds > seconds:
-                yield sample
 
 
 @dataclass

@@ -316,6 +316,10 @@ class AudioAligner:
                 hints=["is the file damaged?"],
             )
 
+    @property
+    def has_gaps(self) -> bool:
+        return self._gaps.count > 0
+
     def warnings(self) -> Iterator[str]:
         """Yield a warning for each kind of fault that was repaired."""
         for faults, repair in (

@@ -122,6 +122,7 @@ class ShardEntry:
             padded_frames=arrays.get("padded_frames"),
             predictions=self.parsed_predictions,
             record=self.metadata.as_json(),
+            warnings=tuple(self.metadata.source.losses or ()),
             scales={key: arrays[f"{key}{SCALE_SUFFIX}"] for key in keys if f"{key}{SCALE_SUFFIX}" in arrays} or None,
             texts=arrays[TEXTS_KEY].tolist() if self.has_texts else None,
         )

@@ -122,6 +122,11 @@ class CatalogEntry(NamedTuple):
         return source.get("duration_seconds") is not None
 
     @property
+    def has_losses(self) -> bool:
+        """Whether frames or audio of the video could not be decoded."""
+        return bool(self.kind_text) and "losses" in self.kind.source_fields
+
+    @property
     def extra(self) -> Any:
         return json.loads(self.details)[-1]
 

@@ -137,6 +137,7 @@ def _assemble_features(arrays: dict[str, Any], metadata: OutputMetadata) -> Feat
         fps=float(loaded["fps"]),
         padded_frames=loaded.get("padded_frames"),
         record=metadata.as_json(),
+        warnings=tuple(metadata.source.losses or ()),
         scales={key: loaded[key + SCALE_SUFFIX] for key in values if key + SCALE_SUFFIX in loaded} or None,
         texts=loaded[TEXTS_KEY].tolist() if TEXTS_KEY in loaded and TEXTS_KEY not in values else None,
     )

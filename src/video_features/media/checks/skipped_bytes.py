@@ -1,0 +1,259 @@
+"""Detects that a demuxer has skipped damaged bytes, which FFmpeg does without an error.
+
+A pause in a screen recording looks the same in the timestamps. What differs is the container between the two packets:
+
+    a pause     video  audio  audio  audio  video        each element ends where the next begins
+    a loss      video  audio  au00000000io  video        this chain is broken
+
+Following the chain takes a second read, so it is done only where two packets lie unusually far apart.
+"""
+
+from __future__ import annotations
+
+import io
+import struct
+from bisect import bisect_left
+from collections.abc import Callable
+from fractions import Fraction
+from operator import attrgetter
+from typing import IO, TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from ..containers.container import MATROSKA, MP4, Container, get_time_base
+from ..parsers.container_elements import parse_ebml_element, parse_flv_tag, parse_riff_chunk, unpack_at
+from ..timeline.timestamps import LONG_HOLD_SECONDS
+from .truncation import find_last_indexed_byte
+
+if TYPE_CHECKING:
+    from av.packet import Packet
+    from av.stream import Stream
+
+ALWAYS_CHECKED_SECONDS = Fraction(1, 2)  # a step of this length is checked even if a longer one was intact
+MAX_HEADER_BYTES = 64  # containers need about this much between two packets, which is too little to hide a third
+MAX_INDEX_SHARE = 0.05  # of a file's size
+BLOCK_BYTES = 1 << 20
+MATROSKA_BLOCKS = (b"\xa3", b"\xa1")  # SimpleBlock, Block
+MATROSKA_PARENTS = (b"\x18\x53\x80\x67", b"\x1f\x43\xb6\x75", b"\xa0")  # Segment, Cluster, BlockGroup
+MAX_VINT_BYTES = 8
+MAX_EMPTY_BLOCK_BYTES = 8  # a block that has only its header repeats a frame, and FFmpeg returns no packet for it
+RIFF_HEADER_BYTES = 8
+TS_SYNC_BYTE = 0x47
+TS_LAYOUTS = ((188, 0), (192, 0), (192, 4), (204, 0))  # (bytes per packet, offset of the sync byte); M2TS has 192
+PACK_START_CODE, END_CODE = 0xBA, 0xB9  # of MPEG program streams
+
+
+class PacketPlace(NamedTuple):
+    position: int  # in bytes
+    size: int
+    ticks: int  # the DTS; in Matroska, which stores none, the latest PTS so far
+
+
+class SkippedBytes(NamedTuple):
+    """Two consecutive packets of a stream, between which the file is damaged."""
+
+    before: PacketPlace
+    after: PacketPlace
+
+    @property
+    def num_bytes(self) -> int:
+        return self.after.position - self.before.position - self.before.size
+
+
+class SkipDetector:
+    """Watches the packets of one stream, from any position on, in the order in which the demuxer returns them."""
+
+    def __init__(self, container: Container, stream: Stream) -> None:
+        self._container = container
+        self._stream = stream
+        self._uses_pts = container.format == MATROSKA
+        self._always_checked_ticks = ALWAYS_CHECKED_SECONDS // get_time_base(stream)
+        self._previous: PacketPlace | None = None
+        self._previous_step = 0  # in ticks
+        # The largest distances so far between two packets without damage.
+        self._longest_step = 0
+        self._most_bytes = MAX_HEADER_BYTES
+
+    @classmethod
+    def create(cls, container: Container, stream: Stream) -> SkipDetector | None:
+        """Return None for a pipe, and for formats such as MP4, whose demuxers return damaged packets too."""
+        if container.format not in CHAIN_CHECKS or container.is_live or not stream.time_base:
+            return None
+        return cls(container, stream)
+
+    def check(self, packet: Packet[Stream]) -> SkippedBytes | None:
+        """Add the stream's next packet, and return the damage since the previous packet, if there is any."""
+        previous, position = self._previous, packet.pos
+        ticks = packet.pts if self._uses_pts else packet.dts
+        if position is None or ticks is None:
+            return None
+        if previous is not None and self._uses_pts:
+            ticks = max(ticks, previous.ticks)
+        self._previous = current = PacketPlace(position, packet.size, ticks)
+        if previous is None or position <= previous.position:
+            return None
+        step = ticks - previous.ticks
+        num_bytes = position - previous.position - previous.size
+        is_pause = step > self._always_checked_ticks and step > 1.5 * self._previous_step
+        self._previous_step = step
+        if not is_pause and step <= self._longest_step and num_bytes <= self._most_bytes:
+            return None
+        if not self._is_intact(previous, current):
+            return SkippedBytes(previous, current)
+        self._longest_step = max(self._longest_step, step + 1)  # steps are rounded to ticks
+        self._most_bytes = max(self._most_bytes, num_bytes)
+        return None
+
+    def _is_intact(self, before: PacketPlace, after: PacketPlace) -> bool:
+        is_transport_stream = self._container.format == "mpegts"
+        if not is_transport_stream and after.position - before.position - before.size <= MAX_HEADER_BYTES:
+            return True
+        with self._container.open_binary() as file:
+            try:
+                return CHAIN_CHECKS[self._container.format](file, self._stream, before, after)
+            except struct.error:
+                return False
+
+
+def estimate_skipped_seconds(stream: Stream, skipped: SkippedBytes) -> Fraction:
+    """Return how much of an AVI's stream was skipped, from the file's index or else from the bit rate so far."""
+    entries, time_base = stream.index_entries, get_time_base(stream)
+    before, after = skipped
+    if len(entries) < 2 or entries[-1].pos < after.position:
+        return after.ticks * time_base * Fraction(skipped.num_bytes, before.position + before.size)
+    first = bisect_left(entries, before.position, key=attrgetter("pos"))
+    stop = bisect_left(entries, after.position - RIFF_HEADER_BYTES, key=attrgetter("pos"))
+    if stream.type == "video":
+        return (entries[stop].timestamp - entries[first].timestamp) * time_base
+    return (stop - first) * (after.ticks - before.ticks) * time_base  # the index of audio may count bytes
+
+
+def has_unread_end(container: Container, last_packet: Packet[Stream] | None) -> bool:
+    """Return whether more bytes follow a stream's last packet than an index takes, as in an unfinished download."""
+    if last_packet is None or last_packet.pos is None or container.format not in CHAIN_CHECKS or container.is_live:
+        return False
+    size = container.handle.size or 0
+    return size - last_packet.pos - last_packet.size > MAX_INDEX_SHARE * size
+
+
+def has_unread_fragments(container: Container) -> bool:
+    """Return whether an MP4 has further fragments behind a damaged place, where FFmpeg has stopped reading."""
+    if container.format != MP4 or container.is_live or any(stream.frames for stream in container.handle.streams):
+        return False
+    position = find_last_indexed_byte(container)
+    with container.open_binary() as file:
+        file.seek(position)
+        name = file.read(8)[4:]
+        if not name or name.isalpha():  # the end of the file, or an intact box
+            return False
+        while len(block := file.read(BLOCK_BYTES)) > 8:
+            if b"\0\0\0\x10mfhd" in block:  # the first box in each fragment
+                return True
+            file.seek(-8, io.SEEK_CUR)
+    return False
+
+
+def _is_matroska_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    """A packet's position is that of its block's payload. The block's header has a variable length, so try each."""
+    for header_bytes in range(2, 2 + MAX_VINT_BYTES):
+        start = before.position - header_bytes
+        name, size_field = unpack_at(file, start, "cB")
+        is_header = name in MATROSKA_BLOCKS and 9 - size_field.bit_length() == header_bytes - 1
+        if is_header and _is_next_block(file, start, after.position):
+            return True
+    return False
+
+
+def _is_next_block(file: IO[bytes], start: int, payload: int) -> bool:
+    """Return whether the track of the block at `start` has its next block at `payload`.
+
+    After an invalid element, FFmpeg skips the intact rest of the cluster too.
+    """
+    element, position = parse_ebml_element(file, start)
+    track = unpack_at(file, element.start, "B")
+    while position < payload:
+        element, position = parse_ebml_element(file, position)
+        if element.start == payload:
+            return True
+        if element.name in MATROSKA_PARENTS:
+            position = element.start
+        has_frame = element.name in MATROSKA_BLOCKS and element.end - element.start > MAX_EMPTY_BLOCK_BYTES
+        if has_frame and unpack_at(file, element.start, "B") == track:
+            return False
+    return False
+
+
+def _is_flv_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    position = before.position
+    while position < after.position:
+        _, position = parse_flv_tag(file, position)
+    return position == after.position
+
+
+def _is_avi_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    for packet in (before, after):  # FFmpeg splits and joins some audio chunks, whose packets then prove nothing
+        if unpack_at(file, packet.position - 4, "<I") != (packet.size,):
+            return True
+    position = before.position - RIFF_HEADER_BYTES
+    while position < after.position - RIFF_HEADER_BYTES:
+        chunk, position = parse_riff_chunk(file, position)
+        if chunk.name in (b"LIST", b"RIFF"):
+            position = chunk.start + 4  # the list's type precedes its chunks
+    return position == after.position - RIFF_HEADER_BYTES
+
+
+def _is_program_stream_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    position = before.position
+    while position < after.position:
+        prefix, code, length = unpack_at(file, position, ">3sBH")
+        if prefix != b"\0\0\1" or code < END_CODE:
+            return False
+        if code == END_CODE:
+            position += 4
+        elif code != PACK_START_CODE:
+            position += 6 + length
+        elif length >> 14 == 1:  # the pack header of MPEG-2 ends with up to 7 stuffing bytes
+            position += 14 + (unpack_at(file, position + 13, "B")[0] & 7)
+        else:
+            position += 12
+    return position == after.position
+
+
+def _is_transport_stream_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    # Concatenated recordings break the counters too. Their long pauses are reported as gaps, and not as losses.
+    checks_counters = 0 < (after.ticks - before.ticks) * get_time_base(stream) <= LONG_HOLD_SECONDS
+    for packet_bytes, offset in TS_LAYOUTS:
+        count, rest = divmod(after.position - before.position, packet_bytes)
+        file.seek(before.position + offset)
+        if not rest and _are_ts_packets_intact(file, count + 1, packet_bytes, stream.id if checks_counters else None):
+            return True
+    return False
+
+
+def _are_ts_packets_intact(file: IO[bytes], count: int, packet_bytes: int, pid: int | None) -> bool:
+    """Return whether the next packets all have a sync byte, and those of one stream (`pid`) are numbered in order."""
+    counters = np.zeros(0, np.uint8)
+    while count > 0:
+        data = file.read(min(count, BLOCK_BYTES // packet_bytes) * packet_bytes)
+        rows = len(data) // packet_bytes
+        if not rows:
+            break
+        count -= rows
+        packets = np.frombuffer(data, np.uint8, rows * packet_bytes).reshape(rows, packet_bytes)
+        if (packets[:, 0] != TS_SYNC_BYTE).any():
+            return False
+        pids = (packets[:, 1].astype(int) & 0x1F) << 8 | packets[:, 2]
+        counters = np.concatenate([counters[-1:], packets[pids == pid, 3] & 0xF])
+        if (np.diff(counters) & 0xF > 1).any():  # a packet without a payload repeats the counter
+            return False
+    return True
+
+
+# Each returns whether a file is intact between two packets, or raises struct.error if it is not.
+CHAIN_CHECKS: dict[str, Callable[[IO[bytes], Stream, PacketPlace, PacketPlace], bool]] = {
+    MATROSKA: _is_matroska_intact,
+    "avi": _is_avi_intact,
+    "flv": _is_flv_intact,
+    "mpeg": _is_program_stream_intact,
+    "mpegts": _is_transport_stream_intact,
+}

@@ -1,0 +1,87 @@
+"""Reports the frames that a decoding pass loses, and applies the limits of `media/losses.py`."""
+
+from __future__ import annotations
+
+from fractions import Fraction
+
+from ...errors import MediaError
+from ...messages import Hint
+from ..containers.ffmpeg_calls import decoding_error
+from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, LostRange
+from ..source import Frame
+from .video_metadata import VideoTrackMetadata
+
+KEEP_HINT = Hint("{damaged} skips what cannot be decoded", damaged="keep")
+
+
+class VideoLosses:
+    """The losses of one pass over a track. Times are in seconds.
+
+    The limits apply from the first error on. What FFmpeg passes over without an error is only reported.
+
+    Attributes:
+        total: The sum of the losses to which the limits apply.
+    """
+
+    def __init__(self, track: VideoTrackMetadata) -> None:
+        self.total = Fraction(0)
+        self._track = track
+        self._error: Exception | None = None  # the first
+        self._unmeasured_at: Fraction | None = None  # when a packet failed, until a loss is found
+
+    @property
+    def has_limits(self) -> bool:
+        return self._error is not None
+
+    def apply_limits(self, error: Exception) -> None:
+        self._error = self._error or error
+
+    def note_unmeasured(self, seconds: Fraction) -> None:
+        """Record that a packet near this time has failed, and that no frame is missing yet."""
+        if self._unmeasured_at is None:
+            self._unmeasured_at = seconds
+
+    def add(self, start: Fraction, end: Fraction, *, is_one_frame: bool = False, before: Frame | None = None) -> None:
+        """Report a range without frames, and mark the frame `before` it. Raises MediaError if too much is lost."""
+        track = self._track
+        self._unmeasured_at = None
+        track.container.warnings.lost_ranges.add(LostRange(track.kind, start, end))
+        if self._error is None:
+            return
+        self.raise_if_strict(start)
+        is_gap = end - start > MAX_LOSS_SECONDS and not is_one_frame
+        if is_gap:
+            error = decoding_error(track.container.location, start, self._error, until=end)
+            track.raise_unless_salvaging(error)
+        if before is not None:
+            before.lost_from = start
+            before.precedes_gap = is_gap
+        self.total += end - start
+        if track.end_seconds is not None:  # a time range may end before `finish`
+            self._check_share(max(end, track.end_seconds))
+
+    def report_unmeasured(self) -> None:
+        """Warn about a failed packet that has cost no frame of its own, as when it held only a reference frame."""
+        if self._unmeasured_at is not None:
+            self._track.warn_about_loss(
+                f"a packet of the video near {float(self._unmeasured_at):.2f} s cannot be decoded and is skipped"
+            )
+            self._unmeasured_at = None
+
+    def finish(self, end: Fraction) -> None:
+        self.report_unmeasured()
+        self._check_share(max(end, self._track.end_seconds or end))
+
+    def _check_share(self, end: Fraction) -> None:
+        track = self._track
+        length = end - track.start_seconds
+        if self.total and self.total > MAX_LOST_SHARE * length:
+            cause = f"{float(self.total):.2f} s of the {float(length):.2f} s of video cannot be decoded"
+            error = MediaError(f"{track.container.location}: {cause}", hints=["is the file damaged?"])
+            track.raise_unless_salvaging(error)
+
+    def raise_if_strict(self, seconds: Fraction) -> None:
+        """With damaged="fail", raise MediaError for a loss at this time."""
+        if self._track.options.damaged == "fail":
+            assert self._error is not None
+            raise MediaError(decoding_error(self._track.container.location, seconds, self._error), hints=[KEEP_HINT])
