@@ -11,6 +11,7 @@ Following the chain takes a second read, so it is done only where two packets li
 from __future__ import annotations
 
 import io
+import math
 import struct
 from bisect import bisect_left
 from collections.abc import Callable
@@ -30,15 +31,18 @@ if TYPE_CHECKING:
     from av.stream import Stream
 
 ALWAYS_CHECKED_SECONDS = Fraction(1, 2)  # a step of this length is checked even if a longer one was intact
+JITTER_RATIO = 1.2  # distances that exceed an intact distance by less than this factor are not checked
 MAX_HEADER_BYTES = 64  # containers need about this much between two packets, which is too little to hide a third
 MAX_INDEX_SHARE = 0.05  # of a file's size
 BLOCK_BYTES = 1 << 20
 MATROSKA_BLOCKS = (b"\xa3", b"\xa1")  # SimpleBlock, Block
 MATROSKA_PARENTS = (b"\x18\x53\x80\x67", b"\x1f\x43\xb6\x75", b"\xa0")  # Segment, Cluster, BlockGroup
+MATROSKA_SHORT_IDS = bytes.fromhex("a0 a1 a3 a4 a7 ab bf e7 ec 8e 9b fa fb fd")  # all one-byte IDs within a cluster
 MAX_VINT_BYTES = 8
 MAX_EMPTY_BLOCK_BYTES = 8  # a block that has only its header repeats a frame, and FFmpeg returns no packet for it
 RIFF_HEADER_BYTES = 8
 TS_SYNC_BYTE = 0x47
+TS_PAYLOAD_FLAG = 0x10
 TS_LAYOUTS = ((188, 0), (192, 0), (192, 4), (204, 0))  # (bytes per packet, offset of the sync byte); M2TS has 192
 PACK_START_CODE, END_CODE = 0xBA, 0xB9  # of MPEG program streams
 
@@ -100,8 +104,8 @@ class SkipDetector:
             return None
         if not self._is_intact(previous, current):
             return SkippedBytes(previous, current)
-        self._longest_step = max(self._longest_step, step + 1)  # steps are rounded to ticks
-        self._most_bytes = max(self._most_bytes, num_bytes)
+        self._longest_step = max(self._longest_step, math.ceil(step * JITTER_RATIO))
+        self._most_bytes = max(self._most_bytes, math.ceil(num_bytes * JITTER_RATIO))
         return None
 
     def _is_intact(self, before: PacketPlace, after: PacketPlace) -> bool:
@@ -175,6 +179,8 @@ def _is_next_block(file: IO[bytes], start: int, payload: int) -> bool:
         element, position = parse_ebml_element(file, position)
         if element.start == payload:
             return True
+        if len(element.name) == 1 and element.name not in MATROSKA_SHORT_IDS:  # garbage parses as tiny elements
+            return False
         if element.name in MATROSKA_PARENTS:
             position = element.start
         has_frame = element.name in MATROSKA_BLOCKS and element.end - element.start > MAX_EMPTY_BLOCK_BYTES
@@ -243,8 +249,9 @@ def _are_ts_packets_intact(file: IO[bytes], count: int, packet_bytes: int, pid: 
         if (packets[:, 0] != TS_SYNC_BYTE).any():
             return False
         pids = (packets[:, 1].astype(int) & 0x1F) << 8 | packets[:, 2]
-        counters = np.concatenate([counters[-1:], packets[pids == pid, 3] & 0xF])
-        if (np.diff(counters) & 0xF > 1).any():  # a packet without a payload repeats the counter
+        is_counted = (pids == pid) & (packets[:, 3] & TS_PAYLOAD_FLAG > 0)
+        counters = np.concatenate([counters[-1:], packets[is_counted, 3] & 0xF])
+        if (np.diff(counters) & 0xF != 1).any():
             return False
     return True
 

@@ -292,7 +292,7 @@ class FileTrack(Generic[S, StreamT_co]):
         return MAX_MISSING_SECONDS if self.is_end_estimated else MAX_LOST_SECONDS
 
     def raise_unless_salvaging(self, error: MediaError) -> None:
-        """Raise the error for a loss beyond the limits. `salvage` accepts the loss, unless the file is still growing."""
+        """Raise the error for a loss beyond the limits. `salvage` accepts the loss, unless the file has changed."""
         if not self.options.salvage:
             raise MediaError(error, hints=[SALVAGE_HINT])
         identity = self.container.identity

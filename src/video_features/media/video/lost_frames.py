@@ -13,7 +13,7 @@ from heapq import heappop, heappush
 
 MIN_FRAME_DISTANCE = 0.75  # in frames; a packet that is closer to a frame holds its second field, or no image at all
 MAX_HELD_FRAMES = 16  # the size of an H.264 decoder's buffer
-MAX_REORDERED_FRAMES = 4  # frames that are stored before a damaged place may be displayed this much after it
+MAX_REORDERED_FRAMES = 4  # how far from its place in the file a frame is usually displayed
 
 
 class LostFrameFinder:
@@ -31,7 +31,7 @@ class LostFrameFinder:
         self._latest_packet = 0
         self._last_frame: int | None = None
         self._damaged_until: int | None = None  # the damage lasts until the first keyframe after this time
-        self._skipped: list[tuple[int, float]] = []  # the times around the bytes that the demuxer has skipped
+        self._skipped: list[tuple[float, float]] = []  # the times around the bytes that the demuxer has skipped
         self._last_loss_end: float = -math.inf
         self._overtaken: set[int] = set()  # the times of frames that count as lost, but may still be in the decoder
 
@@ -48,7 +48,8 @@ class LostFrameFinder:
     def note_skipped_bytes(self, before: int, after: int) -> None:
         """Record that the demuxer has skipped bytes between the packets at these times."""
         self._damaged_until = after
-        self._skipped.append((before, after + MAX_REORDERED_FRAMES * self._frame_ticks))
+        margin = MAX_REORDERED_FRAMES * self._frame_ticks
+        self._skipped.append((before - margin, after + margin))
 
     def is_overtaken(self, ticks: int) -> bool:
         """Return whether a frame arrives after later frames.
