@@ -589,7 +589,7 @@ FAULTS = [
     ),
     Fault(
         "the classifier is trained on its test labels",
-        "analysis/classification/labels.py",
+        "analysis/classification/label_set.py",
         "if labeled.is_held_out == is_held_out]:",
         "if labeled.is_held_out or not is_held_out]:",
         "analysis/test_classify_protocols.py",

@@ -103,8 +103,16 @@ ALIASES: dict[str, dict[str, str]] = {
         "unreadable": "unreadable_checkpoint_error",
     },
     # Moved
+    "analysis.classification.labels": _moved(
+        "analysis.classification.samples", "CoveredStep Overlap Per Samples Steps collect_samples load_steps"
+    ),
     "engines.base": _moved("runner.engines.base", "Completed Executor Observer"),
     "engines.pool": _moved("runner.engines.worker_pool", "WorkerPool"),
+    "inputs.tables.table_readers": _moved("inputs.tables.binary_tables", "FORMULA_WITHOUT_VALUE"),
+    "inputs.video_lists": {
+        **_moved("inputs.tables.row_times", "NO_TIME"),
+        **_moved("inputs.tables.timecode_origins", "ASSUMED_DURATION_SECONDS"),
+    },
     "media.open": _moved("media", "open_source"),
     "signals": {"exit_when_interrupted": "_utils.signals:exit_on_interrupt"},
     "tasks.work": {"Work": "runner.video_processor:VideoProcessor", **_moved("runner.video_processor", "WorkerConfig")},
@@ -174,7 +182,6 @@ MOVED_MODULES = {
     "analysis.classification.evaluation": "analysis.classification.classification",
     "analysis.classification.figure": "analysis.classification.classification",
     "analysis.classification.prediction": "analysis.classification.classifier",
-    "analysis.classification.samples": "analysis.classification.labels",
     "analysis.duplicates.blank_embeddings": "analysis.duplicates.embedding_store",
     "analysis.duplicates.keep_list": "analysis.duplicates.find_duplicates",
     "analysis.duplicates.report_files": "analysis.duplicates.duplicate_pairs",
@@ -238,7 +245,6 @@ MOVED_MODULES = {
     "inputs.segment_file": "inputs.segment_tables",
     "inputs.skip_rules": "inputs.scanning.skip_rules",
     "inputs.tables.edl": "inputs.tables.label_files",
-    "inputs.tables.timecode_origins": "inputs.video_lists",
     "inputs.tree_scan": "inputs.scanning.selection",
     "media.checks.archives": "media.open_source",
     "media.checks.gaps": "media.video.video_metadata",

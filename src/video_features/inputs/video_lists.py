@@ -10,11 +10,9 @@ import contextlib
 import functools
 import logging
 import os
-import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from decimal import Decimal
 from io import BufferedReader, BytesIO
 from itertools import chain, groupby, islice
 from pathlib import Path
@@ -33,9 +31,7 @@ from ..errors import (
     short_repr,
     shorten,
 )
-from ..media.containers.start_timecode import MediaRange, probe_range
 from ..media.sources.lerobot_info import is_dataset
-from ..media.timeline.timecodes import Timecode
 from ..media.video_spec import Video, create_listed_video, has_empty_range, has_reversed_range, is_file_name
 from ..messages import Hint, Message, to_message
 from ..outputs.segments import SEGMENT_COLUMNS, is_missing
@@ -54,20 +50,9 @@ from ..storage.paths.path_lines import parse_path_line
 from ..storage.text_files import open_as_text
 from .ignored_columns import IgnoredColumnCheck
 from .row_columns import hash_cells
+from .tables.binary_tables import PARQUET_SIGNATURE, WORKBOOK_SIGNATURE, read_parquet_rows
 from .tables.boris import BorisConverter
-from .tables.cells import (
-    TableRow,
-    TextCell,
-    cell_text,
-    cell_value,
-    looks_like_path,
-    parse_cell_fps,
-    parse_cell_seconds,
-    parse_cell_timecode,
-    parse_time_pair,
-    path_exists,
-    try_parse_time,
-)
+from .tables.cells import TableRow, TextCell, cell_text, looks_like_path, parse_cell_fps, path_exists
 from .tables.column_mapping import PATH_KEYS, ColumnError, fit_column_map, format_columns
 from .tables.columns import (
     NAMED_COLUMNS,
@@ -75,9 +60,7 @@ from .tables.columns import (
     SAMPLE_ROWS,
     VIDEO_PAGE_URL,
     assign_columns,
-    check_units,
     column_role,
-    column_unit,
     column_words,
     find_column,
     find_video_column,
@@ -85,7 +68,7 @@ from .tables.columns import (
     is_label_table,
     unpack_ranges,
 )
-from .tables.label_files import CONVERT_HINT, video_stems
+from .tables.label_files import video_stems
 from .tables.lerobot import EpisodeCells, EpisodeSelector, convert_episodes, read_episode_tables, to_absolute_location
 from .tables.limits import check_path_length
 from .tables.nested_ranges import NestedRanges, find_nested_column, suggest_ranges
@@ -100,29 +83,20 @@ from .tables.path_resolution import (
     suggest_pattern,
 )
 from .tables.precut import PrecutDetector, Verdict, may_be_precut
-from .tables.table_readers import (
-    PARQUET_SIGNATURE,
-    WORKBOOK_SIGNATURE,
-    read_parquet_rows,
-    read_text_rows,
-    read_workbook_rows,
-)
+from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser
+from .tables.table_readers import read_text_rows, read_workbook_rows
 from .tables.table_summary import OUTPUT_NAMES, TableSummary, UsedColumns
 
 log = logging.getLogger(__name__)
 
-TIME_ROLES = {"start", "end", "length"}
-NO_TIME = Decimal(-1)  # tables of clips, such as those of PHOENIX-2014T, list this start and end
 ROWS_PER_REVERSED_ROW = 100  # with more reversed rows, the columns may be the wrong ones
 MAX_NAMED_ROWS = 10
 MAX_QUOTED_CHARACTERS = 300
-ASSUMED_DURATION_SECONDS = 12 * 3600  # for a video without a declared duration: half of a timecode's 24-hour cycle
 PRECUT_MESSAGE = Message(
     "some files are already cut: each is as long as its time range, and that range extends past the end of the file, "
     "so each is read whole",
     hints=[Hint("{precut} declares this for all rows", precut=True)],
 )
-PRECUT_HINT = Hint("if the files are already cut to their time ranges, {precut} reads them whole", precut=True)
 UNSUPPORTED_SIGNATURES = {
     b"\xd0\xcf\x11\xe0": "an old or encrypted Excel workbook: save it as .xlsx or CSV",
     b"\x1f\x8b": "compressed: unpack it with gunzip",
@@ -415,30 +389,25 @@ class _ListReader:
         self._uses_columns = uses_columns
         self._needs_times = needs_times
         self._allow_names = allow_names
-        # The time roles ("start", "end", "length") found in the rows so far. JSON rows may differ in their keys.
-        self._seen_roles: set[str] = set()
-        self._reported_roles: set[str] = set()  # the roles for which a missing value has already caused a warning
         self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
         self.fields = [] if self._root is None else self._root.fields  # the column names in a `video_root` pattern
         self._named_columns = {name.casefold() for name in (*named_columns, *self.fields)}
         self.has_root = video_root is not None
         self._precut = precut
-        self._fps = parse_cell_fps(source_fps)
-        if source_fps is not None and self._fps is None:
+        fps = parse_cell_fps(source_fps)
+        if source_fps is not None and fps is None:
             raise SettingsError(
                 Message("{source_fps} must be a number of frames per second, got {}", short_repr(source_fps))
             )
-        self._has_decimal_commas = False
-        self._negative_starts: list[Decimal] = []
         self._nested: NestedRanges | None = None
         self._reported_nested_columns: set[str] = set()
         self.summary = TableSummary("standard input" if file == "-" else display_location(file), used_columns or {})
         where = escape_unprintable(file)
         # The cache makes each distinct warning appear only once.
         self._warn = functools.cache(lambda text: warn(Message("{}: {}", where, text)))
-        self._origins = _TimecodeOrigins(self._warn)
-        self._detector = PrecutDetector(display_location(file), float(self._fps) if self._fps else None)
+        self._times = RowTimeParser(fps, self._warn, precut=precut, needs_times=needs_times)
+        self._detector = PrecutDetector(display_location(file), float(fps) if fps else None)
 
     @property
     def is_label_file(self) -> bool:
@@ -573,9 +542,7 @@ class _ListReader:
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
             yield from self._parse_group(group, sample_size)
         self.summary.log(num_empty=0 if self._nested is None else self._nested.num_empty)
-        if self._negative_starts and not self._precut:
-            count, lowest = pluralize(len(self._negative_starts), "range"), float(min(self._negative_starts))
-            self._warn(f"reading {count} with a negative start from 0 s; the lowest start is {lowest:g} s")
+        self._times.warn_about_negative_starts()
 
     def _expand_ranges(self, rows: Iterator[TableRow]) -> Iterator[TableRow]:
         """Return a row for each range in the mapped column. With a shared map, the table may lack that column."""
@@ -609,7 +576,7 @@ class _ListReader:
                     self._report_nested_ranges(nested_column, row)
                 if columns is None:
                     columns = self._assign_columns([sampled.get_candidates(nested_column) for sampled in sample])
-                    self._has_decimal_commas = _uses_decimal_commas(sample, columns)
+                    self._times.detect_decimal_commas(sample, columns)
                     self._add_to_summary(row, columns)
                 video = self._to_video(columns, row)
             except ColumnError as error:
@@ -760,7 +727,7 @@ class _ListReader:
                 f"{display_location(path)}: the id is part of file names and cannot be {name!r}", hints=[NO_ID_HINT]
             )
         try:
-            start, end = self._parse_times(columns, row, path)
+            start, end = self._times.parse(columns, row, path, self.column_map, is_label_file=self.is_label_file)
         except ColumnError as error:
             raise ColumnError(Message("{}: {}", path, error), error.keys) from None
         except SettingsError as error:
@@ -811,92 +778,6 @@ class _ListReader:
             )
             raise ColumnError(Message("{} is the name of a video, not a file", path, hints=[hint]), PATH_KEYS)
 
-    def _parse_times(self, columns: dict[str, str], row: TableRow, path: str) -> tuple[float | None, float | None]:
-        """Return a row's start and end in seconds, each None if absent.
-
-        `columns` maps roles to column names, as in {"start": "onset"}.
-        """
-        cells = _get_time_cells(row, columns)
-        if self._precut and NO_TIME in map(try_parse_time, cells.values()):
-            return None, None
-        fps = self._fps
-        if "fps" in columns:
-            fps = parse_cell_fps(row.cells[columns["fps"]]) or self._fps
-        times = self._convert_times(cells, columns, row, path, fps) if cells else {}
-        # A label file lists the segments of one video, so a row without times means nothing.
-        if "path" not in columns and self.is_label_file and not times:
-            raise SettingsError("this row has neither a start nor an end; remove it")
-        start, end = times.get("start"), times.get("end")
-        if start == end == NO_TIME and self._precut is None:
-            raise SettingsError("the start and the end are -1", hints=[PRECUT_HINT])
-        if "length" in times:
-            if start is not None:
-                end = start + times["length"]
-            elif "end" not in columns:  # if both the start and the end are empty, the row means the entire video
-                end = times["length"]
-        self._check_missing_times(row, columns, start, end)
-        ends_after_zero = start != NO_TIME if end is None else end > 0
-        if start is not None and start < 0 and ends_after_zero:
-            self._negative_starts.append(start)
-            start = Decimal(0)
-        return _to_float(start), _to_float(end)
-
-    def _convert_times(
-        self, cells: dict[str, Any], columns: dict[str, str], row: TableRow, path: str, fps: Decimal | None
-    ) -> dict[str, Decimal]:
-        """Convert {role: cell} to {role: seconds from the start of the video at `path`}."""
-        if not self.column_map.has_times:
-            check_units({columns[role]: cell for role, cell in cells.items()})
-        timecodes = {}
-        for role in ("start", "end"):
-            if timecode := parse_cell_timecode(cells.get(role)):
-                timecodes[role] = timecode
-        if fps and timecodes:
-            cells = cells | self._origins.to_elapsed(timecodes, path, row, fps)
-        return {role: self._to_seconds(columns[role], cell, fps) for role, cell in cells.items()}
-
-    def _check_missing_times(
-        self, row: TableRow, columns: dict[str, str], start: Decimal | None, end: Decimal | None
-    ) -> None:
-        """Warn if a row's missing start or end may be a mistake. An empty end is fine: it means the video's end.
-
-        `columns` maps roles, such as "start", to column names. A missing time is reported once per role, and only if
-        some row has had a column for that role.
-        """
-        self._seen_roles |= TIME_ROLES & columns.keys()
-        if self._needs_times and not self._seen_roles:
-            if len(row.cells) > 1:  # a table, not a plain list of paths
-                raise ColumnError(f"no start or end column; if there is none, {CONVERT_HINT}")
-            self._warn("it has no times, so each video is one segment")
-        unreported = self._seen_roles - self._reported_roles
-        if start is None and "start" in unreported:
-            is_required = end is not None or self._needs_times
-            self._report_missing_time(row, columns, "start", "start at 0 s", allow_empty=not is_required)
-        if end is None and "end" in unreported:
-            self._report_missing_time(row, columns, "end", "extend to the end of the video", allow_empty=True)
-
-    def _report_missing_time(
-        self, row: TableRow, columns: dict[str, str], role: str, consequence: str, *, allow_empty: bool
-    ) -> None:
-        """Warn about a time cell that holds a marker such as `NA`. Without `allow_empty`, an empty cell also warns."""
-        name = columns.get(role, role)
-        text = cell_text(row.cells.get(name))
-        if allow_empty and not text:
-            return
-        self._reported_roles.add(role)
-        cause = f"{name} is {text or 'empty'}, perhaps a missing annotation"
-        self._warn(f"{row.place}: {cause}; all such rows {consequence}")
-
-    def _to_seconds(self, name: str, cell: Any, fps: Decimal | None) -> Decimal:
-        unit = self.column_map.units.get(name) or column_unit(name)
-        try:
-            return parse_cell_seconds(cell, unit, fps, commas=self._has_decimal_commas)
-        except SettingsError as error:
-            raise SettingsError(Message("{}={}: {}", name, cell, error)) from None
-        except (ValueError, ArithmeticError):
-            error_type = SettingsError if self.column_map.has_times else ColumnError  # the guess may be wrong
-            raise error_type(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
-
 
 def _limit_reversed_ranges(entries: Iterator[_Entry]) -> Iterator[_Entry]:
     """Yield the entries. Raises SettingsError if more than one in a hundred ends before it starts.
@@ -920,14 +801,6 @@ def _limit_reversed_ranges(entries: Iterator[_Entry]) -> Iterator[_Entry]:
         raise SettingsError(cause, hints=[f"check the columns, or correct such rows ({share})"])
 
 
-def _uses_decimal_commas(rows: list[TableRow], columns: dict[str, str]) -> bool:
-    """Detect the CSV of European spreadsheets, which has semicolons between cells and times such as 1,5."""
-    if rows[0].separator != ";":
-        return False
-    time_columns = [name for role, name in columns.items() if role in TIME_ROLES]
-    return any(re.search(r"\d,\d", cell_text(row.cells[name])) for row in rows for name in time_columns)
-
-
 def _check_no_folder_column(cells: dict[str, Any], path_column: str) -> None:
     """Raise ColumnError if a table seems to split its paths into a folder column and a file name column."""
     if column_words(path_column) == {"path"} or "/" in cell_text(cells[path_column]):
@@ -938,27 +811,6 @@ def _check_no_folder_column(cells: dict[str, Any], path_column: str) -> None:
             is_glob = FRAME_GLOB.fullmatch(cell_text(cells[name]))  # `suggest_pattern` has the advice for it
             hints = [] if is_glob else [Hint("give {} as {video_root} if it is", pattern)]
             raise ColumnError(Message("{!r} may be the folder of {!r}", name, path_column, hints=hints), PATH_KEYS)
-
-
-def _get_time_cells(row: TableRow, columns: dict[str, str]) -> dict[str, Any]:
-    """Return {role: cell} for the times that a row has. If the row has an end, its length is left out."""
-    cells = {}
-    for role, name in columns.items():
-        if role in TIME_ROLES and cell_value(row.cells[name]):
-            cells[role] = row.cells[name]
-    if "start" in cells and columns["start"] == columns.get("end"):  # one cell holds both times
-        name, cell = columns["start"], cells["start"]
-        pair = parse_time_pair(cell)
-        if pair is None:
-            raise SettingsError(f"{name} must be a start and an end, such as [1.5, 4], got {short_repr(cell)}")
-        return {"start": pair[0], "end": pair[1]}
-    if "end" in cells:
-        cells.pop("length", None)
-    return cells
-
-
-def _to_float(seconds: Decimal | None) -> float | None:
-    return None if seconds is None else float(seconds)
 
 
 def _drop_range(entry: _Entry) -> _Entry:
@@ -986,86 +838,3 @@ def _get_pattern_cell(field: str, cells: dict[str, Any], path: str) -> str:
     if column_role(field) in PATH_ROLES:
         return path
     raise SettingsError(Message("{video_root}: no column {{{}}} among {}", field, format_columns(cells)))
-
-
-def _to_frame_number(timecode: Timecode, origin: Timecode, base: int) -> int:
-    """Convert a timecode to frames since 00:00:00:00, at `base` frames per second.
-
-    The timecode is also read as drop-frame if the video's start timecode (`origin`) is drop-frame, because many video
-    editors omit the `;` that marks drop-frame timecodes.
-    """
-    is_drop_frame = timecode.is_drop_frame or origin.is_drop_frame
-    return timecode._replace(is_drop_frame=is_drop_frame).to_frames(base)
-
-
-def _count_elapsed_frames(timecode: Timecode, origin: Timecode, base: int) -> int:
-    elapsed = _to_frame_number(timecode, origin, base) - origin.to_frames(base)
-    if elapsed < 0:  # the recording has passed midnight
-        elapsed += _to_frame_number(Timecode(hours=24), origin, base)
-    return elapsed
-
-
-class _TimecodeOrigins:
-    """Decides whether a row's timecodes count from zero, or from the origin: the video's start timecode."""
-
-    def __init__(self, warn: Callable[[str], None]) -> None:
-        self._warn = warn
-        self._probe = functools.lru_cache(1024)(self._probe_file)
-
-    def to_elapsed(self, timecodes: dict[str, Timecode], path: str, row: TableRow, fps: Decimal) -> dict[str, str]:
-        """Convert a row's start and end timecodes to non-drop timecodes that count from the video's first frame.
-
-        For a video that starts at 10:00:00:00, 10:00:05:00 becomes 00:00:05:00. Returns {} if no conversion applies.
-        """
-        base = max(1, round(fps))  # frames per second of timecode: 30 for 29.97
-        # The origin is the timecode of the video's first frame. `row.is_event` means that the row is from an EDL.
-        origin, video_seconds = row.origin, None
-        if origin is None:
-            declared = self._probe(path, row.is_event)
-            origin, video_seconds = declared.timecode, declared.seconds
-        # There is no origin to subtract, or a timecode is invalid at this frame rate.
-        if origin is None or any(timecode.frames >= base for timecode in timecodes.values()):
-            return {}
-        starts_at_zero = origin.to_frames(base) == 0
-        if starts_at_zero and not row.is_event:  # the timecodes already count from the first frame
-            return {}
-        if not starts_at_zero:
-            self._warn_if_modes_differ(timecodes, origin, base)
-            # The start timecode comes from the video file, and the table's author may have counted from zero.
-            if row.origin is None:
-                num_frames = (video_seconds or ASSUMED_DURATION_SECONDS) * float(fps)
-                if not self._counts_from_origin(timecodes, origin, base, num_frames, is_edl=row.is_event):
-                    return {}
-        elapsed = {role: _count_elapsed_frames(timecode, origin, base) for role, timecode in timecodes.items()}
-        return {role: str(Timecode.from_frames(frames, base)) for role, frames in elapsed.items()}
-
-    def _warn_if_modes_differ(self, timecodes: dict[str, Timecode], origin: Timecode, base: int) -> None:
-        rate_allows_drop_frame = base % 30 == 0
-        has_drop_frame = any(timecode.is_drop_frame for timecode in timecodes.values())
-        if rate_allows_drop_frame and has_drop_frame and not origin.is_drop_frame:
-            self._warn("the timecodes are drop-frame, but a video's are not; check that the segments are right")
-
-    def _counts_from_origin(
-        self, timecodes: dict[str, Timecode], origin: Timecode, base: int, num_frames: float, *, is_edl: bool
-    ) -> bool:
-        """Return whether the timecodes count from the video's start timecode (`origin`), and not from zero.
-
-        The interpretation that places the segment within the video's `num_frames` frames wins.
-        """
-        fits_from_zero = any(_to_frame_number(code, origin, base) < num_frames for code in timecodes.values())
-        fits_from_origin = any(_count_elapsed_frames(code, origin, base) < num_frames for code in timecodes.values())
-        # An EDL always uses the source video's own timecodes. Other tables usually count from zero.
-        if is_edl and fits_from_origin:
-            return True
-        if fits_from_zero:
-            self._warn("timecodes are read as counting from 00:00:00:00, although a video starts at another timecode")
-            return False
-        return fits_from_origin  # if neither interpretation fits, extraction reports the error
-
-    def _probe_file(self, path: str, is_event: bool) -> MediaRange:
-        try:
-            return probe_range(path)
-        except MediaError:
-            if is_event:
-                self._warn("a clip cannot be read at its listed path, so it is assumed to start at 00:00:00:00")
-            return MediaRange()

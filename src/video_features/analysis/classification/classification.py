@@ -29,7 +29,7 @@ from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
 from .base import Method, Parameters
 from .classifier import Classifier, round_seconds
-from .labels import Samples
+from .samples import Samples
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -25,9 +25,9 @@ from ...storage import open_storage
 from ...storage.paths.locations import display_location, parse_location, split_location
 from ...storage.write_guard import WriteGuard
 from .base import Method, Parameters, Probabilities
-from .labels import Per, Samples, Steps, load_steps
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
+from .samples import Per, Samples, Steps, load_steps
 
 log = logging.getLogger(__name__)
 

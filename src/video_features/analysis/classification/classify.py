@@ -42,11 +42,13 @@ from .classification import (
     summarize,
 )
 from .classifier import METHODS, Classifier, hash_videos, predict_ranges
-from .labels import Labels, LabelSource, Overlap, Per, Samples, collect_samples, list_sources, read_labels
+from .label_set import Labels
+from .labels import LabelSource, list_sources, read_labels
 from .layer_keys import list_layers
 from .linear_probe import LinearProbe
 from .nearest_neighbors import NearestNeighbors
 from .path_pattern import PathPattern, has_name
+from .samples import Overlap, Per, Samples, collect_samples
 
 log = logging.getLogger(__name__)
 

@@ -33,6 +33,7 @@ def _words(text: str) -> frozenset[str]:
 
 
 SAMPLE_ROWS = 20  # rows inspected to classify the columns
+MAX_PREAMBLE_LINES = 20  # a file with no header or obvious path in this many lines is read as a plain list
 # The words that give a column a time role, in English, German, French and Spanish.
 START_WORDS = _words("start starts begin begins onset from in first t0 tmin tstart ss von beginn début debut inicio")
 END_WORDS = _words("end ends stop stops finish to out until till last offset t1 tmax tend bis ende fin")

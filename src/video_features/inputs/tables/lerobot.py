@@ -34,10 +34,11 @@ from ...storage.concurrency import map_concurrently
 from ...storage.filesystems import get_concurrency
 from ...storage.paths.locations import absolute_path, display_location, is_remote, is_system_file, parse_location
 from ..scanning.globbing import Glob
+from .binary_tables import read_parquet_rows
 from .cells import TableRow
 from .columns import PATH_ROLES, column_role
 from .episode_lengths import Episode, EpisodeFitter
-from .table_readers import read_parquet_rows, read_text_rows
+from .table_readers import read_text_rows
 
 log = logging.getLogger(__name__)
 

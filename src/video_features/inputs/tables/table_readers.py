@@ -1,34 +1,30 @@
-"""Format detection and row readers for plain lists, CSV, JSON, Parquet and Excel workbooks."""
+"""Detects the format of a list or table, and reads the rows of plain lists and CSV."""
 
 from __future__ import annotations
 
-import csv
-import datetime
 import io
-import json
 import logging
 import re
-import zipfile
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import chain, dropwhile, islice, repeat
+from itertools import chain, islice, repeat
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import IO, NamedTuple
 
 from ..._utils.csv_parser import MAX_CELL_CHARACTERS, load_csv_parser
 from ..._utils.logs import log_and_ignore
-from ...errors import MAX_REPR_CHARACTERS, SettingsError, missing_extra_message, one_line_message, short_repr, shorten
+from ...errors import MAX_REPR_CHARACTERS, SettingsError, short_repr, shorten
 from ...messages import Message, to_message
 from ...outputs.segments import SEGMENT_COLUMNS
 from ...outputs.segments.csv import QUOTED_RANGE, is_escaped
 from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
 from ...storage.text_files import read_text_file
+from .binary_tables import PARQUET_SIGNATURE, WORKBOOK_SIGNATURE, read_parquet_rows, read_sheet_as_tsv
 from .cells import (
     NumberedLines,
     TableRow,
     TextCell,
-    cell_text,
     cell_value,
     has_media_suffix,
     looks_like_path,
@@ -36,7 +32,8 @@ from .cells import (
     try_parse_time,
 )
 from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
-from .columns import PATH_ROLES, column_role, column_words, flatten_known_cells, is_excluded, is_header, looks_like_data
+from .columns import MAX_PREAMBLE_LINES, PATH_ROLES, column_role, column_words, is_excluded, is_header, looks_like_data
+from .json_tables import read_json_objects, read_json_rows
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
 from .limits import check_column_count, check_line_length, limit_line_length
 from .path_resolution import suggest_pattern
@@ -44,13 +41,9 @@ from .path_resolution import suggest_pattern
 log = logging.getLogger(__name__)
 
 SEPARATORS = ",;\t|"
-WORKBOOK_SIGNATURE = b"PK\x03\x04"  # an .xlsx file is a ZIP archive
-PARQUET_SIGNATURE = b"PAR1\x15"  # the fifth byte rules out a text that starts with "PAR1"
-MAX_PREAMBLE_LINES = 20  # a file with no header or obvious path in this many lines is read as a plain list
 JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file named `{a} b` or `[1] a`
 LABEL_FRAGMENT = re.compile(r"\t\d|>")  # the second time of an Audacity label, or a subtitle's arrow
 LIST_COMMENT = re.compile(r"#EXT[A-Z-]+:|(# |#EXT)(?!.*\.\w{2,5}$)")  # includes M3U directives, but not `# a.mp4`
-FORMULA_WITHOUT_VALUE = re.compile(rb"</f>(<v ?/>)?</c>")  # in the XML of an Excel sheet
 NUMBER = r"\d+(?:\.\d+)?"
 # Annotation files without a header: {regex for a line: cells to add to every row}
 HEADERLESS_FORMATS = {
@@ -84,6 +77,14 @@ def read_text_rows(
     return _TextFormatDetector(is_name, separators, fields, column_map).read_rows(_number_lines(lines))
 
 
+def read_workbook_rows(
+    file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str], column_map: ColumnMap
+) -> Iterable[TableRow]:
+    """Return the rows of the first sheet that lists videos, using the cached values of formulas."""
+    lines = read_sheet_as_tsv(file, column_map.names)
+    return read_text_rows(lines, is_name, separators="\t", fields=fields, column_map=column_map)
+
+
 def read_text_table(file: str, columns: Collection[str], *, strict: bool = True) -> Iterator[TableRow]:
     """Yield the rows of a table of free text, such as queries: CSV, JSON (Lines), Parquet or .xlsx.
 
@@ -99,10 +100,10 @@ def read_text_table(file: str, columns: Collection[str], *, strict: bool = True)
         if content.startswith(PARQUET_SIGNATURE):
             yield from read_parquet_rows(content)
         elif content:
-            lines = _read_sheet_as_tsv(io.BytesIO(content), columns)
+            lines = read_sheet_as_tsv(io.BytesIO(content), columns)
             yield from _read_below_header(_number_lines(lines), "\t", columns, strict=strict)
         elif _is_json_table(file, text.lstrip("\ufeff \t\n")):
-            yield from _read_json_objects(_number_lines(io.StringIO(text)))
+            yield from read_json_objects(_number_lines(io.StringIO(text)))
         else:
             # A header with a single column shows no separator, so the first one is used.
             separators = f"\t{SEPARATORS}" if file.lower().endswith(".tsv") else SEPARATORS
@@ -174,17 +175,6 @@ def _read_free_text_rows(
         yield row
 
 
-def _read_json_objects(lines: NumberedLines) -> Iterator[TableRow]:
-    """Yield the objects of JSON Lines, or of a JSON array."""
-    for number, value in _iter_json_values(dropwhile(lambda numbered: not numbered[1].strip(), lines)):
-        is_array = isinstance(value, list)
-        for position, item in enumerate(value if is_array else [value], 1):
-            place = f"line {number}, item {position}" if is_array else f"line {number}"
-            if not isinstance(item, dict):
-                raise SettingsError(f"{place}: expected an object with named fields, found {short_repr(item)}")
-            yield TableRow(place, item)
-
-
 def _number_lines(lines: Iterable[str]) -> NumberedLines:
     return enumerate((line.lstrip("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
 
@@ -218,7 +208,7 @@ class _TextFormatDetector:
                 continue
             _check_is_text(text)
             if JSON_START.match(text) and not has_media_suffix(text) and not self._is_name(text):
-                return _read_json_rows(chain([(number, line)], lines), self._column_map)
+                return read_json_rows(chain([(number, line)], lines), self._column_map)
             check_line_length(number, line)
             rows = self._try_known_formats(number, line, following)
             if rows is None:
@@ -706,276 +696,3 @@ def _contains_rows(cell: str, separator: str) -> bool:
     continued = re.sub(r"\r\n?", "\n", cell).partition("\n")[2]
     cells = re.split(f"[{separator}\n]", continued)
     return (separator == "\t" and separator in continued) or any(map(has_media_suffix, cells))
-
-
-class _KeyedRow(dict[str, Any]):
-    """An object whose key in the JSON file is its video, and has become the cell `video_id`."""
-
-
-def _read_json_rows(lines: NumberedLines, column_map: ColumnMap) -> Iterator[TableRow]:
-    """Yield the rows that name videos."""
-    for number, value in _iter_json_values(lines):
-        for position, item in enumerate(_list_json_items(value, number, column_map), 1):
-            check_column_count(item)
-            row = TableRow(f"line {number}, item {position}", item | flatten_known_cells(item))
-            if isinstance(item, _KeyedRow):
-                texts = (name for name, cell in item.items() if isinstance(cell, str | None))
-                is_file_name = has_media_suffix(cell_text(item["video_id"]))
-                roles = ("file", "video", "audio", "video_id") if is_file_name else ("file", "video")
-                other_videos = {name for name in texts if column_role(name) in roles}
-                ignored = frozenset(other_videos.difference(column_map.names, ["video_id"]))
-                row = row._replace(ignored=ignored, derived_from={"video_id": "the keys"})
-            yield row
-
-
-def _iter_json_values(lines: NumberedLines) -> Iterator[tuple[int, Any]]:
-    """Yield (line number, value) for a JSON document, or for each line of JSON Lines as it is read."""
-    number, first = next(lines)
-    try:
-        json.loads(first)  # if the first line is valid on its own, the file is JSON Lines
-        lines = chain([(number, first)], lines)
-    except (ValueError, RecursionError):  # a multi-line document, or invalid JSON
-        lines = iter([(number, first + "".join(line for _, line in lines))])
-    for number, text in lines:
-        if text.strip():
-            yield number, _parse_json(text, number)
-
-
-def _parse_json(text: str, line_number: int) -> Any:
-    try:
-        return json.loads(text.strip())
-    except json.JSONDecodeError as error:
-        place = f"line {line_number + error.lineno - 1}"
-        raise SettingsError(f"{place}: invalid JSON ({error.msg}, column {error.colno})") from None
-    except RecursionError:
-        raise SettingsError(f"line {line_number}: this JSON is nested too deeply") from None
-
-
-def _list_json_items(value: Any, line_number: int, column_map: ColumnMap) -> list[dict[str, Any]]:
-    """Return the table rows in a JSON value, each as {column: cell}."""
-    if isinstance(value, dict) and "OTIO_SCHEMA" in value:
-        raise SettingsError(f"OpenTimelineIO files are not supported; export an EDL, or {CONVERT_HINT}")
-    path_column = column_map.columns.get("path")
-    items = [] if path_column is None else _find_objects_with(path_column, value)
-    if not items and isinstance(value, dict) and column_map.columns.get("ranges") in value:  # as yt-dlp writes it
-        items = _transpose_columns(value)
-    if not items:
-        items = _find_video_items(value)
-    if not items:
-        items = value if isinstance(value, list) else [value]
-    rows = [{"path": item} if isinstance(item, str) else item for item in items]
-    if not all(isinstance(row, dict) for row in rows):
-        raise SettingsError(f"line {line_number}: expected objects with a path, or a list of paths")
-    return rows
-
-
-def _find_objects_with(key: str, value: Any) -> list[Any]:
-    """Search a JSON value recursively for the rows that have this key."""
-    if isinstance(value, list):
-        return value if any(isinstance(item, dict) and key in item for item in value) else []
-    if not isinstance(value, dict):
-        return []
-    if key in value:
-        return _transpose_columns(value)
-    items_by_member = [_find_objects_with(key, member) for member in value.values()]
-    _add_times_to_captions(items_by_member)
-    return list(chain.from_iterable(items_by_member))
-
-
-def _find_video_items(value: Any) -> list[Any]:
-    """Search a JSON value recursively for the objects or strings that identify videos."""
-    if isinstance(value, list):
-        return value if any(map(_names_video, value)) else []
-    if not isinstance(value, dict):
-        return []
-    rows = _transpose_columns(value) if any(map(column_role, value)) else [value]
-    has_times = any(column_role(key) in ("start", "end") for key in value)
-    if has_times or any(map(_names_video, rows)):
-        return rows
-    if all(map(_is_json_row, value.values())):
-        # The keys are video names, as in ActivityNet, or the indices of rows that name their own video.
-        return [
-            row if _names_own_video(row, key) else _KeyedRow({"video_id": key, **row}) for key, row in value.items()
-        ]
-    names = _list_names_in_splits(value)  # as in {"train": ["a", "b"], "test": ["c"]}
-    if names:
-        return names
-    items_by_member = [_find_video_items(member) for member in value.values()]
-    _add_times_to_captions(items_by_member)
-    return list(chain.from_iterable(items_by_member))
-
-
-def _get_member_lists(value: dict[str, Any]) -> list[list[Any]]:
-    """Return each member of a JSON object as a list of its values, or [] if any member is a scalar."""
-    lists = []
-    for member in value.values():
-        if isinstance(member, dict):
-            lists.append(list(member.values()))
-        elif isinstance(member, list):
-            lists.append(member)
-        else:
-            return []
-    return lists
-
-
-def _transpose_columns(value: dict[str, Any]) -> list[dict[str, Any]]:
-    """Transpose an object of columns, as pandas writes it, into rows. Any other object is a single row."""
-    columns = _get_member_lists(value)
-    have_same_length = len({len(column) for column in columns}) == 1
-    if have_same_length:
-        return [dict(zip(value, cells, strict=True)) for cells in zip(*columns, strict=True)]
-    return [value]
-
-
-def _is_json_row(value: Any) -> bool:
-    """Return whether a value is an object with cells, rather than a mere container of other objects."""
-    return isinstance(value, dict) and any(not isinstance(cell, dict) for cell in value.values())
-
-
-def _list_names_in_splits(value: dict[str, Any]) -> list[str]:
-    """Return the names in an object such as `{"train": ["a", "b"], "test": ["c"]}`, or [] for any other object."""
-    if any(map(column_role, value)):
-        return []
-    items = list(chain.from_iterable(_get_member_lists(value)))
-    return items if all(isinstance(item, str) for item in items) else []
-
-
-def _add_times_to_captions(lists: list[list[Any]]) -> None:
-    """Give each caption its video's time range, in place, if the video has exactly one range.
-
-    MSR-VTT needs this: its times are in the list `videos`, and its captions in the list `sentences`.
-    """
-    ranges_by_video = defaultdict[str, list[dict[str, Any]]](list)
-    untimed_rows = []
-    for items in lists:
-        rows = [item for item in items if isinstance(item, dict) and "video_id" in item]
-        if any(map(_get_time_cells, rows)):
-            for row in rows:
-                ranges_by_video[cell_text(row["video_id"])].append(_get_time_cells(row))
-        else:
-            untimed_rows += rows
-    for row in untimed_rows:
-        ranges = ranges_by_video[cell_text(row["video_id"])]
-        is_caption = "caption" in row or "sentence" in row
-        if is_caption and len(ranges) == 1:
-            row.update(ranges[0])
-
-
-def _get_time_cells(row: dict[str, Any]) -> dict[str, Any]:
-    return {name: cell for name, cell in row.items() if column_role(name) in ("start", "end")}
-
-
-def _names_video(item: Any) -> bool:
-    """Return whether a JSON string or object identifies a video. A link to the video's web page does not count."""
-    if not isinstance(item, dict):
-        return isinstance(item, str) and has_media_suffix(item)
-    texts = [(name, cell) for name, cell in item.items() if isinstance(cell, str)]
-    return any(column_role(name) in ("file", "video", "video_id") or has_media_suffix(cell) for name, cell in texts)
-
-
-def _names_own_video(row: dict[str, Any], key: str) -> bool:
-    """Return whether an object's video is in one of its cells, and is not its `key`."""
-    texts = {name: cell for name, cell in row.items() if isinstance(cell, str)}
-    if key.isdigit() or any(_is_file_of(cell, key) for cell in texts.values()):
-        return _names_video(row)
-    has_range = bool(_get_time_cells(row))  # a range may well be one of the original
-    if has_media_suffix(key):  # only a column's name can outweigh this
-        derived_words = set() if has_range else {"original", "source", "src"}
-        return _names_video({name: "" for name in texts if not column_words(name) & derived_words})
-    for name, cell in list(texts.items()):
-        is_path = column_role(name) == "file" or "/" in cell
-        if "original" in column_words(name) and not is_path and not has_range:
-            del texts[name]
-    return _names_video(texts)
-
-
-def _is_file_of(cell: str, key: str) -> bool:
-    return has_media_suffix(cell) and Path(key).name in (Path(cell).name, Path(cell).stem)
-
-
-def read_parquet_rows(content: bytes, *, skipped_prefix: str | None = None) -> Iterator[TableRow]:
-    """Yield the rows of a Parquet file, without the columns whose names start with `skipped_prefix`."""
-    try:
-        import pyarrow as pa
-        import pyarrow.parquet as pq
-    except ImportError:
-        raise SettingsError(missing_extra_message("Parquet", "datasets")) from None
-    try:
-        table = pq.ParquetFile(pa.BufferReader(content))
-        check_column_count(table.schema_arrow.names)
-        columns = None
-        if skipped_prefix is not None:
-            columns = [name for name in table.schema_arrow.names if not name.startswith(skipped_prefix)]
-        batches = table.iter_batches(columns=columns)
-        for number, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches), 1):
-            yield TableRow(f"row {number}", cells)
-    except (pa.ArrowException, OSError) as error:
-        raise SettingsError(f"a damaged Parquet file ({one_line_message(error)})") from None
-
-
-def read_workbook_rows(
-    file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str], column_map: ColumnMap
-) -> Iterable[TableRow]:
-    """Return the rows of the first sheet that lists videos, using the cached values of formulas."""
-    lines = _read_sheet_as_tsv(file, column_map.names)
-    return read_text_rows(lines, is_name, separators="\t", fields=fields, column_map=column_map)
-
-
-def _read_sheet_as_tsv(file: IO[bytes], columns: Collection[str]) -> Iterable[str]:
-    text = io.StringIO()
-    csv.writer(text, delimiter="\t", lineterminator="\n").writerows(_choose_sheet(_load_sheets(file), columns))
-    text.seek(0)
-    return text
-
-
-def _load_sheets(file: IO[bytes]) -> dict[str, list[list[str]]]:
-    """Return the rows of each sheet of an Excel workbook, by the sheet's title."""
-    try:
-        import openpyxl
-
-        with zipfile.ZipFile(file) as parts:
-            sheet_xmls = [parts.read(name) for name in parts.namelist() if "/worksheets/" in name]
-        sheets = openpyxl.load_workbook(file, read_only=True, data_only=True).worksheets
-        for sheet in sheets:
-            sheet.reset_dimensions()  # some programs declare wrong dimensions
-        tables = {sheet.title: [list(map(_excel_cell_text, row)) for row in sheet.rows] for sheet in sheets}
-    except ImportError:
-        raise SettingsError(f"{missing_extra_message('a workbook', 'xlsx')}; or save as CSV") from None
-    except Exception as error:  # a corrupt archive can raise anything
-        raise SettingsError(f"not an Excel workbook ({one_line_message(error)}); save it as .xlsx or CSV") from None
-    if any(map(FORMULA_WITHOUT_VALUE.search, sheet_xmls)):
-        raise SettingsError("formulas without their values; open the workbook in Excel or LibreOffice, and save it")
-    return tables
-
-
-def _choose_sheet(sheets: dict[str, list[list[str]]], columns: Collection[str]) -> list[list[str]]:
-    """Return the rows of the first sheet that has one of `columns`, or else lists videos, or else is not empty."""
-    first_cells = {title: set(chain.from_iterable(rows[:MAX_PREAMBLE_LINES])) for title, rows in sheets.items()}
-    titles = [title for title, cells in first_cells.items() if not cells.isdisjoint(columns)]
-    if not titles:
-        titles = [title for title, cells in first_cells.items() if _lists_videos(cells)]
-    if not titles:
-        titles = [title for title, rows in sheets.items() if any(chain.from_iterable(rows))]
-    if not titles:
-        return []
-    if len(titles) > 1:
-        log.warning("only the sheet %r is read, not %s", titles[0], ", ".join(map(repr, titles[1:])))
-    return sheets[titles[0]]
-
-
-def _lists_videos(first_cells: Iterable[str]) -> bool:
-    return any(column_role(cell) or has_media_suffix(cell) for cell in first_cells)
-
-
-def _excel_cell_text(cell: Any) -> str:
-    """Return a cell as a string.
-
-    An ambiguous time gets a note, such as "(of a day?)". This makes parsing the time fail on purpose, with the note in
-    the error message.
-    """
-    text = cell_text(cell.value)
-    if isinstance(cell.value, (datetime.time, datetime.timedelta)) and "s" not in cell.number_format.lower():
-        return f"{text} (hours and minutes, or minutes and seconds?)"  # Excel reads 1:30 as hours and minutes
-    if isinstance(cell.value, float) and cell.value < 1 and cell.number_format == "0":
-        return f"{text} (of a day?)"  # this is how pandas writes a timedelta
-    return text

@@ -1,0 +1,104 @@
+"""Readers for Parquet files and Excel workbooks."""
+
+from __future__ import annotations
+
+import csv
+import datetime
+import io
+import logging
+import re
+import zipfile
+from collections.abc import Collection, Iterable, Iterator
+from itertools import chain
+from typing import IO, Any
+
+from ...errors import SettingsError, missing_extra_message, one_line_message
+from .cells import TableRow, cell_text, has_media_suffix
+from .columns import MAX_PREAMBLE_LINES, column_role
+from .limits import check_column_count
+
+log = logging.getLogger(__name__)
+
+WORKBOOK_SIGNATURE = b"PK\x03\x04"  # an .xlsx file is a ZIP archive
+PARQUET_SIGNATURE = b"PAR1\x15"  # the fifth byte rules out a text that starts with "PAR1"
+FORMULA_WITHOUT_VALUE = re.compile(rb"</f>(<v ?/>)?</c>")  # in the XML of an Excel sheet
+
+
+def read_parquet_rows(content: bytes, *, skipped_prefix: str | None = None) -> Iterator[TableRow]:
+    """Yield the rows of a Parquet file, without the columns whose names start with `skipped_prefix`."""
+    try:
+        import pyarrow as pa
+        import pyarrow.parquet as pq
+    except ImportError:
+        raise SettingsError(missing_extra_message("Parquet", "datasets")) from None
+    try:
+        table = pq.ParquetFile(pa.BufferReader(content))
+        check_column_count(table.schema_arrow.names)
+        columns = None
+        if skipped_prefix is not None:
+            columns = [name for name in table.schema_arrow.names if not name.startswith(skipped_prefix)]
+        batches = table.iter_batches(columns=columns)
+        for number, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches), 1):
+            yield TableRow(f"row {number}", cells)
+    except (pa.ArrowException, OSError) as error:
+        raise SettingsError(f"a damaged Parquet file ({one_line_message(error)})") from None
+
+
+def read_sheet_as_tsv(file: IO[bytes], columns: Collection[str]) -> Iterable[str]:
+    text = io.StringIO()
+    csv.writer(text, delimiter="\t", lineterminator="\n").writerows(_choose_sheet(_load_sheets(file), columns))
+    text.seek(0)
+    return text
+
+
+def _load_sheets(file: IO[bytes]) -> dict[str, list[list[str]]]:
+    """Return the rows of each sheet of an Excel workbook, by the sheet's title."""
+    try:
+        import openpyxl
+
+        with zipfile.ZipFile(file) as parts:
+            sheet_xmls = [parts.read(name) for name in parts.namelist() if "/worksheets/" in name]
+        sheets = openpyxl.load_workbook(file, read_only=True, data_only=True).worksheets
+        for sheet in sheets:
+            sheet.reset_dimensions()  # some programs declare wrong dimensions
+        tables = {sheet.title: [list(map(_excel_cell_text, row)) for row in sheet.rows] for sheet in sheets}
+    except ImportError:
+        raise SettingsError(f"{missing_extra_message('a workbook', 'xlsx')}; or save as CSV") from None
+    except Exception as error:  # a corrupt archive can raise anything
+        raise SettingsError(f"not an Excel workbook ({one_line_message(error)}); save it as .xlsx or CSV") from None
+    if any(map(FORMULA_WITHOUT_VALUE.search, sheet_xmls)):
+        raise SettingsError("formulas without their values; open the workbook in Excel or LibreOffice, and save it")
+    return tables
+
+
+def _choose_sheet(sheets: dict[str, list[list[str]]], columns: Collection[str]) -> list[list[str]]:
+    """Return the rows of the first sheet that has one of `columns`, or else lists videos, or else is not empty."""
+    first_cells = {title: set(chain.from_iterable(rows[:MAX_PREAMBLE_LINES])) for title, rows in sheets.items()}
+    titles = [title for title, cells in first_cells.items() if not cells.isdisjoint(columns)]
+    if not titles:
+        titles = [title for title, cells in first_cells.items() if _lists_videos(cells)]
+    if not titles:
+        titles = [title for title, rows in sheets.items() if any(chain.from_iterable(rows))]
+    if not titles:
+        return []
+    if len(titles) > 1:
+        log.warning("only the sheet %r is read, not %s", titles[0], ", ".join(map(repr, titles[1:])))
+    return sheets[titles[0]]
+
+
+def _lists_videos(first_cells: Iterable[str]) -> bool:
+    return any(column_role(cell) or has_media_suffix(cell) for cell in first_cells)
+
+
+def _excel_cell_text(cell: Any) -> str:
+    """Return a cell as a string.
+
+    An ambiguous time gets a note, such as "(of a day?)". This makes parsing the time fail on purpose, with the note in
+    the error message.
+    """
+    text = cell_text(cell.value)
+    if isinstance(cell.value, (datetime.time, datetime.timedelta)) and "s" not in cell.number_format.lower():
+        return f"{text} (hours and minutes, or minutes and seconds?)"  # Excel reads 1:30 as hours and minutes
+    if isinstance(cell.value, float) and cell.value < 1 and cell.number_format == "0":
+        return f"{text} (of a day?)"  # this is how pandas writes a timedelta
+    return text
