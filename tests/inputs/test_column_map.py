@@ -8,6 +8,7 @@ from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
 import pytest
 from click.testing import CliRunner
 
@@ -61,6 +62,61 @@ def test_mapped_columns_are_read(text: str, column_map: Any, caplog: pytest.LogC
     assert not caplog.text
 
 
+@pytest.mark.parametrize(
+    ("text", "column_map"),
+    [
+        ("LOC,P,Q\na.mp4,1.5,2.5\n", MAP),
+        ("Loc;p;Q\na.mp4;1,5;2,5\n", MAP),
+        ("# LOC P Q\na.mp4 1.5 2.5\n", MAP),
+        ("LOC start end\na.mp4 1.5 2.5\n", "path=loc"),
+        ("loc,p,q\na.mp4,1.5,2.5\n", "path=LOC,start_seconds=P,end_seconds=Q"),
+        ("path,P,Q,HZ\na.mp4,3,2,2\n", "start_frame=p,duration_frames=q,fps=hz"),
+        ("path,TIME,TIME\na.mp4,1.5,2.5\n", "start_seconds=time,end_seconds=time_2"),
+        ('{"LOC": "a.mp4", "P": 1.5, "Q": 2.5}', MAP),
+        ('{"version": 1, "data": [{"Loc": "a.mp4", "P": 1.5, "Q": 2.5}]}', MAP),
+        ('{"LOC": {"0": "a.mp4"}, "P": {"0": 1.5}, "Q": {"0": 2.5}}', MAP),
+        ('path,TIMESTAMPS\na.mp4,"[[1.5, 2.5]]"\n', "ranges=timestamps"),
+        ('path,SPANS\na.mp4,"[[1500, 2500]]"\n', "ranges=spans,start_ms=spans,end_ms=spans"),
+        ('{"LOC": "a.mp4", "PARTS": [{"P": 1.5, "Q": 2.5}]}', f"{MAP},ranges=parts"),
+        ('{"a.mp4": {"PARTS": [[1.5, 2.5]]}}', "ranges=parts"),
+        # An exact name comes first.
+        ("loc,P,p,q\na.mp4,0,1.5,2.5\n", MAP),
+        ('{"loc": "a.mp4", "P": 0, "parts": [{"p": 1.5, "q": 2.5}]}', f"{MAP},ranges=parts"),
+        ('{"LOC": "b.mp4", "data": [{"loc": "a.mp4", "p": 1.5, "q": 2.5}]}', MAP),
+        # A title is not the header.
+        ("Film, 1999\nfilm,start,end\na.mp4,1.5,2.5\n", "path=film"),
+        ("Film list\nFILM,start,end\na.mp4,1.5,2.5\n", "path=film"),
+    ],
+)
+def test_mapped_columns_may_differ_in_case(text: str, column_map: str, caplog: pytest.LogCaptureFixture) -> None:
+    assert read(text, column_map) == [("a.mp4", 1.5, 2.5)]
+    assert not caplog.text
+
+
+@pytest.mark.parametrize("header", ["LOC", "VIDEO"])
+def test_only_column_may_differ_in_case(header: str) -> None:
+    assert read(f"{header}\na.mp4\n", f"path={header.lower()}") == [("a.mp4", None, None)]
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.jsonl", "t.parquet", "t.xlsx"])
+def test_case_is_ignored_in_every_format(name: str) -> None:
+    frame = pd.DataFrame([{"LOC": "a.mp4", "KEY": "first", "SPANS": "[[1.5, 2.5]]", "WORDS": '["tea"]'}])
+    if name == "t.csv":
+        frame.to_csv(name, index=False)
+    elif name == "t.jsonl":
+        frame.to_json(name, orient="records", lines=True)
+    elif name == "t.parquet":
+        frame.to_parquet(name)
+    else:
+        with pd.ExcelWriter(name) as workbook:
+            pd.DataFrame({"video": ["other.mp4"]}).to_excel(workbook, sheet_name="other", index=False)
+            frame.to_excel(workbook, sheet_name="labels", index=False)
+    (row,) = read_segment_table(name, column_map="path=loc,ranges=spans,label=words")
+    assert (row.path, row.start_seconds, row.end_seconds, row.columns["label"]) == ("a.mp4", 1.5, 2.5, "tea")
+    (video,) = read_list(name, column_map="path=loc,id=key,start_seconds=,end_seconds=")
+    assert (video.path, video.id) == ("a.mp4", "first")
+
+
 def test_no_other_time_is_guessed(caplog: pytest.LogCaptureFixture) -> None:
     assert read(THUMOS, "start_seconds=t-init") == [("a.mp4", 1.5, None)]
     assert read("path,start,q\na.mp4,1,2\n", "end_seconds=q") == [("a.mp4", None, 2)]
@@ -86,6 +142,9 @@ def test_mapped_id_and_label_replace_columns_of_these_names() -> None:
         ("loc,p,q\na.mp4,1,2\n", None, "columns are 'loc', 'p', 'q'; .*path=COLUMN"),
         ("videoLoc,videoID\na.mp4,0\n", None, "columns are 'videoLoc', 'videoID'; .*path=COLUMN"),
         ("Frame\tPhase\n0\tOpening\n", None, "one row per frame, convert it"),
+        ("LOC,Loc\na.mp4,b.mp4\n", "path=loc", "no column 'loc'; the table's columns are 'LOC', 'Loc'"),
+        ("LOC,LOC\na.mp4,b.mp4\n", "path=loc", "two columns are called 'LOC'"),
+        ("path,T\na.mp4,1\n", "start_seconds=t,end_seconds=T", "no column 't'"),
         ("a.mp4\n", "path=loc", "no column 'loc', and it was read as a list"),
         (THUMOS, "start=t-init", "unknown key 'start'; the keys are .*start_seconds"),
         (THUMOS, {"t-init": "start_seconds"}, "the key comes first: start_seconds=t-init"),

@@ -71,7 +71,7 @@ from .tables.columns import (
 from .tables.label_files import video_stems
 from .tables.lerobot import EpisodeCells, EpisodeSelector, convert_episodes, read_episode_tables, to_absolute_location
 from .tables.limits import check_path_length
-from .tables.nested_ranges import NestedRanges, find_nested_column, suggest_ranges
+from .tables.nested_ranges import NestedRanges, find_nested_column, match_nested_case, suggest_ranges
 from .tables.parquet_videos import read_embedded_rows
 from .tables.path_resolution import (
     FRAME_GLOB,
@@ -552,7 +552,8 @@ class _ListReader:
             entries = tuple(entry for entry in self.column_map.entries if entry[0] != "ranges")
             self.column_map = replace(self.column_map, entries=entries)
             return rows
-        self._nested = NestedRanges(self.column_map, self._find_video_column)
+        column_map, rows = match_nested_case(self.column_map, fitted["ranges"], rows)
+        self._nested = NestedRanges(column_map, self._find_video_column)
         self.column_map = self._nested.column_map
         return self._nested.expand(rows)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
@@ -118,6 +118,22 @@ class ColumnMap(Mapping[str, str]):
 
     def for_tables(self, num_tables: int) -> ColumnMap:
         return replace(self, is_shared=num_tables > 1)
+
+    def match_case(self, names: Collection[str]) -> ColumnMap:
+        """Return the map with its columns spelled as in a table that has the columns `names`.
+
+        A name that the table lacks is replaced if exactly one column differs from it only in letter case, and the map
+        does not name that column too.
+        """
+        spellings = {}
+        for column in self.names:
+            if column not in names:
+                matches = [name for name in names if name.casefold() == column.casefold()]
+                if len(matches) == 1 and matches[0] not in self.names:
+                    spellings[column] = matches[0]
+        if not spellings:
+            return self
+        return replace(self, entries=tuple((key, spellings.get(column, column)) for key, column in self.entries))
 
 
 NO_COLUMN_MAP = ColumnMap()

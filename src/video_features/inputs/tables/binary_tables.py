@@ -44,9 +44,11 @@ def read_parquet_rows(content: bytes, *, skipped_prefix: str | None = None) -> I
         raise SettingsError(f"a damaged Parquet file ({one_line_message(error)})") from None
 
 
-def read_sheet_as_tsv(file: IO[bytes], columns: Collection[str]) -> Iterable[str]:
+def read_sheet_as_tsv(file: IO[bytes], columns: Collection[str], *, allows_other_case: bool = False) -> Iterable[str]:
+    """Return the lines of the sheet that `_choose_sheet` selects."""
+    rows = _choose_sheet(_load_sheets(file), columns, allows_other_case=allows_other_case)
     text = io.StringIO()
-    csv.writer(text, delimiter="\t", lineterminator="\n").writerows(_choose_sheet(_load_sheets(file), columns))
+    csv.writer(text, delimiter="\t", lineterminator="\n").writerows(rows)
     text.seek(0)
     return text
 
@@ -71,10 +73,18 @@ def _load_sheets(file: IO[bytes]) -> dict[str, list[list[str]]]:
     return tables
 
 
-def _choose_sheet(sheets: dict[str, list[list[str]]], columns: Collection[str]) -> list[list[str]]:
-    """Return the rows of the first sheet that has one of `columns`, or else lists videos, or else is not empty."""
+def _choose_sheet(
+    sheets: dict[str, list[list[str]]], columns: Collection[str], *, allows_other_case: bool
+) -> list[list[str]]:
+    """Return the rows of the first sheet that has one of `columns`, or else lists videos, or else is not empty.
+
+    With `allows_other_case`, the columns may differ in letter case if no sheet has an exact name.
+    """
     first_cells = {title: set(chain.from_iterable(rows[:MAX_PREAMBLE_LINES])) for title, rows in sheets.items()}
     titles = [title for title, cells in first_cells.items() if not cells.isdisjoint(columns)]
+    if not titles and allows_other_case:
+        folded = set(map(str.casefold, columns))
+        titles = [title for title, cells in first_cells.items() if not folded.isdisjoint(map(str.casefold, cells))]
     if not titles:
         titles = [title for title, cells in first_cells.items() if _lists_videos(cells)]
     if not titles:

@@ -45,7 +45,8 @@ def fit_column_map(
 ) -> tuple[ColumnMap, Iterator[TableRow]]:
     """Return the part of the map that applies to this table, and the rows, each with a cell in every mapped column.
 
-    Raises SettingsError if the table lacks a mapped column, unless that entry may be meant for another table.
+    The returned map has the table's letter case. Raises SettingsError if the table lacks a mapped column, unless that
+    entry may be meant for another table.
     """
     head = []
     names: dict[str, None] = {}  # an ordered set
@@ -56,6 +57,7 @@ def fit_column_map(
             break
     if not head:
         return column_map, rows
+    column_map = column_map.match_case(names)
     if column_map.is_shared:
         column_map = _drop_absent_columns(column_map, names, warn)
     missing = {key: column for key, column in column_map.items() if column and column not in names}

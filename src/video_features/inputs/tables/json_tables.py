@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import chain, dropwhile
 from pathlib import Path
 from typing import Any
@@ -32,7 +32,7 @@ def read_json_rows(lines: NumberedLines, column_map: ColumnMap) -> Iterator[Tabl
                 is_file_name = has_media_suffix(cell_text(item["video_id"]))
                 roles = ("file", "video", "audio", "video_id") if is_file_name else ("file", "video")
                 other_videos = {name for name in texts if column_role(name) in roles}
-                ignored = frozenset(other_videos.difference(column_map.names, ["video_id"]))
+                ignored = frozenset(other_videos.difference(column_map.match_case(item).names, ["video_id"]))
                 row = row._replace(ignored=ignored, derived_from={"video_id": "the keys"})
             yield row
 
@@ -76,9 +76,13 @@ def _list_json_items(value: Any, line_number: int, column_map: ColumnMap) -> lis
     if isinstance(value, dict) and "OTIO_SCHEMA" in value:
         raise SettingsError(f"OpenTimelineIO files are not supported; export an EDL, or {CONVERT_HINT}")
     path_column = column_map.columns.get("path")
-    items = [] if path_column is None else _find_objects_with(path_column, value)
-    if not items and isinstance(value, dict) and column_map.columns.get("ranges") in value:  # as yt-dlp writes it
-        items = _transpose_columns(value)
+    items = []
+    if path_column is not None:
+        items = _find_objects_with(lambda keys: path_column in keys, value)
+        if not items:
+            items = _find_objects_with(lambda keys: path_column.casefold() in map(str.casefold, keys), value)
+    if not items and isinstance(value, dict) and column_map.match_case(value).columns.get("ranges") in value:
+        items = _transpose_columns(value)  # as yt-dlp writes it
     if not items:
         items = _find_video_items(value)
     if not items:
@@ -89,15 +93,15 @@ def _list_json_items(value: Any, line_number: int, column_map: ColumnMap) -> lis
     return rows
 
 
-def _find_objects_with(key: str, value: Any) -> list[Any]:
-    """Search a JSON value recursively for the rows that have this key."""
+def _find_objects_with(has_key: Callable[[Collection[str]], bool], value: Any) -> list[Any]:
+    """Search a JSON value recursively for the rows whose keys `has_key` accepts."""
     if isinstance(value, list):
-        return value if any(isinstance(item, dict) and key in item for item in value) else []
+        return value if any(isinstance(item, dict) and has_key(item) for item in value) else []
     if not isinstance(value, dict):
         return []
-    if key in value:
+    if has_key(value):
         return _transpose_columns(value)
-    items_by_member = [_find_objects_with(key, member) for member in value.values()]
+    items_by_member = [_find_objects_with(has_key, member) for member in value.values()]
     _add_times_to_captions(items_by_member)
     return list(chain.from_iterable(items_by_member))
 

@@ -22,6 +22,7 @@ from ...errors import SettingsError, pluralize, short_repr
 from ...messages import Hint, Message
 from ...settings.column_map import KEYS, ColumnMap, Meaning
 from .cells import TableRow, cell_value, parse_time_pair, try_parse_time
+from .column_mapping import MAX_SEARCHED_ROWS
 from .columns import PATH_ROLES, SAMPLE_ROWS, column_role, column_unit, flatten_known_cells
 from .label_files import CONVERT_HINT
 from .limits import MAX_LITERAL_CHARACTERS, check_column_count
@@ -137,6 +138,36 @@ class NestedRanges:
         return dict(zip(self._pair_names, pair, strict=True))
 
 
+def match_nested_case(
+    column_map: ColumnMap, ranges_column: str, rows: Iterator[TableRow]
+) -> tuple[ColumnMap, Iterator[TableRow]]:
+    """Return the map in the letter case of the table's columns and of the fields of its ranges, and the same rows.
+
+    `ranges_column` is the table's spelling of the column that the map names for `ranges`.
+    """
+    other_names = set(column_map.names) - {column_map["ranges"]}
+    head = []
+    names: set[str] = set()
+    for row in islice(rows, MAX_SEARCHED_ROWS):
+        head.append(row)
+        names.update(row.cells)
+        for item in parse_list(row.cells[ranges_column]) or []:
+            if isinstance(item, dict):
+                names.update(_read_fields(item))
+        if names >= other_names:
+            break
+    matched = column_map.match_case(names)
+    entries = []
+    for key, column in column_map.items():
+        entries.append((key, ranges_column if column == column_map["ranges"] else matched[key]))
+    return replace(column_map, entries=tuple(entries)), chain(head, rows)
+
+
+def _read_fields(item: dict[Any, Any]) -> dict[str, Any]:
+    fields = {str(name): cell for name, cell in item.items()}
+    return fields | flatten_known_cells(fields)
+
+
 def parse_list(cell: Any) -> list[Any] | None:
     """Return a list, or the list that a text spells in JSON or as a Python literal. Return None for any other cell."""
     if isinstance(cell, str) and cell.lstrip().startswith(("[", "(")):
@@ -169,8 +200,7 @@ def suggest_ranges(column: str, cell: Any, column_map: ColumnMap) -> Hint:
     """Return how to read the ranges that `find_nested_column` has found."""
     first = next(iter(parse_list(cell) or []), None)
     if isinstance(first, dict):
-        fields = {str(name): value for name, value in first.items()}
-        is_readable = any(_has_time(name, value) for name, value in (fields | flatten_known_cells(fields)).items())
+        is_readable = any(_has_time(name, value) for name, value in _read_fields(first).items())
     else:
         is_readable = parse_time_pair(first) is not None
     if not is_readable:  # they are nested more deeply

@@ -35,7 +35,7 @@ from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
 from .columns import MAX_PREAMBLE_LINES, PATH_ROLES, column_role, column_words, is_excluded, is_header, looks_like_data
 from .json_tables import read_json_objects, read_json_rows
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
-from .limits import check_column_count, check_line_length, limit_line_length
+from .limits import MAX_LINE_CHARACTERS, check_column_count, check_line_length, limit_line_length
 from .path_resolution import suggest_pattern
 
 log = logging.getLogger(__name__)
@@ -81,7 +81,7 @@ def read_workbook_rows(
     file: IO[bytes], is_name: Callable[[str], bool], fields: Sequence[str], column_map: ColumnMap
 ) -> Iterable[TableRow]:
     """Return the rows of the first sheet that lists videos, using the cached values of formulas."""
-    lines = read_sheet_as_tsv(file, column_map.names)
+    lines = read_sheet_as_tsv(file, column_map.names, allows_other_case=True)
     return read_text_rows(lines, is_name, separators="\t", fields=fields, column_map=column_map)
 
 
@@ -198,15 +198,18 @@ class _TextFormatDetector:
         self._preamble: list[tuple[int, str]] = []
         # A header that does not prove that the file is a table: it is in a comment, or names only a path column.
         self._tentative_header: _Header | None = None
+        self._ignores_case = False  # whether the current line may have the mapped columns in another letter case
 
     def read_rows(self, lines: NumberedLines) -> Iterable[TableRow]:
         """Return the rows in the detected format. If no line reveals a format, the file is a plain list."""
+        caseless_start, lines = self._find_caseless_start(lines)
         following = limit_line_length(lines)
         for number, line in lines:
             text = line.strip()
             if not text:
                 continue
             _check_is_text(text)
+            self._ignores_case = caseless_start is not None and number >= caseless_start
             if JSON_START.match(text) and not has_media_suffix(text) and not self._is_name(text):
                 return read_json_rows(chain([(number, line)], lines), self._column_map)
             check_line_length(number, line)
@@ -223,6 +226,29 @@ class _TextFormatDetector:
             with self._explaining_unknown_header(self._preamble):
                 _check_has_no_labels(self._preamble, self._separators, self._is_name)
         return self._read_as_list(following)
+
+    def _find_caseless_start(self, lines: NumberedLines) -> tuple[int | None, NumberedLines]:
+        """Return the first line number at which mapped columns may differ in letter case, and the same lines.
+
+        The number is None if a line has an exact name. Otherwise, it is the first line with a separator, if there is
+        one. So a title such as `Video list` is not taken for a header with the column `video`.
+        """
+        if not self._column_map.names:
+            return None, lines
+        head = []
+        separated_numbers = []
+        for number, line in islice(lines, MAX_PREAMBLE_LINES):
+            head.append((number, line))
+            text = line.strip()
+            if JSON_START.match(text) or len(line) > MAX_LINE_CHARACTERS:
+                break
+            if _parse_mapped_header(text.lstrip("# "), self._separators, self._column_map, ignores_case=False):
+                return None, chain(head, lines)
+            if len(_split_header(text, self._separators).names) > 1:
+                separated_numbers.append(number)
+            if looks_like_path(text):  # a plain list is streamed without delay
+                break
+        return min(separated_numbers, default=1), chain(head, lines)
 
     def _try_known_formats(self, number: int, line: str, following: NumberedLines) -> Iterable[TableRow] | None:
         """Return the file's rows if this line names an existing file, or starts an EDL or a label file."""
@@ -256,7 +282,8 @@ class _TextFormatDetector:
         if header is None:
             return self._try_first_row(number, line, following)
         is_lone_path_column = len(header.names) == 1 and column_role(header.names[0]) in PATH_ROLES
-        if is_lone_path_column and header.names[0] not in self._column_map.names:
+        column_map = self._column_map.match_case(header.names) if self._ignores_case else self._column_map
+        if is_lone_path_column and header.names[0] not in column_map.names:
             # A lone path column does not prove that the file is a table, so let the next line decide.
             self._tentative_header = header
             self._preamble = []
@@ -313,7 +340,7 @@ class _TextFormatDetector:
     def _find_header(self, text: str) -> _Header | None:
         if text.startswith((r"path\t", r"start_seconds\t")) and not looks_like_path(text):
             text = text.replace(r"\t", "\t")  # pasted from an error message, which spells a tab like this
-        mapped_header = _parse_mapped_header(text, self._separators, set(self._column_map.names))
+        mapped_header = _parse_mapped_header(text, self._separators, self._column_map, ignores_case=self._ignores_case)
         if mapped_header is not None:
             return mapped_header
         follows_only_comments = all(line.lstrip().startswith("#") for _, line in self._preamble)
@@ -321,7 +348,7 @@ class _TextFormatDetector:
         return _parse_header(text, self._separators, self._fields, is_first=is_first)
 
     def _read_as_table(self, header: _Header, lines: NumberedLines) -> Iterator[TableRow]:
-        _check_unique_names(header.names, self._column_map)
+        _check_unique_names(header.names, self._column_map.match_case(_number_repeated(header.names)))
         return _read_csv_rows(header, lines, self._is_name)
 
     def _read_as_list(self, lines: NumberedLines) -> Iterator[TableRow]:
@@ -396,17 +423,19 @@ def _find_unknown_header(texts: list[str], separators: str) -> list[str]:
     return []
 
 
-def _parse_mapped_header(text: str, separators: str, mapped: set[str]) -> _Header | None:
-    """Return the header if a line has one of the `mapped` columns. Words between spaces must include them all."""
+def _parse_mapped_header(text: str, separators: str, column_map: ColumnMap, *, ignores_case: bool) -> _Header | None:
+    """Return the header if a line has one of the mapped columns. Words between spaces must include them all."""
+    normalize = str.casefold if ignores_case else str
+    mapped = set(map(normalize, column_map.names))
     if not mapped:
         return None
     header = _split_header(text, separators)
-    if not mapped.isdisjoint(header.names):
+    if not mapped.isdisjoint(map(normalize, header.names)):
         return header
     candidates = separators if len(header.names) > 1 else " "  # names such as `start, s` may mislead `_split_header`
     for separator in candidates:
         names = _split_cells(text, separator)
-        if mapped.issubset(names):
+        if mapped.issubset(map(normalize, names)):
             return _Header(names, separator)
     return None
 
