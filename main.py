@@ -18,8 +18,11 @@ if __name__ == "__main__":
     with naming_unsupported_libraries():
         from video_features._utils.logs import quiet_pytorch_unless_verbose
         from video_features._utils.process import mark_as_own_process
+        from video_features.runner.engines.forkserver import prestart_forkserver
+
+        mark_as_own_process()
+        quiet_pytorch_unless_verbose(sys.argv[1:])
+        prestart_forkserver(sys.argv[1:])
         from video_features.cli.reference import main
 
-    mark_as_own_process()
-    quiet_pytorch_unless_verbose(sys.argv[1:])
     sys.exit(main())

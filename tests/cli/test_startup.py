@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from video_features import SettingsError
 from video_features.cli.main import cli
 from video_features.models import registry
+from video_features.runner.engines import forkserver
 
 MAIN = str(Path(__file__).parents[2] / "main.py")
 HEAVY = {"torch", "torchvision", "timm", "open_clip", "scipy", "huggingface_hub"}
@@ -43,6 +44,52 @@ def test_quality_imports_no_runtime(carphone: Path, tmp_path: Path, monkeypatch:
     arguments = ["extract", "quality", str(carphone), "--device", "cpu", "-o", str(tmp_path / "out")]
     packages = imported("-m", "video_features", *arguments)  # the workers inherit `-X importtime`
     assert "cv2" in packages and not packages & {"torch", "openvino", "packaging"}
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("extract i3d a.mp4", "any device"),
+        ("-v extract i3d a.mp4 -o cpu", "any device"),
+        ("extract --config=a.yml", "any device"),
+        ("extract i3d a.mp4 --device cpu", "cpu"),
+        ("extract i3d --device=cpu a.mp4", "cpu"),
+        ("extract i3d a.mp4 --devices cpu,cpu", "cpu"),
+        ("extract i3d a.mp4 --devices=cpu,cuda:0", "any device"),
+        ("feature_type=i3d video_paths=a.mp4", "any device"),
+        ("config=a.yml", "any device"),
+        ("feature_type=i3d video_paths=a.mp4 device=cuda:0 dry_run=false", "any device"),
+        ("device=cpu feature_type=i3d video_paths=a.mp4 --verbose", "cpu"),
+        ("feature_type=i3d video_paths=a.mp4 device='cpu'", "cpu"),
+        ("feature_type=i3d video_paths=a.mp4 devices=[cpu,cpu]", "cpu"),
+        *((f"extract i3d a.mp4 {option}", None) for option in ("-h", "--dry-run", "--no_isolate", "--engine=ray")),
+        *((f"config=a.yml {word}", None) for word in ("--help", "dry_run=True", "isolate=no", "engine=ray")),
+        *((line, None) for line in ("", "extract i3d", "feature_type=i3d", "search a=b c=d", "--feature_type i3d")),
+    ],
+)
+def test_both_syntaxes_start_the_fork_server_early(
+    line: str, expected: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started = []
+    monkeypatch.setattr(
+        forkserver, "start_forkserver", lambda on_cpu, features: started.append("cpu" if on_cpu else "any device")
+    )
+    forkserver.prestart_forkserver(line.split())
+    assert started == ([expected] if expected else [])
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems have no fork server")
+@pytest.mark.parametrize("command", [("-m", "video_features"), (MAIN,)], ids=["video-features", "main.py"])
+def test_key_value_syntax_starts_the_fork_server_before_the_cli(
+    command: tuple[str, ...], carphone: Path, tmp_path: Path
+) -> None:
+    words = ["feature_type=quality", f"video_paths={carphone}", "isolate=true", "device=cpu"]
+    arguments = [sys.executable, "-X", "importtime", *command, *words]
+    run = subprocess.run(arguments, capture_output=True, text=True, check=True, cwd=tmp_path)
+    modules = re.findall(r"^import time:.*\|\s*([\w.]+)", run.stderr, re.MULTILINE)
+    assert modules.index("multiprocessing.forkserver") < modules.index("click")
+    assert "cv2" in modules and not {"torch", "openvino"}.intersection(modules)
 
 
 # Layers that each process of a run imports, and libraries that a run over local files may not need.

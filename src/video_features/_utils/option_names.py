@@ -8,6 +8,8 @@ from ..messages import ALIASES
 
 # RAFT selects its model with `finetuned_on`, so `model` is an alias of that setting too.
 ALL_ALIASES = {**ALIASES, "finetuned_on": ALIASES["model_name"]}
+HELP_FLAGS = ("-h", "--help")
+BOOLEANS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
 
 
 def to_option(name: str) -> str:

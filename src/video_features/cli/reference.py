@@ -21,7 +21,7 @@ import yaml
 
 from .._utils.hints import KeyValueArguments, running_command
 from .._utils.logs import VERBOSE_FLAGS, log_and_ignore
-from .._utils.option_names import find_spellings
+from .._utils.option_names import HELP_FLAGS, find_spellings
 from .._utils.signals import exit_on_interrupt
 from .._utils.text_tables import fit_paragraphs
 from ..errors import SettingsError
@@ -70,7 +70,6 @@ This is the syntax of v-iashin/video_features. See `video-features --help` for t
 feature_type is one of: """
 
 REFERENCE_DEFAULTS = {**CLI_DEFAULTS, "on_extraction": "print"}
-HELP_FLAGS = ("-h", "--help")
 CONFIG_KEY = "config"
 # Until December 2021, the reference tool took `--key value`. These arguments have been renamed since.
 RENAMED_ARGUMENTS = {

@@ -7,18 +7,22 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from itertools import pairwise
 
 from ..._installation import explain_unsupported
+from ..._utils.logs import VERBOSE_FLAGS
+from ..._utils.option_names import BOOLEANS, HELP_FLAGS
 from ..._utils.signals import signals_blocked
 from ...runtimes.cache_limit import OPENVINO_CACHE_FOLDER
 from ...runtimes.devices import has_openvino, may_have_gpu
 from ...storage.caches.disk_cache import cache_folder
 
 PACKAGE = __name__.partition(".")[0]
-NO_WORKER_ARGS = {"-h", "--help", "--dry-run", "--dry_run", "--no-isolate", "--no_isolate", "ray"}
+KEY_VALUE = re.compile(r"\w[\w.-]*=")
 FEATURE_WITHOUT_MODEL = "quality"
 
 
@@ -60,8 +64,57 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
 
 
 def prestart_forkserver(args: Sequence[str]) -> None:
-    """Start the server before the CLI is imported, if the command-line arguments suggest that it will be needed."""
-    if args[:1] == ["extract"] and len(args) > 2 and not NO_WORKER_ARGS.intersection(args):
-        features = [FEATURE_WITHOUT_MODEL] if FEATURE_WITHOUT_MODEL in args else []  # a wrong guess only costs time
+    """Start the server before the CLI is imported, if the command-line arguments suggest that it will be needed.
+
+    The arguments are those of `extract`, or in the `key=value` syntax. A wrong guess only costs time.
+    """
+    words = [word for word in args if word not in VERBOSE_FLAGS]
+    if not words or any(word in HELP_FLAGS for word in words):
+        return
+    if words[0] == "extract":
+        words = words[1:]
+        values = _read_options(words)
+        feature = FEATURE_WITHOUT_MODEL if FEATURE_WITHOUT_MODEL in words else ""
+    elif all(KEY_VALUE.match(word) for word in words):
+        values = _read_key_values(words)
+        feature = values.get("feature_type", "")
+    else:
+        return
+    may_have_videos = len(words) > 1 or "config" in values
+    if may_have_videos and _may_use_workers(values):
+        devices = re.findall(r"[\w:]+", values.get("devices") or values.get("device", ""))
         with suppress(OSError):  # reported later, when the run starts its workers
-            start_forkserver(on_cpu="cpu" in args, features=features)
+            start_forkserver(on_cpu=set(devices) == {"cpu"}, features=[feature])
+
+
+def _read_options(words: Sequence[str]) -> dict[str, str]:
+    """Return {setting: value} for `--device cpu`, `--device=cpu` and the flags that rule out workers."""
+    values = {}
+    for word, following in pairwise([*words, ""]):
+        if not word.startswith("--"):
+            continue
+        option, equals, value = word.removeprefix("--").partition("=")
+        name = option.replace("-", "_")
+        if name == "dry_run":
+            values[name] = "true"
+        elif name == "no_isolate":
+            values["isolate"] = "false"
+        elif name == "isolate":
+            values[name] = "true"
+        else:
+            values[name] = value if equals else following
+    return values
+
+
+def _read_key_values(words: Sequence[str]) -> dict[str, str]:
+    values = {}
+    for word in words:
+        key, _, value = word.partition("=")
+        values[key] = value.strip("'\" ")  # YAML's quotes
+    return values
+
+
+def _may_use_workers(values: Mapping[str, str]) -> bool:
+    is_dry_run = BOOLEANS.get(values.get("dry_run", "").lower(), False)
+    is_isolated = BOOLEANS.get(values.get("isolate", "").lower(), True)
+    return is_isolated and not is_dry_run and values.get("engine") != "ray"

@@ -85,7 +85,7 @@ def prepare_worker_processes(config: WorkerConfig) -> None:
             ],
         )
     try:
-        start_forkserver(on_cpu=config.run.device == "cpu", features=config.features)
+        start_forkserver(on_cpu=set(config.run.device_names) == {"cpu"}, features=config.features)
     except OSError as error:
         hints = []
         if "too long" in str(error):  # Python's own error about a socket's path has no errno
