@@ -196,6 +196,31 @@ def test_the_reference_command_line_has_a_dry_run_too(bikes: Path, capsys: pytes
     assert "  s3d: 250 frames → 29 time steps, (29, 1024)" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize(
+    ("feature", "value", "advice"),
+    [
+        ("i3d --streams rgb", "rgb=a.pt", "--weights.rgb a.pt"),
+        ("i3d", "rgb=a.pt,flow=b.pt", "--weights.rgb a.pt and --weights.flow b.pt"),
+        ("vggish", "pca=a.npz", "--weights.pca a.npz"),
+    ],
+)
+def test_part_in_the_value_of_weights_names_its_option(video: Path, feature: str, value: str, advice: str) -> None:
+    failed = invoke("extract", *feature.split(), video, "--weights", value)
+    assert failed.exit_code == 2 and f"--weights {value}: no such file; give {advice} instead" in failed.stderr
+
+
+def test_weights_file_may_be_named_like_a_part(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    words = ["feature_type=i3d", "streams=rgb", "weights=rgb=a.pt", "video_paths=a.mp4"]
+    with pytest.raises(SystemExit, match="2"):
+        reference_cli.main(words)
+    assert "give weights.rgb=a.pt instead" in capsys.readouterr().err
+    Path("rgb=a.pt").touch()
+    assert dotlist_to_request(parse_dotlist(words)).features["i3d"].weights == {"": Path("rgb=a.pt")}
+
+
 def test_multi_file_settings_use_dotted_options(video: Path, tmp_path: Path) -> None:
     failed = invoke("extract", "i3d", video, "--streams", "rgb", "--weights.rgb", tmp_path / "no.pt")
     assert failed.exit_code == 1 and f"i3d_rgb: no such weights file: {tmp_path / 'no.pt'}" in failed.stderr

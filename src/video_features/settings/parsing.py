@@ -8,14 +8,15 @@ import logging
 import os
 import re
 import typing
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from fractions import Fraction
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, TypeVar
 
+from .._utils.option_names import BOOLEANS
 from ..errors import SettingsError, short_repr
-from ..messages import Message, Setting
+from ..messages import Hint, Message, Setting, join_messages
 from ..storage.paths.locations import Location, parse_location
 from .column_map import ColumnMap, parse_column_map
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
@@ -156,10 +157,7 @@ def _to_bytes(value: Any) -> ByteSize:
 
 
 def _to_bool(value: Any) -> bool:
-    return _BOOLEANS[str(value).lower()]
-
-
-_BOOLEANS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
+    return BOOLEANS[str(value).lower()]
 
 
 def _to_strings(value: Any) -> tuple[str, ...]:
@@ -326,6 +324,23 @@ def _add_file(files: dict[str, Path], field: str, part: str, path: Path) -> None
     files[part] = path
 
 
+def _check_no_part_in_value(field: str, value: Any, setting_names: Collection[str]) -> None:
+    """Raise SettingsError for `--weights rgb=FILE` in place of `--weights.rgb FILE`, unless a file has that name."""
+    if not isinstance(value, str | os.PathLike) or os.path.lexists(value):
+        return
+    text = os.fspath(value)
+    settings = []
+    for entry in re.split(r",\s*(?=\w+=)", text):  # as in `rgb=a.pt,flow=b.pt`
+        part, _, file = entry.partition("=")
+        if not file or f"{field}.{part}" not in setting_names:
+            return
+        settings.append(Setting(f"{field}.{part}", file))
+    raise SettingsError(
+        Message("{}: no such file", Setting(field, text)),
+        hints=[Hint("give {} instead", join_messages(" and ", settings))],
+    )
+
+
 def parse_settings(
     cls: type[T], values: Mapping[str, Any], *, owner: str, extra_names: Iterable[str] = (), see: str = ""
 ) -> T:
@@ -360,6 +375,8 @@ def parse_settings(
         if field not in main_parts:
             parsed[field] = coerce(Setting(name), value, type_hints[field])
             continue
+        if not part:
+            _check_no_part_in_value(field, value, names)
         path = coerce(Setting(name), value, Path | None)
         if path is not None:
             _add_file(parsed.setdefault(field, {}), field, part or main_parts[field], path)
