@@ -1,16 +1,21 @@
-"""README and the documentation: every command parses, and every block of code runs unless it is marked as a sketch."""
+"""README and the documentation: every command parses, and every block of code runs or says `# Not tested:`."""
 
 from __future__ import annotations
 
 import re
 import shutil
 import sys
+from collections.abc import Sequence
+from fractions import Fraction
 from pathlib import Path
+from typing import Any
 
 import click
+import numpy as np
 import pytest
 from doc_examples import (
     BLOCK,
+    FakeRuntime,
     FakeTextEncoder,
     commands,
     fake_models,
@@ -18,12 +23,15 @@ from doc_examples import (
     inline_commands,
     parse,
     parse_all,
+    run_examples,
     run_page,
     runnable_blocks,
     videos,
     workdir,
 )
+from PIL import Image
 
+from support.media.media_files import gray_frames, write_video
 from support.running import check_line
 from video_features.cli.runs.config import CLI_DEFAULTS
 
@@ -49,6 +57,8 @@ WITH_EXAMPLES.remove(ROOT / "docs" / "streaming.md")  # test_streaming.py runs t
 WITH_EXAMPLES.remove(ROOT / "docs" / "training.md")  # test_training.py runs them on labeled videos
 # What the examples import from `pip install ".[demo,transformers]"`.
 STANDARD_PACKAGES = {"PIL", "cv2", "numpy", "starlette", "torch", "torchvision", "transformers", "video_features"}
+MODULE_BY_PACKAGE = {"scikit-learn": "sklearn"}
+CLIP_RED_MEAN, CLIP_RED_STD = 0.4815, 0.2686
 
 
 def get_page_id(page: Path) -> str:
@@ -60,10 +70,10 @@ def test_every_command_parses(page: Path, workdir: Path) -> None:
     parse_all(page.read_text(encoding="utf-8"))
 
 
-def test_every_block_can_run_or_is_a_sketch() -> None:
+def test_every_block_can_run_or_is_marked() -> None:
     for page in PAGES:
         written = TABLE.sub("", page.read_text(encoding="utf-8"))
-        assert find_untested(written) == [], f"{get_page_id(page)}: make it run, or start with `# Sketch: REASON`"
+        assert find_untested(written) == [], f"{get_page_id(page)}: make it run, or start with `# Not tested: REASON`"
 
 
 @pytest.mark.parametrize(
@@ -71,7 +81,7 @@ def test_every_block_can_run_or_is_a_sketch() -> None:
     [
         ("```sh\nvideo-features models\nsbatch job\n```", ["sbatch job"]),
         ("```console\n$ sbatch job\n```", ["sbatch job"]),
-        ("```console\n# Sketch: needs Slurm\n$ sbatch job\n```", []),
+        ("```console\n# Not tested: needs Slurm\n$ sbatch job\n```", []),
         ("```console\nvideo-features models\n```", ["video-features models"]),
         ("```bash\nvideo-features models\n```", ["```bash"]),
         ("- A list:\n  ```python\n  pass\n  ```", ["  ```python", "  ```"]),
@@ -93,6 +103,7 @@ def test_pages_name_the_packages_that_the_standard_installation_lacks() -> None:
         code = "".join(code for _, code in runnable_blocks(text))
         imported = set(re.findall(r"^ *(?:from|import) (\w+)", code, flags=re.MULTILINE))
         named = " ".join(re.findall(r"(?:`pip install |extra `)([^`]+)`", BLOCK.sub("", text))).split()
+        named = [MODULE_BY_PACKAGE.get(package, package) for package in named]
         for package in imported.difference(sys.stdlib_module_names, STANDARD_PACKAGES, named):
             unnamed.append(f"{get_page_id(page)}: {package}")
     assert not unnamed, unnamed
@@ -174,9 +185,45 @@ def test_repository_links_resolve(name: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:Number of distinct clusters")  # the fake embeddings are all equal
 def test_results_page_runs_and_joins_each_frame_with_audio(workdir: Path, fake_models: None) -> None:
     session = run_page((ROOT / "docs" / "results.md").read_text(encoding="utf-8"), workdir)
     assert sorted(row[1] for row in session["both"].fetchall() if row[0] == "a") == [0, 1, 2, 3]
+
+
+def embed_frame_number(runtime: FakeRuntime, frames: Sequence[Any]) -> tuple[Any, None]:
+    """Replace CLIP: the embedding of the gray frame k is the k-th unit vector."""
+    reds = [255 * (np.asarray(frame)[0].mean() * CLIP_RED_STD + CLIP_RED_MEAN) for frame in frames]
+    numbers = [round((red - 16) / 6) for red in reds]
+    return np.eye(512, dtype=np.float32)[numbers], None
+
+
+@pytest.mark.slow
+def test_frames_to_label_are_the_embedded_frames(
+    tmp_path: Path, fake_models: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(FakeRuntime, "forward", embed_frame_number)
+    frames = list(gray_frames(40))
+    for name, first in (("videos/x/a.mp4", 0), ("videos/y/a.mp4", 1), ("long/b.mp4", 2)):
+        Path(name).parent.mkdir(parents=True)
+        write_video(Path(name), iter(frames[first:]), fps=Fraction(10))
+    Path("ranges.csv").write_text("path,start_seconds,end_seconds\nlong/b.mp4,0.55,3.5\n")
+    check_line("extract clip --from-list ranges.csv --frame-step 25 --normalize -o candidates")
+
+    page = (ROOT / "docs" / "results.md").read_text(encoding="utf-8")
+    session: dict[str, Any] = {}
+    run_examples(page.partition("## Choose varied frames")[2].partition("\n## ")[0], tmp_path, session)
+
+    saved = []
+    for file in Path("to_label").iterdir():
+        name, _, row = file.stem.partition("_row")
+        image = np.asarray(Image.open(file))
+        number = round((image.mean() - 16) / 6)
+        assert image.shape == (48, 64, 3) and number == session["stacked"].embeddings[int(row)].argmax()
+        saved.append((number, name))
+    namesakes = [(0, "a_0.00s"), (25, "a_2.50s"), (1, "a_0.00s"), (26, "a_2.50s")]
+    assert sorted(saved) == sorted([*namesakes, (8, "b_0.60s"), (33, "b_3.10s")])
 
 
 @pytest.mark.slow
