@@ -38,7 +38,7 @@ from video_features.runtimes.base import Placement
 from video_features.weights import LocalWeights, Weights
 
 ROOT = Path(__file__).parents[2]
-SKETCH = re.compile(r"# (Sketch|Not tested): \S")  # the first line of a block that no test runs
+NOT_TESTED = re.compile(r"# Not tested: \S")  # the first line of a block that no test runs
 # These lines install the package or start the tests, so the Makefile's targets cover them instead of a test.
 SETUP_LINES = (
     "make demo",
@@ -81,9 +81,9 @@ def blocks(page: str, *languages: str) -> list[tuple[str, str]]:
 
 
 def runnable_blocks(page: str) -> list[tuple[str, str]]:
-    """Return the blocks of shell and Python that are not marked as sketches."""
-    without_sketches = BLOCK.sub(lambda block: "" if SKETCH.match(block[2]) else block[0], page)
-    return blocks(without_sketches, "sh", "python")
+    """Return the blocks of shell and Python that are not marked as not tested."""
+    tested = BLOCK.sub(lambda block: "" if NOT_TESTED.match(block[2]) else block[0], page)
+    return blocks(tested, "sh", "python")
 
 
 def shell_lines(block: str) -> list[str]:
@@ -93,7 +93,7 @@ def shell_lines(block: str) -> list[str]:
 
 
 def find_untested(page: str) -> list[str]:
-    """Return the fences and the lines of shell that `run_examples` cannot run, although they are not sketches."""
+    """Return the fences and the lines of shell that `run_examples` cannot run, and that lack `# Not tested:`."""
     untested = re.findall(r"^[ >]*(?:```|~~~).*", BLOCK.sub("", page), flags=re.MULTILINE)
     for language, text in BLOCK.findall(page):
         if language not in CODE_LANGUAGES + DATA_LANGUAGES:
