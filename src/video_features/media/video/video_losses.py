@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from fractions import Fraction
 
 from ...errors import MediaError
@@ -25,7 +26,7 @@ class VideoLosses:
 
     def __init__(self, track: VideoTrackMetadata) -> None:
         self.total = Fraction(0)
-        self._track = track
+        self._track: VideoTrackMetadata = weakref.proxy(track)  # a cycle would keep the decoder in memory
         self._error: Exception | None = None  # the first
         self._unmeasured_at: Fraction | None = None  # when a packet failed, until a loss is found
 
