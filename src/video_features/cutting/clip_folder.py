@@ -38,6 +38,7 @@ from ..storage.atomic_write import (
     translate_write_errors,
     write_file_atomically,
 )
+from ..storage.links import is_broken_link
 from ..storage.locks.file_lock import file_lock
 from ..storage.paths.locations import canonical_location, is_remote
 from ..storage.paths.spellings import fold_name
@@ -106,6 +107,8 @@ class ClipFolder:
                 self._metadata = entry
             elif entry is not None:
                 self.clips[entry.key] = entry
+            elif is_broken_link(path / name):  # not fetched, which is no reason to drop its row from metadata.csv
+                self.clips[versions[-1].key] = versions[-1]
         self.check_writable(METADATA_NAME)
 
     def create_temporary_path(self) -> Path:

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO, NamedTuple, TypeVar
 
 from .atomic_write import fsync_path, remove_temporary, translate_write_errors
 from .concurrency import map_concurrently
@@ -35,6 +35,11 @@ class FileStat:
     size_bytes: int
     version: str  # changes whenever the file is rewritten
     modified: datetime
+
+
+class FolderEntries(NamedTuple):
+    is_folder: dict[str, bool]  # by name
+    broken_links: list[str]  # the symbolic links that cannot be followed
 
 
 class Storage(ABC):
@@ -64,6 +69,18 @@ class Storage(ABC):
     @abstractmethod
     def list_folder(self, folder: str) -> dict[str, bool]:
         """Return {entry name: is a folder}, skipping symlink cycles. A missing folder counts as empty."""
+
+    def scan_folder(self, folder: str) -> FolderEntries:
+        """Like `list_folder`, but also return the broken links. Object storage has no links."""
+        return FolderEntries(self.list_folder(folder), [])
+
+    def has_entry(self, name: str) -> bool:
+        """Return whether a file exists, if only as a broken link. Raises OutputError if that cannot be checked."""
+        return self.size(name) is not None
+
+    def is_broken_link(self, name: str) -> bool:
+        """Return whether a file is a link to nothing. To `size` and `open`, such a file is missing."""
+        return False
 
     @abstractmethod
     def stat_files(self, folder: str, *, recursive: bool = True) -> dict[str, FileStat]:

@@ -16,8 +16,9 @@ from typing import IO
 
 from ..errors import OutputError, describe_os_error, is_access_error
 from .atomic_write import atomic_replace, fsync_path, remove_file, temporary_path, translate_write_errors
-from .base import SMALL_BUFFER_BYTES, FileStat, Storage
+from .base import SMALL_BUFFER_BYTES, FileStat, FolderEntries, Storage
 from .file_versions import is_racy
+from .links import is_broken_link, open_log
 from .locks.file_lock import brief_lock
 from .paths.locations import absolute_path
 
@@ -46,21 +47,31 @@ class LocalStorage(Storage):
         return self._root / name
 
     def list_folder(self, folder: str) -> dict[str, bool]:
-        """Return {entry name: whether it is a folder}. A missing folder counts as empty."""
+        return self.scan_folder(folder).is_folder
+
+    def scan_folder(self, folder: str) -> FolderEntries:
         is_folder = {}
+        broken_links = []
         try:
             with os.scandir(self._root / folder) as entries:
                 for entry in entries:
                     try:
                         if entry.is_file():
                             is_folder[entry.name] = False
-                        elif entry.is_dir() and not self._is_link_cycle(folder, entry):
-                            is_folder[entry.name] = True
+                        elif entry.is_dir():
+                            if not self._is_link_cycle(folder, entry):
+                                is_folder[entry.name] = True
+                        elif is_broken_link(entry.path):
+                            broken_links.append(entry.name)
                     except OSError as error:  # a symlink to itself, or to an unmounted disk
                         log.debug("Skipping %s: %s", entry.path, error.strerror)
+                        broken_links.append(entry.name)
         except OSError as error:
             _raise_unless_missing(error)
-        return is_folder
+        return FolderEntries(is_folder, broken_links)
+
+    def is_broken_link(self, name: str) -> bool:
+        return is_broken_link(self._join(name))
 
     def _is_link_cycle(self, folder: str, entry: os.DirEntry[str]) -> bool:
         """Return whether an entry is a symlink to one of its own parent folders, or to a folder on the path to it."""
@@ -99,9 +110,12 @@ class LocalStorage(Storage):
         status = self._stat_if_exists(name)
         return None if status is None else status.st_size
 
-    def _stat_if_exists(self, name: str) -> os.stat_result | None:
+    def has_entry(self, name: str) -> bool:
+        return self._stat_if_exists(name, follow_symlinks=False) is not None
+
+    def _stat_if_exists(self, name: str, *, follow_symlinks: bool = True) -> os.stat_result | None:
         try:
-            return os.stat(self._join(name))  # noqa: PTH116
+            return os.stat(self._join(name), follow_symlinks=follow_symlinks)  # noqa: PTH116
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -180,7 +194,7 @@ class LocalStorage(Storage):
 
 
 def _append_lines(path: Path, lock: Path, lines: bytes) -> None:
-    with brief_lock(lock), path.open("ab+") as file:
+    with brief_lock(lock), open_log(path) as file:
         if file.tell() and file.seek(-1, os.SEEK_END) and file.read(1) != b"\n":
             lines = b"\n" + lines  # the last line was truncated by a kill or a full disk
         file.write(lines)

@@ -28,6 +28,7 @@ from ..errors import OutputError, SettingsError, WriteError
 from ..messages import Hint, Message
 from . import Storage, open_storage
 from .atomic_write import fsync_path, hash_files, remove_file, translate_write_errors
+from .links import open_log
 from .paths.locations import (
     EMPTY_PATH_MESSAGE,
     Location,
@@ -186,11 +187,12 @@ class WrittenFile:
     def matches(self, path: Path) -> bool:
         """Return whether the file at `path` is unchanged since it was written.
 
-        If only the time differs, as it does after copying the folder, the digests are compared.
+        If only the time differs, as it does after copying the folder, the digests are compared. A link to the same
+        content matches too: replacing or removing a link leaves its target as it is.
         """
         try:
-            status = path.lstat()
-            if status.st_size != self.size_bytes or path.is_symlink():
+            status = path.stat()
+            if status.st_size != self.size_bytes:
                 return False
             return status.st_mtime_ns == self.modified_ns or hash_files([path]) == self.sha256
         except OSError:
@@ -231,7 +233,7 @@ class Journal(Generic[Entry]):
 
     def append(self, entries: Iterable[Entry]) -> None:
         lines = b"".join(entry.to_line() for entry in entries)
-        with self.path.open("ab") as file:
+        with open_log(self.path) as file:
             file.write(b"\n" + lines)  # a crash may have left the previous line unfinished
         fsync_path(self.path)
 

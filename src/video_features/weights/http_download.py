@@ -27,6 +27,7 @@ from ..storage.http.retries import (
     is_retryable_status,
     is_temporary_dns_failure,
 )
+from ..storage.links import replace_link
 from ..storage.locks.file_lock import file_lock
 from ..storage.paths.locations import display_location
 
@@ -158,6 +159,7 @@ def _fetch_rest(url: str, part: Path) -> bool:
 
 def _write_response(response: Any, part: Path, offset: int, total: int | None) -> None:
     """Write a response to `part` from `offset` on. Show a progress bar or, without a terminal, log the progress."""
+    replace_link(part)
     with (
         part.open("ab" if offset else "wb") as file,
         tqdm(

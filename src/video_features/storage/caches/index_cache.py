@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ..._utils.logs import log_and_ignore
 from ..atomic_write import short_hash
+from ..links import is_protected_file
 from ..mounts import BUCKET_MOUNTS, NETWORK_MOUNTS, get_mount_type
 from ..paths.locations import Location, absolute_path, display_location
 from .disk_cache import cache_folder
@@ -117,6 +118,8 @@ def _get_cache_path(root: Location) -> Path:
 def _open_cache_file(path: Path) -> sqlite3.Connection:
     """Open a cache database, and reset it if it is corrupt. Also delete databases unused for `MAX_IDLE_SECONDS`."""
     path.parent.mkdir(parents=True, exist_ok=True)
+    if is_protected_file(path):  # SQLite writes in place
+        path.unlink(missing_ok=True)
     path.touch(0o600)  # private, because the cache may reveal features that other users must not read
     for other in path.parent.glob("*.sqlite"):
         with log_and_ignore(OSError, log, "Not evicting %s", other):  # another user's file, or just removed

@@ -14,6 +14,8 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from ..._utils.logs import log_and_ignore
+from ..atomic_write import remove_file
+from ..links import replace_link
 from .claims import ClaimManager
 from .leases import Lease, Wait, read_lease
 
@@ -44,6 +46,7 @@ def file_lock(path: Path, on_wait: Callable[[], object] = lambda: None, *, timeo
         if not lock.try_acquire():
             on_wait()
             _wait_while_holder_lives(lock, lease_path, timeout)
+        remove_file(lease_path)  # a killed process may have left it, and it may have become a link
         lease = Lease(lease_path, LEASE_SECONDS)  # its heartbeats show waiting processes that the holder is alive
         try:
             yield
@@ -105,6 +108,7 @@ class _Lock:
 
         if self._claims is None:
             self._resources.close()  # open the file again, in case a user has removed it
+            replace_link(self.path)
             file = self._resources.enter_context(self.path.open("ab"))
             try:
                 is_locked = lock_descriptor(file.fileno(), blocking=False)
