@@ -493,8 +493,8 @@ def test_extracted_features_are_read_back(tmp_path: Path, installed_families: No
 def test_video_is_found_without_listing_the_folder(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for other in ("v", "v3", "v3_a", "v33", "folder/v3"):
         save(tmp_path, "save_numpy", make_features("resnet", f"/videos/{other}.mp4"), other)
-    entries, read, seen, tried = LocalStorage.list_folder, LocalStorage.read, set[str](), set[str]()
-    monkeypatch.setattr(LocalStorage, "list_folder", lambda *given: seen.update(found := entries(*given)) or found)
+    entries, read, seen, tried = LocalStorage.scan_folder, LocalStorage.read, set[str](), set[str]()
+    monkeypatch.setattr(LocalStorage, "scan_folder", lambda *given: seen.update((found := entries(*given))[0]) or found)
     monkeypatch.setattr(LocalStorage, "read", lambda self, file: tried.add(file) or read(self, file))
     assert load_features(tmp_path, video=name).source == f"/videos/{name.removesuffix('.mp4')}.mp4"
     assert not [file for file in seen if file.endswith(".json")]

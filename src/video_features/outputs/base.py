@@ -34,11 +34,15 @@ class ExistingOutput:
         metadata: The stored metadata.
         open: Checks the integrity of the output and returns it, or raises DamagedError. Returns None if the output was
             saved in another format or without the requested extra files.
+        local_folder: The real path of the folder at which the video's relative path starts. None in object storage.
+        is_deleted: Returns whether the output's main file, which has its first array, has been deleted.
     """
 
     location: Location
     metadata: OutputMetadata
     open: Callable[[], SinkResult | None]
+    local_folder: str | None = None
+    is_deleted: Callable[[], bool] | None = None
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,7 @@ from .buffers import Array, NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
 from .edited_files import is_edited, set_aside_edited, set_aside_if_extended
 from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, is_foreign_bundle, list_array_endings
-from .formats import SIDECAR_SUFFIX, BundleFormat, Format
+from .formats import SIDECAR_SUFFIX, BundleFormat, Format, list_array_formats
 from .integrity import check_reference_output, check_sidecar_output
 from .provenance import OutputMetadata, Provenance, SourceMetadata
 from .readers.base import CatalogedFeatures, SavedOutput
@@ -89,8 +89,30 @@ class FileSink:
         if metadata is None:
             return None
         paths = self._keep_spelling(paths, metadata)
-        location = self.storage.location(paths.sidecar)
-        return ExistingOutput(location, metadata, partial(self._open, paths, metadata, extras, is_fresh))
+        return ExistingOutput(
+            self.storage.location(paths.sidecar),
+            metadata,
+            partial(self._open, paths, metadata, extras, is_fresh),
+            self._resolve_folder(paths.folder),
+            partial(self._is_deleted, paths, metadata),
+        )
+
+    def _check_no_broken_links(self, names: Iterable[str]) -> None:
+        """Raise OutputError if a file is a broken link, unless `overwrite` is set. Its content may exist elsewhere."""
+        if self._overwrite:
+            return
+        name = next(filter(self.storage.is_broken_link, names), None)
+        if name is not None:
+            raise OutputError(
+                f"{self.storage.location(name)}: is a broken link, so it is kept",
+                hints=[either("fetch its content", Hint("set {overwrite} to replace it", overwrite=True))],
+            )
+
+    def _is_deleted(self, paths: OutputPaths, metadata: OutputMetadata) -> bool:
+        """Return whether an output's first array exists in no format. Raises OutputError if that is unknown."""
+        key = next(iter(metadata.shapes))
+        names = (paths.array(key, format) for format in (self._format, *list_array_formats()))
+        return not any(map(self.storage.has_entry, names))
 
     def find_bare_arrays(self, name: str, provenance: Provenance) -> BareArrays | None:
         paths = OutputPaths.for_video(name, provenance)
@@ -98,6 +120,7 @@ class FileSink:
         if match is None:
             return None
         output, is_native = match
+        self._check_no_broken_links([paths.sidecar, *map(output.folder.path, output.names.values())])
         if is_native and self.storage.size(paths.sidecar) is not None:
             raise DamagedError.at(display_location(self.storage.location(paths.sidecar)), "the metadata cannot be read")
         check_reference_output(output, verify=self._verify)
@@ -330,9 +353,14 @@ class FileSink:
         # `metadata.bytes` lists the files that were written with the sidecar, and their sizes.
         unlisted = (name for name in names if basename(name) not in (metadata.bytes or {}))
         if self.storage.has_fast_size and any(self.storage.size(name) is None for name in unlisted):
+            self._check_no_broken_links(names)
             return None  # not damaged: written in another format, or without these extras
         if not is_fresh:
-            check_sidecar_output(self.storage, paths, metadata, self._format, extras, verify=self._verify)
+            try:
+                check_sidecar_output(self.storage, paths, metadata, self._format, extras, verify=self._verify)
+            except DamagedError:
+                self._check_no_broken_links(names)
+                raise
         record = metadata.as_json()  # shared by both objects, so that it is pickled only once
         load = partial(_load_from_files, self.storage, paths, record, self._format, extras)
         features = LazyFeatures(load, record, reads_predictions=extras.predictions)
@@ -345,7 +373,8 @@ class FileSink:
         if previous is None and not self.storage.has_fast_size:
             return set()  # writing a new video to object storage must not require delete permission
         replaced = {paths.sidecar, paths.predictions, paths.preview}
-        if not self._overwrite:
+        replaces_arrays = self._overwrite or (previous is not None and self._is_deleted(paths, previous))
+        if not replaces_arrays:
             return replaced  # keep the arrays, which another tool may have written
         previous_keys = previous.arrays if previous else ()
         possible = paths.list_all_formats({*metadata.arrays, *previous_keys})

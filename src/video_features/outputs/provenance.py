@@ -343,6 +343,12 @@ class SourceMetadata:
             return end
         return min(float(self.segment.end or end), end) - float(self.segment.start)
 
+    def resolve_relative_path(self, folder: str | None) -> str | None:
+        """Return where the video is if it was moved or copied together with the output, which is now in `folder`."""
+        if self.relative_path is None or folder is None:
+            return None
+        return os.path.normpath(f"{folder}/{self.relative_path}")
+
     def has_segment(self, segment: Segment | None) -> bool:
         """Return whether `segment` is the time range that was read. Times are compared as floats, as they are saved."""
         return segment_as_json(self.segment) == segment_as_json(segment)

@@ -8,8 +8,8 @@ import json
 import logging
 import zipfile
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from itertools import product
 from pathlib import Path, PurePath
@@ -28,7 +28,10 @@ from ..outputs.edited_files import can_open
 from ..outputs.formats import Format, list_array_formats, pt
 from ..outputs.provenance import Provenance, get_revision
 from ..outputs.readers.base import SavedOutput
+from ..outputs.readers.index import OutputIndex, describe_paths
 from ..outputs.readers.layouts.discovery import iter_outputs
+from ..outputs.readers.videos.name_origins import find_given_id, get_relative_location
+from ..outputs.readers.videos.saved_videos import FileState, SavedSource, get_file_state
 from ..outputs.run_log import CONFIGS_FOLDER
 from ..results import Features
 from ..settings import RunSettings
@@ -118,6 +121,8 @@ def _list_needed_outputs(recipe: Recipe) -> list[tuple[str, str]]:
 def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Provenance], run: RunSettings) -> int:
     """Write the files of all finished videos to `root / recipe.name`, and return how many were written.
 
+    No file is written from the outputs of a video that has changed since. Its time would make it look up to date.
+
     Up-to-date files are kept. A video's files are removed if its features no longer have the needed crops or shapes.
     `run.verify` rewrites all files from the features. See `RecipeFolder` for files that the user has edited.
 
@@ -135,9 +140,67 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
             # List the outputs again: a file with all videos must include the videos that other processes have finished.
             if any(file.is_shared for file in recipe.files):
                 outdated = _list_files(recipe, folder, _group_outputs(root, provenances))
-            num_written = sum(file.update() for file in outdated if run.verify or not file.is_complete())
+            outdated = [file for file in outdated if run.verify or not file.is_complete()]
+            num_written = sum(file.update() for file in _drop_changed_videos(outdated, root, verify=run.verify))
     folder.finish()
     return num_written
+
+
+def _drop_changed_videos(
+    files: Sequence[_VideoFile | _SharedFile], root: Path, *, verify: bool
+) -> list[_VideoFile | _SharedFile]:
+    """Return the files that remain to be written without the videos that have changed, and warn about these videos."""
+    parts = [part for file in files for part in file.list_parts()]
+    outputs = dict.fromkeys(output for part in parts for output in part.outputs.values())
+    changed = _find_changed_videos(OutputIndex(root, list(outputs)))
+    if not changed:
+        return list(files)
+    log.warning(
+        Message(
+            "{}: changed since extraction, and so left out of the recipe's new files",
+            describe_paths(set(changed.values())),
+            hints=[Hint("extract it again with {overwrite}", overwrite=True)],
+        )
+    )
+    kept: list[_VideoFile | _SharedFile] = []
+    for file in files:
+        videos = {part.video: part for part in file.list_parts() if changed.keys().isdisjoint(part.outputs.values())}
+        if isinstance(file, _VideoFile):
+            kept += videos.values()
+        elif videos:
+            shared = replace(file, videos=videos)
+            if verify or not shared.is_complete():
+                kept.append(shared)
+    return kept
+
+
+def _find_changed_videos(index: OutputIndex) -> dict[SavedOutput, str]:
+    """Return {output: path of its video} for the outputs whose video has other content now."""
+    sources = [source for video in index.videos for source in video.sources]
+    places = {source: _find_place(source) for source in sources}
+    in_use = {(path, source.metadata.segment) for source, (path, state) in places.items() if state is FileState.PRESENT}
+    changed = {}
+    for source, (path, state) in places.items():
+        if state is FileState.REPLACED:
+            # A program may write one video after another to the same path, and extract each under its own ID.
+            is_reused_path = (path, source.metadata.segment) in in_use
+            for output in source.outputs:
+                if not is_reused_path or find_given_id(output) is None:
+                    changed[output] = path
+    return changed
+
+
+def _find_place(source: SavedSource) -> tuple[str, FileState]:
+    """Return the file that a run would compare with a source's outputs, and its state.
+
+    In a copy of a project, this is the copy's own file, even if the original still has the recorded content.
+    """
+    paths = [get_relative_location(source.outputs[0]), source.metadata.path, source.path]
+    for path in dict.fromkeys(filter(None, paths)):
+        state = get_file_state(path, source.metadata, in_full=True)
+        if state is not FileState.MISSING:
+            return path, state
+    return source.path, FileState.MISSING
 
 
 def remove_benchmark_files(
@@ -271,6 +334,9 @@ class _VideoFile:
         versions = (output.metadata_json.get("versions", {}) for output in self.outputs.values())
         return all(get_revision(version) < FIRST_JOURNAL_REVISION for version in versions)
 
+    def list_parts(self) -> list[_VideoFile]:
+        return [self]
+
     def build_arrays(self) -> dict[str, Array]:
         features = {name: output.load() for name, output in self.outputs.items()}
         return {name: _build_array(array, features) for name, array in self.file.arrays.items()}
@@ -342,6 +408,9 @@ class _SharedFile:
     @property
     def _old_size(self) -> int | None:
         return next(iter(self.folder.get_sizes(self.file.path)), None)
+
+    def list_parts(self) -> list[_VideoFile]:
+        return list(self.videos.values())
 
     def is_complete(self) -> bool:
         return self.folder.is_up_to_date(self.input_digest, self.file.path, {self.file.path: self._compare})

@@ -94,6 +94,7 @@ def convert(
     index = open_index(source)
     index.warn_about_unfinished()
     index.warn_about_missing()
+    index.warn_about_changed()
     if is_export:
         outcomes = export_segments(
             index.outputs, format, target, WriteGuard(folder_inputs(source)), per=per, overwrite=overwrite

@@ -71,6 +71,8 @@ def write_recipe_files(prepared: PreparedRun) -> None:
 def count_missing_videos(prepared: PreparedRun) -> int | None:
     """Count the videos that have outputs of the run's features but are gone. Returns None if they are not counted.
 
+    Also warns about stale duplicates.
+
     Counting has to list all outputs. It is therefore done only if the inputs include a folder, or if the run has
     several videos and a local output folder.
     """
@@ -81,6 +83,7 @@ def count_missing_videos(prepared: PreparedRun) -> int | None:
         return None
     try:
         index = open_run_index(prepared.run, prepared.features, trusts_folders=True)
+        index.warn_about_stale_duplicates()
         return count_missing(index, prepared.features)
     except VideoFeaturesError as error:
         log.debug("Not counting the missing videos: %s", error)

@@ -15,6 +15,7 @@ from ..extraction.filler_notice import is_mostly_padding
 from ..messages import Hint, Message, Setting, either, to_message
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import get_model_folder
+from ..outputs.readers.index import describe_paths
 from ..results import Outcome
 from ..results.vectors import NON_EMBEDDING_FEATURES
 from ..runtimes.devices import Device
@@ -64,6 +65,9 @@ class RunNotices:
         self._has_replaced = False
         self._writes_dataset = isinstance(context.sink, DatasetSink)
         self._num_renamed = 0
+        # The paths of the other videos whose outputs are overwritten: planned by (location, extractor name), and done.
+        self._planned_displacements: dict[tuple[str, str], str] = {}
+        self._displaced_paths = set[str]()
 
     def add_decision(self, decision: Decision) -> None:
         self._mixed_settings.add(decision)
@@ -71,13 +75,18 @@ class RunNotices:
         self._unverified.add(decision)
         if decision.origin is not None and any(action.verb is Verb.COPY for action in decision.actions.values()):
             self._num_renamed += 1
-        for action in decision.actions.values():
+        for name, action in decision.actions.items():
+            if action.displaced_path is not None:
+                self._planned_displacements[decision.task.location, name] = action.displaced_path
             had_outputs = action.match is not None or action.damage is not None
             if had_outputs and action.verb in (Verb.EXTRACT, Verb.COPY):
                 self._has_replaced = True
 
     def add_outcome(self, outcome: Outcome) -> None:
         self._tails.add(outcome)
+        displaced_path = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
+        if displaced_path is not None and outcome.status == "done":
+            self._displaced_paths.add(displaced_path)
         if outcome.extractor_name in self._with_default_colors:
             self._colors.add(outcome.location, outcome.ignored_color_matrix, is_saved=bool(outcome.files))
         if outcome.status == "skipped":
@@ -88,6 +97,8 @@ class RunNotices:
 
     def finish(self, *, is_alone: bool) -> None:
         """Log the warnings that depend on the whole run. `is_alone` means that no other job shares the folder."""
+        if self._displaced_paths:
+            _warn_about_displaced_videos(self._displaced_paths)
         if not self._has_benchmark:
             self._tails.warn()
         if is_alone:
@@ -116,6 +127,22 @@ class RunNotices:
                 hints=[hint],
             )
         )
+
+
+def _warn_about_displaced_videos(paths: Collection[str]) -> None:
+    hint = Hint(
+        "to keep videos with equal names apart, use a new output folder with {layout} and {input_root}",
+        layout="mirror",
+        input_root="DIR",
+    )
+    log.warning(
+        Message(
+            "{overwrite} has replaced the outputs of {} with those of another video of the same name",
+            describe_paths(paths),
+            overwrite=True,
+            hints=[hint],
+        )
+    )
 
 
 def _warn_about_untracked_files(name: str) -> None:

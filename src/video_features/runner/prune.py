@@ -25,17 +25,25 @@ from ..storage import Storage, open_storage
 from ..storage.locks.claims import ClaimManager
 from ..storage.locks.folder_lock import folder_lock
 from ..storage.paths.locations import URL_PREFIX, Location, absolute_path, relative_parent
+from .resume.known_videos import open_run_index
 from .resume.update_decision import Removal
 
 log = logging.getLogger(__name__)
 
 
-def check_can_prune(given_paths: Iterable[str], folders: Sequence[Location]) -> None:
-    """Raise SettingsError if a local input is missing, or unless there are `folders`, all of them local."""
+def check_can_prune(
+    given_paths: Iterable[str], folders: Sequence[Location], run: RunSettings, features: Iterable[str]
+) -> None:
+    """Raise SettingsError if a local input is missing, or unless there are `folders`, all of them local.
+
+    Removing stale duplicates needs no folders, because the time ranges of a list can have them too.
+    """
     for path in given_paths:
         is_glob = "*" in path or "?" in path
         if not URL_PREFIX.match(path) and not is_glob and not Path(path).exists():
             raise MissingInputError(f"{path}: no such folder, so nothing is pruned; is its disk mounted?")
+    if not folders and run.output_path is not None and open_run_index(run, features).listing.find_stale_duplicates():
+        return
     if not folders or not all(isinstance(folder, Path) for folder in folders):
         raise SettingsError(
             Message("{prune} needs local folders of videos as its inputs, such as videos/, or a LeRobot dataset")
@@ -65,7 +73,7 @@ def remove_outputs(
         # Remove the outputs under a video's former names first. If only these outputs survived an interruption, a
         # former name would be mistaken for the video's current name.
         for removal in sorted(removals, key=lambda removal: not removal.source.is_former):
-            if not _has_intact_replacements(removal) or not is_gone(removal.gone):
+            if not _has_intact_replacements(removal) or not _is_due(removal, is_gone):
                 continue
             log.info("Removing %s", removal.reason)
             removed.append(removal)
@@ -78,6 +86,10 @@ def remove_outputs(
     for (format, _), entries in by_dataset.items():
         _remove_from_dataset(DatasetSink(run.output_path, format), entries, is_gone, run.claim_seconds)
     return removed
+
+
+def _is_due(removal: Removal, is_gone: Callable[[SavedSource], bool]) -> bool:
+    return removal.is_duplicate or is_gone(removal.gone)
 
 
 def _has_intact_replacements(removal: Removal) -> bool:
@@ -143,5 +155,5 @@ def _remove_from_dataset(
         if not is_acquired:
             raise OutputError(f"{folder}: another run is packing these videos; prune again when it has finished")
         # Check again: a video may have come back while this process waited for the lock.
-        entries = [output.video.entry for removal, output in items if is_gone(removal.gone)]
+        entries = [output.video.entry for removal, output in items if _is_due(removal, is_gone)]
         Packer(sink.get_dataset(provenance), provenance.feature).drop(entries)

@@ -22,6 +22,7 @@ from ..analysis.search.spoken_words import list_searched_texts
 from ..errors import OutputError, SettingsError, VideoFeaturesError
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.layouts.discovery import list_outputs
+from ..outputs.readers.omissions import Omissions
 from ..outputs.readers.videos.expected_videos import RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.videos.saved_videos import SavedVideo
 from ..outputs.run_log import RunLog
@@ -66,7 +67,8 @@ class FolderContents:
             self.feature, self._query_model = open_query_model(feature, path)
         else:
             self.feature, self._query_model = previous.feature, previous._query_model
-        outputs = list_outputs(self.root, limit=limit)
+        omissions = Omissions()
+        outputs = list_outputs(self.root, limit=limit, omissions=omissions)
         self.is_complete = len(outputs) != limit  # a listing that reaches the limit may have been cut short
         self.index = OutputIndex(self.root, outputs)
         self._items = items = FolderItems(self.index)
@@ -76,6 +78,8 @@ class FolderContents:
         self.features: dict[int, FeatureItem] = {item.id: item for item in items.features}
         if self.is_complete:
             if previous is None or not previous.is_complete:  # warn only for the first complete snapshot
+                omissions.report(is_fatal=False)
+                self.index.warn_about_stale_duplicates()
                 self.index.warn_about_missing()
                 if self.feature is not None and not any(item.output.matches(self.feature) for item in items.features):
                     log.warning("%s has no outputs of %r", self.index.name, self.feature)

@@ -317,6 +317,17 @@ class ShardFiles:
         }
         self._catalog.save()
 
+    def check_no_broken_links(self) -> None:
+        """Raise OutputError if a shard is a broken link. Its videos are unknown, and so would be saved twice."""
+        if self._storage.local_path("") is None:  # saves a request
+            return
+        for name in sorted(self._storage.scan_folder(self._folder).broken_links):
+            if self._parse_number(name) is not None:
+                raise OutputError(
+                    f"{self._storage.location(self._prefix + name)}: is a broken link, so its videos are unknown",
+                    hints=["fetch all shards before changing the dataset, or delete the link to give up its videos"],
+                )
+
     def _parse_number(self, name: str) -> int | None:
         """Return the number in a shard's file name, or None if the file is not a shard of this format."""
         match = SHARD_NAME_PATTERN.fullmatch(name)

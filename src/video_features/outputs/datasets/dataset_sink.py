@@ -85,6 +85,7 @@ class DatasetSink:
                 hints=[Hint("use {on_extraction}", on_extraction="numpy")],
             )
         shards = self.get_dataset(provenance).shards
+        shards.check_no_broken_links()
         shards.refresh()
         saved_video = next(shards.iter_videos(), None)
         if saved_video is None:
@@ -140,9 +141,8 @@ class DatasetSink:
         video = dataset.find(name, provenance.feature)
         if video is None:
             return None
-        return ExistingOutput(
-            dataset.location(video), video.entry.metadata, partial(self._open, dataset, video, extras)
-        )
+        open_output = partial(self._open, dataset, video, extras)
+        return ExistingOutput(dataset.location(video), video.entry.metadata, open_output, dataset.local_folder)
 
     def find_bare_arrays(self, name: str, provenance: Provenance) -> BareArrays | None:
         return None  # a dataset file always includes its metadata

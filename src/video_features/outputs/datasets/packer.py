@@ -129,6 +129,7 @@ class Packer:
 
     def _finish_previous_call(self) -> None:
         """Complete an interrupted `pack` or `drop`: update the manifest, and remove the replaced shards."""
+        self._shards.check_no_broken_links()
         self._shards.refresh()
         if self._dataset.format.commit is not None:  # a manifest cannot list shards of different types
             self._unify_table([])

@@ -11,7 +11,8 @@ from ..._utils.logs import log_and_ignore
 from ...errors import OutputError
 from ...storage.paths.locations import Location
 from ...storage.write_guard import LazyInputs, PathLike, to_absolute_location
-from .index import load_index
+from .index import OutputIndex
+from .layouts.discovery import list_outputs
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +48,7 @@ def _may_be_folder_input(root: Location, location: Location) -> bool:
 def _list_folder_inputs(root: Location) -> Iterator[Location]:
     # If `root` is not a folder, the command reports the error when it reads the features.
     with log_and_ignore(OutputError, log, "No inputs in %s", root):
-        for video in load_index(root).videos:
+        for video in OutputIndex(root, list_outputs(root)).videos:
             if video.sources:
                 yield video.path
             for output in (*video.all_outputs, *video.former_outputs):

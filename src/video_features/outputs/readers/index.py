@@ -28,9 +28,10 @@ from ..run_log import RunLog
 from .base import SavedOutput
 from .feature_set import FeatureSet
 from .layouts.discovery import list_outputs
+from .omissions import Omissions
 from .videos.expected_videos import RunGroup, list_run_groups
 from .videos.output_listing import OutputListing
-from .videos.saved_videos import FileState, SavedVideo, get_file_state, get_fingerprint
+from .videos.saved_videos import FileState, SavedVideo, find_changed_copy, get_file_state, get_fingerprint
 from .videos.video_names import Match, VideoNames, list_lookup_names
 
 log = logging.getLogger(__name__)
@@ -42,10 +43,11 @@ MAX_SINGLE_LOOKUPS = 100  # for more names than this, indexing all videos is fas
 
 @legacy_keywords({"path": "folder"})
 @names_unsupported_libraries
-def open_index(folder: str | PathLike[str]) -> OutputIndex:
+def open_index(folder: str | PathLike[str], *, strict: bool = False) -> OutputIndex:
     """List the videos and features in an output folder, as every command sees them. No arrays are read.
 
-    Logs a warning if the folder has no outputs.
+    Logs a warning if the folder has no outputs, or if outputs are left out because they are broken links, unreadable,
+    damaged or without their JSON files.
 
     Examples:
         ```python
@@ -57,22 +59,41 @@ def open_index(folder: str | PathLike[str]) -> OutputIndex:
 
     Args:
         folder: The `output` of one or more runs, or a folder inside it, in any format. A local path or a URL.
+        strict: Raise an error if anything is left out because it is unreadable, damaged or a broken link. Outputs that
+            are still being written, and so have no JSON file yet, are no error. Damage inside an array shows only when
+            the array is loaded.
 
     Raises:
-        OutputError: The folder does not exist or cannot be read.
+        OutputError: The folder does not exist or cannot be read or, with `strict`, a part of it cannot.
     """
-    index = load_index(folder)
-    if not index.listing.outputs:
+    omissions = Omissions()
+    index = _list_folder(folder, omissions)
+    if strict:
+        omissions.raise_if_incomplete()
+    omissions.report(is_fatal=False)
+    index.warn_about_stale_duplicates()
+    if not index.listing.outputs and not omissions.list_warnings():
         cause = f"{escape_unprintable(index.name)}: no finished outputs were found in this folder or below it"
         log.warning(to_message(cause, hints=[NO_OUTPUTS_HINT]))
     return index
 
 
 def load_index(folder: str | PathLike[str]) -> OutputIndex:
-    """Like `open_index`, but without the warning about a folder that has no outputs."""
+    """Like `open_index`, for a command that needs outputs, and explains by itself that a folder has none.
+
+    Raises OutputError if the folder does have outputs, but all of them are broken links, damaged or without sidecars.
+    """
+    omissions = Omissions()
+    index = _list_folder(folder, omissions)
+    omissions.report(is_fatal=not index.listing.outputs)
+    index.warn_about_stale_duplicates()
+    return index
+
+
+def _list_folder(folder: str | PathLike[str], omissions: Omissions) -> OutputIndex:
     check_not_empty(Setting("folder"), fspath(folder))
     root = parse_location(folder)
-    return OutputIndex(root, list_outputs(root))
+    return OutputIndex(root, list_outputs(root, omissions=omissions))
 
 
 class OutputIndex:
@@ -400,7 +421,7 @@ class OutputIndex:
         paths = {video.path for video in candidates if video.is_missing}
         if paths:
             advice = "`extract` finds moved videos, and `extract --prune` removes the outputs of deleted ones"
-            log.warning("%s: not found; %s", _describe_paths(paths), advice)
+            log.warning("%s: not found; %s", describe_paths(paths), advice)
 
     def warn_about_changed(self, videos: Collection[SavedVideo] | None = None) -> None:
         """Log one warning if videos have changed since extraction.
@@ -408,12 +429,26 @@ class OutputIndex:
         By default, all videos get a quick check. The given `videos` are hashed in full if their modification time
         differs.
         """
-        if videos is None:
-            paths = {video.path for video in self.listing.iter_displaced_videos() if video.looks_changed}
-        else:
-            paths = {video.path for video in videos if video.is_changed}
+        paths = set[str]()
+        candidates = self.listing.iter_displaced_videos() if videos is None else videos
+        for video in candidates:
+            is_changed = video.looks_changed if videos is None else video.is_changed
+            path = video.path if is_changed else find_changed_copy(video)
+            if path is not None:
+                paths.add(path)
         if paths:
-            log.warning(CHANGED_WARNING, _describe_paths(paths))
+            log.warning(CHANGED_WARNING, describe_paths(paths))
+
+    def warn_about_stale_duplicates(self) -> None:
+        """Log one warning if runs in a copy of the project have saved outputs again under a second name."""
+        duplicates = self.listing.find_stale_duplicates()
+        if duplicates:
+            stale, current = min(duplicates.items(), key=lambda pair: pair[0].name)
+            cause = (
+                f"{self.name}: ignoring {pluralize(len(duplicates), 'stale duplicate')} from before the project was "
+                f"copied, such as {stale.name}, which is also saved as {current.name}"
+            )
+            log.warning("%s; to remove them, run `extract --prune` on the same inputs", escape_unprintable(cause))
 
     def warn_about_other_settings(self, labels: Iterable[str]) -> None:
         """Warn once per model in `labels` if a video has several outputs of that model, with different settings."""
@@ -483,6 +518,6 @@ def _keep_embeddings(
     return kept
 
 
-def _describe_paths(paths: set[str]) -> str:
+def describe_paths(paths: Collection[str]) -> str:
     others = f" (and {pluralize(len(paths) - 1, 'other video')})" if len(paths) > 1 else ""
     return escape_unprintable(min(paths)) + others

@@ -34,6 +34,7 @@ from .layouts.discovery import (
     list_outputs,
     list_outputs_of_file,
 )
+from .omissions import Omissions
 from .videos.namesakes import find_namesake, fits_other_members
 from .videos.saved_videos import SavedVideo, drop_copies
 from .videos.video_names import list_likely_output_names
@@ -103,20 +104,24 @@ def load_features(
     """
     location = _parse_arguments(folder, to)
     video = None if video is None else _parse_video(video)
-    outputs = _find_outputs(location, video, feature)
+    omissions = Omissions()
+    outputs = _find_outputs(location, video, feature, omissions)
+    omissions.report(is_fatal=False)
     path_text = display_location(location)
     if len(outputs) > 1:
         raise OutputError(f"{path_text}: {_describe_ambiguity(*outputs[:2])}, or load all of them with iter_features")
     if not outputs:
         filters = "".join(f" of {display_location(name)!r}" for name in (feature, video) if name is not None)
-        hint = _suggest_arguments(location, video, feature)
+        hint = _suggest_arguments(location, video, feature, omissions)
         raise OutputError(f"{path_text}: no finished outputs{filters} were found in this folder or below it{hint}")
     warn_if_changed(outputs[0])
     features = _load_as(outputs[0], to)
     return features.with_name(features.name, feature)
 
 
-def _find_outputs(location: Location, video: str | None, feature: str | None) -> list[SavedOutput]:
+def _find_outputs(
+    location: Location, video: str | None, feature: str | None, omissions: Omissions | None = None
+) -> list[SavedOutput]:
     """Return the outputs that match the arguments of `load_features`. Avoids listing the folder if possible."""
     if video is not None and is_output_file_in(location, video):  # `video` names a feature file, and not a video
         location, video = parse_location(video), None
@@ -124,12 +129,12 @@ def _find_outputs(location: Location, video: str | None, feature: str | None) ->
         return _select_outputs(split_location(location)[0], list_outputs_of_file(location), video, feature)
     if video is None:
         # Several matches are an error, so list only as many as the error message needs.
-        matching = (output for output in iter_outputs(location) if output.matches(feature))
+        matching = (output for output in iter_outputs(location, omissions) if output.matches(feature))
         return _select_outputs(location, list(islice(matching, MAX_HINT_OUTPUTS)), None, feature)
     found = _find_by_output_name(location, video, feature)
     if found is not None:
         return found
-    return _select_outputs(location, list_outputs(location), video, feature)
+    return _select_outputs(location, list_outputs(location, omissions=omissions), video, feature)
 
 
 def _find_by_output_name(folder: Location, video: str, feature: str | None) -> list[SavedOutput] | None:
@@ -197,7 +202,7 @@ def _parse_video(video: object) -> str:
     return fspath(video)
 
 
-def _suggest_arguments(location: Location, video: str | None, feature: str | None) -> str:
+def _suggest_arguments(location: Location, video: str | None, feature: str | None, omissions: Omissions) -> str:
     """Return the hint for a "not found" error: similar `video` and `feature` arguments that would find an output."""
     examples = []
     if video is not None and feature is not None:
@@ -211,7 +216,7 @@ def _suggest_arguments(location: Location, video: str | None, feature: str | Non
     if not examples:
         outputs = _find_outputs(location, None, None)
         if not outputs:
-            return f"; {NO_OUTPUTS_HINT}"
+            return "; " + "; ".join(omissions.list_warnings() or [NO_OUTPUTS_HINT])
         name = _find_closest_name(video, outputs)
         examples.append((name, _find_closest_selector(feature, [item for item in outputs if item.name == name])))
     calls = " or ".join(f"video={name!r}, feature={selector!r}" for name, selector in examples)

@@ -176,7 +176,8 @@ def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
     folders = list_given_folders(request.videos, recursive=run.recursive)
     if run.prune:
         datasets = list_datasets(request.videos) if isinstance(request.videos, list | tuple) else ()
-        check_can_prune(list_given_paths(request.videos), [*folders, *map(parse_location, datasets)])
+        features = map(request.get_feature, request.features)
+        check_can_prune(list_given_paths(request.videos), [*folders, *map(parse_location, datasets)], run, features)
     return request, folders
 
 

@@ -20,7 +20,7 @@ from ...outputs.code_versions import get_code_settings, is_same_code, list_equiv
 from ...outputs.legacy_revisions import RAW_STREAM_REVISION
 from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata, get_revision
-from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint
+from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint, is_found_at
 from ...settings import FeatureSettings
 from ...settings.column_map import NO_ID_HINT
 from ...settings.reference_config import IGNORE_CLONE_HINT
@@ -65,15 +65,18 @@ class SourceMatch(Enum):
     SAME = auto()
     TOUCHED = auto()  # the same path and content, with another modification time
     MOVED = auto()  # the same content at another path
-    CHANGED = auto()  # the same path with other content, or with content that cannot be verified
+    CHANGED = auto()  # the same place in the project with other content, or with content that cannot be verified
     OTHER_VIDEO = auto()
     OTHER_SEGMENT = auto()
 
 
-def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Content) -> SourceMatch:
+def compare_sources(
+    stored: SourceMetadata, current: SourceMetadata, content: Content, output_folder: str | None = None
+) -> SourceMatch:
     """Return how a video (`current`) relates to the video that an output was extracted from (`stored`).
 
-    The video's `content` is read only if the path or the modification time differs.
+    The video's `content` is read only if the path or the modification time differs. `output_folder` is where the
+    output is now, which shows where its video is in a copy of the project.
     """
     path = redact_location(stored.path)  # legacy metadata may contain credentials
     has_same_size_and_time = is_unchanged(stored, current)
@@ -91,7 +94,8 @@ def compare_sources(stored: SourceMetadata, current: SourceMetadata, content: Co
     # Without a stored SHA-256, only sampled bytes are compared, so `_is_original_of` must confirm the match.
     elif is_same_content(stored, content) and (stored.sha256 is not None or _is_original_of(stored, content)):
         match = SourceMatch.MOVED
-    elif StoredSpellings().is_same_path(path, current.path):  # the same path, spelled differently
+    # The same path in another spelling, or the same place in a copy of the project.
+    elif StoredSpellings().is_same_path(path, current.path) or is_found_at(current.path, stored, output_folder):
         match = SourceMatch.CHANGED
     else:
         return SourceMatch.OTHER_VIDEO

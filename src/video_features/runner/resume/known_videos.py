@@ -20,7 +20,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.caching.catalog_entry import CatalogEntry, get_segment_key
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import is_folder, list_outputs
-from ...outputs.readers.videos.name_origins import is_users_copy
+from ...outputs.readers.videos.name_origins import get_relative_location, is_users_copy
 from ...outputs.readers.videos.saved_videos import FileState, SavedSource, SavedVideo
 from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
@@ -54,7 +54,7 @@ def list_run_outputs(run: RunSettings, features: Iterable[str], **options: bool)
         return []  # nothing has been written yet
     limit = MAX_STREAMED_OUTPUTS if run.streams_list and not (run.recursive or run.prune) else None
     subfolders = {*registry.names(), *features}
-    return list_outputs(run.output_path, subfolders=subfolders, limit=limit, **options)
+    return list_outputs(run.output_path, subfolders=subfolders, limit=limit, omissions=None, **options)
 
 
 def count_missing(index: OutputIndex, features: Collection[str]) -> int:
@@ -100,7 +100,9 @@ class KnownVideos:
 
     def _open_index(self) -> OutputIndex:
         try:
-            return open_run_index(self._run, self._features, trusts_folders=not self._run.recursive)
+            # A video whose array was deleted keeps its output name.
+            trusts_folders = not self._run.recursive
+            return open_run_index(self._run, self._features, with_unfinished=True, trusts_folders=trusts_folders)
         except VideoFeaturesError as error:
             if self._run.recursive:  # a recursive run needs the listing to choose free output names
                 raise
@@ -131,6 +133,13 @@ class KnownVideos:
 
     def list_named_outputs(self, name: str) -> list[SavedOutput]:
         return [output for _, source in self.list_holders(name) for output in source.outputs if output.name == name]
+
+    def list_names_copied_with(self, task: Task) -> list[str]:
+        """Return the names of the outputs that were copied along with the task's file, even if it has changed since."""
+        assert task.identity is not None
+        path = task.identity.address
+        sources = self._get_nearby_sources(path).by_relative_location.get((path, task.video.segment), [])
+        return [output.name for source in sources for output in source.outputs if not is_users_copy(output)]
 
     def is_copy_name(self, name: str) -> bool:
         """Return whether the user has copied outputs to this name, as to keep a backup."""
@@ -294,6 +303,17 @@ class _SourceTables:
                 self.by_path[fold_name(source.path), source.metadata.segment].append(source)
                 for name in {output.name for output in source.outputs}:
                     self.by_name[name.casefold()].append((name, source))
+
+    @cached_property
+    def by_relative_location(self) -> dict[tuple[str, Segment | None], list[SavedSource]]:
+        """The files that were not found where their outputs' relative paths lead, by that place and time range."""
+        table = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
+        for sources in self.by_path.values():
+            for source in sources:
+                location = get_relative_location(source.outputs[0])
+                if location is not None and location != source.path and not source.is_former:
+                    table[location, source.metadata.segment].append(source)
+        return table
 
 
 def describes_task(entry: CatalogEntry, task: Task) -> bool:

@@ -15,6 +15,7 @@ from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import list_first_outputs
+from ...outputs.readers.layouts.sidecar_outputs import SidecarOutput
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ..run_context import RunContext
@@ -63,8 +64,8 @@ class MixedSettingsNotice:
         for name, action in decision.actions.items():
             if self._has_warned or name in self._compared_names or action.verb not in (Verb.EXTRACT, Verb.COPY):
                 continue
-            # Without `overwrite`, an existing output is rewritten only if it already has the run's settings.
-            is_repair = action.match is not None and not overwrites
+            # Without `overwrite`, an existing output is rewritten only if it has the run's settings, or was deleted.
+            is_repair = action.match is not None and not overwrites and not action.is_deleted
             if is_repair:
                 continue
             self._compared_names.add(name)
@@ -128,6 +129,8 @@ def _compare_outputs(
     outputs = index.listing.outputs
     positions_by_kind = defaultdict[str, list[int]](list)
     for position, output in enumerate(outputs):
+        if isinstance(output, SidecarOutput) and not output.is_finished:
+            continue
         if output.entry.kind_text:  # the reference tool saves no settings
             positions_by_kind[output.entry.kind_text].append(position)
     example = None

@@ -94,7 +94,12 @@ class OutputNames:
             names = [name for name in list_names(task) if name in candidates or not self._known.is_copy_name(name)]
             if names:
                 return next((name for name in candidates if name in names), names[0])
-        return None
+        return self._find_name_in_original(task)
+
+    def _find_name_in_original(self, task: Task) -> str | None:
+        """In a copy of a project, return the output name that the file at the task's place had in the original."""
+        names = self._known.list_names_copied_with(task)
+        return next((name for name in names if name.casefold() not in self._assigned_names), None)
 
     def _choose_new_name(self, task: Task, candidates: Sequence[str]) -> str:
         """Return the first free candidate name, or the last candidate if none is free.

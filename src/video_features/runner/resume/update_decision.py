@@ -8,7 +8,9 @@
     the same, but files truncated or corrupt               EXTRACT     EXTRACT
     nothing, another format, or an interrupted write       EXTRACT     EXTRACT
     the reference tool's arrays, which match the run       SKIP        EXTRACT
+    any output whose main file was deleted                 EXTRACT     EXTRACT
     other content, settings, weights, cells or arrays      CONFLICT    EXTRACT
+    broken links                                           CONFLICT    EXTRACT
     unknown, because it cannot be read                     CONFLICT    CONFLICT
 
 `counts_as` is the metadata that marks an edited version of a user's model as equivalent to an earlier version. "Cells"
@@ -19,7 +21,8 @@ becomes COPY if an output under another name has the video's SHA-256 and the run
 random, only the video's own output from before a rename is copied. With a segment table, no output is ever
 copied. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
 With `overwrite`, the outputs under a renamed video's former names are removed if they have other settings. A rename
-never removes an output that the user has named or copied.
+never removes an output that the user has named or copied. In a copy of a project, an output belongs to the file at its
+relative path, and `prune` also removes stale duplicates.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -67,8 +70,10 @@ from ...outputs.readers.videos.name_origins import has_default_name, may_have_de
 from ...outputs.readers.videos.saved_videos import (
     FileState,
     SavedSource,
+    SavedVideo,
     can_replace,
     describe_settings,
+    get_file_state,
     outdates,
 )
 from ...outputs.sink_factory import create_sink
@@ -124,6 +129,8 @@ class Action:
         damage: The location and cause of the damage, if any was found.
         lacks_metadata: Whether the action refers to arrays without metadata.
         known_paths: For EXTRACT, the paths that the stored output has recorded for this video, oldest first.
+        is_deleted: Whether the action replaces a conflicting output because its main file was deleted.
+        displaced_path: The path of another video, which still exists, if the action overwrites its output.
     """
 
     verb: Verb
@@ -135,6 +142,8 @@ class Action:
     damage: str | None = None
     lacks_metadata: bool = False
     known_paths: tuple[str, ...] = ()
+    is_deleted: bool = False
+    displaced_path: str | None = None
 
     @classmethod
     def conflict(cls, error: Exception, **details: Any) -> Action:
@@ -350,9 +359,13 @@ class UpdateDecider:
         return outcomes
 
 
-def _with_known_paths(action: Action, saved: SourceMetadata, name: str) -> Action:
-    """Add the recorded paths to an action that recomputes the output `name` from the same content."""
-    if action.verb is not Verb.EXTRACT or action.match not in SAME_CONTENT:
+def _with_known_paths(action: Action, saved: SourceMetadata, path: str, content: Content, name: str) -> Action:
+    """Add the recorded paths to an action that recomputes the output `name` from the same content.
+
+    In a copy of a project, the video is at another `path`, and its `content` may only be probably the same.
+    """
+    is_in_copy = action.match is SourceMatch.CHANGED and saved.path != path and may_be_same_content(saved, content)
+    if action.verb is not Verb.EXTRACT or not (action.match in SAME_CONTENT or is_in_copy):
         return action
     # A repaired output starts without a history, unless the video may have outputs under another name.
     if action.damage is not None and all(PurePath(path).stem == name for path in saved.known_paths):
@@ -460,7 +473,8 @@ class _WantedOutput:
         try:
             stored = self.sink.find(self.name, self.provenance, self.extras)
             if stored is not None:
-                return _with_known_paths(self._decide_on_stored(stored), stored.metadata.source, self.name)
+                action = self._decide_on_stored(stored)
+                return _with_known_paths(action, stored.metadata.source, self.source.path, self.content, self.name)
             if not self.overwrite:
                 arrays = self.sink.find_bare_arrays(self.name, self.provenance)
                 if arrays:
@@ -482,7 +496,7 @@ class _WantedOutput:
         # Legacy metadata lacks the video's digests, which are stored separately.
         if self.fingerprints is not None:
             saved = self.fingerprints.complete(saved)
-        match = compare_sources(saved, self.source, self.content)
+        match = compare_sources(saved, self.source, self.content, stored.local_folder)
         # The comparison may have tried to hash the video, and failed to read it.
         if isinstance(self.content, Fingerprint) and self.content.error is not None:
             return Action.conflict(_explain_unreadable(self.content))
@@ -499,9 +513,7 @@ class _WantedOutput:
         if conflict is None:
             conflict = _describe_column_conflict(saved, self.source, self.cells)
         if conflict is not None:
-            if self.overwrite:
-                return self._extract_if_name_is_valid(Message("overwriting: {}", to_message(conflict).cause), match)
-            return Action.conflict(OutputError(conflict), match=match)
+            return self._resolve_conflict(conflict, stored, match)
 
         try:
             finished = stored.open()
@@ -510,6 +522,17 @@ class _WantedOutput:
         except DamagedError as error:
             return self._extract_if_name_is_valid(error.problem, match, damage=error.problem)
         return self._extract_if_name_is_valid("saved in another format, or without predictions or preview", match)
+
+    def _resolve_conflict(self, conflict: str, stored: ExistingOutput, match: SourceMatch) -> Action:
+        """Choose the action for an output of another video, or with other content, settings or cells."""
+        if stored.is_deleted is not None and stored.is_deleted():
+            return replace(self._extract_if_name_is_valid("its main file was deleted", match), is_deleted=True)
+        if not self.overwrite:
+            return Action.conflict(OutputError(conflict), match=match)
+        action = self._extract_if_name_is_valid(Message("overwriting: {}", to_message(conflict).cause), match)
+        if match is SourceMatch.OTHER_VIDEO:
+            return replace(action, displaced_path=_find_existing_video(stored))
+        return action
 
     def _decide_on_finished(self, finished: SinkResult, match: SourceMatch, saved: SourceMetadata) -> Action:
         """Choose the action for a complete output that matches the video and the run's settings.
@@ -536,6 +559,15 @@ class _WantedOutput:
         except OutputError as error:
             return Action.conflict(error, damage=damage)
         return Action(Verb.EXTRACT, reason, match=match, damage=damage)
+
+
+def _find_existing_video(stored: ExistingOutput) -> str | None:
+    """Return the path of an output's video, or None if the video is gone or is not a local file."""
+    source = stored.metadata.source
+    for path in filter(None, [source.resolve_relative_path(stored.local_folder), source.path]):
+        if get_file_state(path, source) in (FileState.PRESENT, FileState.REPLACED):
+            return path
+    return None
 
 
 def _describe_column_conflict(
@@ -618,6 +650,7 @@ class Removal:
             was renamed and then deleted, it is the file under the video's last name.
         replacements: Equivalent outputs that belong to existing copies of the video, and make `outputs` redundant.
         is_episode: Whether an episode has left its dataset's tables. Its file may still exist.
+        is_duplicate: Whether the outputs are `SavedVideo.stale_duplicates`. Their file still exists.
     """
 
     source: SavedSource
@@ -625,6 +658,7 @@ class Removal:
     outputs: list[SavedOutput] = field(default_factory=list)
     replacements: list[SavedOutput] = field(default_factory=list)
     is_episode: bool = False
+    is_duplicate: bool = False
 
     @property
     def reason(self) -> str:
@@ -633,11 +667,14 @@ class Removal:
         features = ", ".join(dict.fromkeys(output.feature for output in self.outputs))
         if self.is_episode:
             return escape_unprintable(f"{names} ({features}): no longer in the dataset")
+        if self.is_duplicate:
+            return escape_unprintable(f"{names} ({features}): a stale duplicate of {self.replacements[0].name}")
         verb = "has moved" if self.source.is_former else "is gone"
         return escape_unprintable(f"{names} ({features}): {self.source.path} {verb}")
 
 
 def count_removed_videos(removals: Iterable[Removal]) -> int:
+    removals = [removal for removal in removals if not removal.is_duplicate]  # their videos keep their outputs
     return len({removal.outputs[0].name if removal.is_episode else removal.source.path for removal in removals})
 
 
@@ -666,7 +703,7 @@ def decide_outdated_removals(
 
 
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
-    """Return the removals for videos that were deleted or renamed.
+    """Return the removals for videos that were deleted or renamed, and for stale duplicates.
 
     An output is kept if an existing file may have the same content and has no equivalent output of its own.
     """
@@ -684,6 +721,7 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
             elif source.is_former and scope.is_gone(source):  # the video was renamed
                 removal = Removal(source, gone=source)
             else:
+                removals += _decide_duplicate_removals(video, source)
                 continue
             copy_paths = scope.find_files(source.metadata)
             if copy_paths is None:  # the folders cannot be read, so any file may still need these outputs
@@ -695,6 +733,14 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
             if removal.outputs:
                 removals.append(removal)
     return removals
+
+
+def _decide_duplicate_removals(video: SavedVideo, source: SavedSource) -> list[Removal]:
+    return [
+        Removal(source, source, [output], [video.stale_duplicates[output]], is_duplicate=True)
+        for output in source.outputs
+        if output in video.stale_duplicates
+    ]
 
 
 def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -> list[SavedOutput]:

@@ -11,10 +11,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ....errors import OutputError, iter_causes
+from ....messages import to_message
 from ....storage import FileStat, Storage
 from ....storage.file_versions import get_version, is_racy
 from ....storage.paths.locations import Location, absolute_path
 from ....storage.paths.spellings import fold_name
+from ..omissions import Omissions
 from .catalog import Catalog, make_key
 
 log = logging.getLogger(__name__)
@@ -23,6 +25,7 @@ log = logging.getLogger(__name__)
 class _Children(NamedTuple):
     files: KeysView[str]
     folders: list[str]
+    broken_links: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -35,6 +38,7 @@ class CachedFolder:
         only_files: File names to use instead of listing the folder.
         with_unfinished: Also find the sidecars that lack some of their arrays.
         trusts_folders: Take a folder's outputs from the catalog if no file in it was created, renamed or removed.
+        omissions: If given, records what is left out.
     """
 
     storage: Storage
@@ -43,6 +47,7 @@ class CachedFolder:
     only_files: tuple[str, ...] | None = None
     with_unfinished: bool = False
     trusts_folders: bool = False
+    omissions: Omissions | None = field(default=None, compare=False, repr=False)
 
     def __reduce__(self) -> Any:
         return type(self), (self.storage, self.name)  # another process lists the folder again
@@ -61,11 +66,11 @@ class CachedFolder:
     def _children(self) -> _Children:
         if self.only_files is not None:
             return _Children(dict.fromkeys(self.only_files).keys(), [])
-        children = self.storage.list_folder(self.name)
+        children, broken_links = self.storage.scan_folder(self.name)
         folders = [name for name, is_folder in children.items() if is_folder]
         for name in folders:
             del children[name]
-        return _Children(children.keys(), folders)
+        return _Children(children.keys(), folders, frozenset(broken_links))
 
     def raise_unless_forbidden(self, error: OutputError) -> None:
         """Raise `error`, unless it is a local permission error, which only logs one warning per folder.
@@ -75,6 +80,12 @@ class CachedFolder:
         if self.local_path is None or not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
             raise error
         _warn_once(self.local_path, str(error))
+        self.record_error(error)
+
+    def record_error(self, error: OutputError) -> None:
+        """Record that outputs are left out because of an error."""
+        if self.omissions is not None:
+            self.omissions.errors.append(to_message(error))
 
     def restrict_to(self, names: Iterable[str]) -> CachedFolder:
         """Return a view with only the named files that exist. Checks each file instead of listing the folder."""
@@ -123,6 +134,10 @@ class CachedFolder:
     def files(self) -> KeysView[str]:
         """The file names. Raises OutputError if the folder cannot be listed."""
         return self._children.files
+
+    @property
+    def broken_links(self) -> frozenset[str]:
+        return self._children.broken_links
 
     @cached_property
     def files_by_folded_name(self) -> dict[str, str]:

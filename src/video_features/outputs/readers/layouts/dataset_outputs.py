@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from ....errors import OutputError, is_access_error
+from ....errors import DamagedError, OutputError, is_access_error
 from ....results import Features
 from ....storage import open_storage
 from ....storage.paths.locations import Location, display_location, join_location
@@ -78,6 +78,8 @@ def iter_dataset_outputs(folder: CachedFolder, seen_ids: Collection[str]) -> Ite
         if format is not None:
             dataset = ShardedDataset(folder.storage, folder.name, format)
             yield from (DatasetOutput(video.listed, dataset, video.file) for video in dataset.iter_videos())
+            for error in dataset.shards.damaged.values():
+                folder.record_error(error)
     yield from _iter_unpacked_outputs(folder, seen_ids)
 
 
@@ -89,6 +91,10 @@ def _iter_unpacked_outputs(folder: CachedFolder, seen_ids: Collection[str]) -> I
             except OutputError as error:
                 if is_access_error(error):
                     raise
+                is_ours = UNPACKED_FOLDER_PATTERN.fullmatch("/".join(folder.parts)) and not name.startswith("._")
+                if is_ours and isinstance(error, DamagedError) and folder.omissions is not None:
+                    location = display_location(join_location(folder.location, name))
+                    folder.omissions.damaged.append(f"{location}, which does not open")
                 continue  # just packed, or some other safetensors file
             yield from (output for output in outputs if output.version not in seen_ids)
 

@@ -27,8 +27,10 @@ from ..base import SavedOutput
 from ..caching.cached_folder import CachedFolder
 from ..caching.catalog import Catalog, FolderListing, hash_file_states, make_key, open_catalog
 from ..caching.catalog_entry import CatalogEntry
+from ..omissions import Omissions
 from .dataset_outputs import iter_dataset_outputs, list_shard_outputs
-from .reference_outputs import iter_reference_outputs
+from .incomplete_outputs import record_incomplete_outputs
+from .reference_outputs import ReferenceOutput, iter_reference_outputs
 from .sidecar_outputs import (
     SidecarOutput,
     find_array_format,
@@ -53,6 +55,7 @@ def list_outputs(
     with_unfinished: bool = False,
     trusts_folders: bool = False,
     limit: int | None = None,
+    omissions: Omissions | None = None,
 ) -> list[SavedOutput]:
     """Return the finished outputs in a folder and its subfolders, and bring its catalog up to date.
 
@@ -63,6 +66,7 @@ def list_outputs(
             misses files that were edited in place and arrays without a sidecar, so the caller must verify the outputs
             that it uses.
         limit: Stop after this many outputs.
+        omissions: Records what is left out. A cached listing does not show that, see `trusts_folders`.
 
     Raises:
         OutputError: `root` is not a folder.
@@ -71,7 +75,7 @@ def list_outputs(
     catalog = open_catalog(root)
     catalog.entries.read_new_files()
     trusts_folders = trusts_folders and isinstance(root, Path) and updates_folder_times(root / RUNS_FOLDER)
-    folder = CachedFolder(open_storage(root), "", catalog, None, with_unfinished, trusts_folders)
+    folder = CachedFolder(open_storage(root), "", catalog, None, with_unfinished, trusts_folders, omissions)
     if subfolders is None:
         found = _walk_outputs(folder)
     else:
@@ -85,10 +89,10 @@ def list_outputs(
     return outputs
 
 
-def iter_outputs(location: Location) -> Iterator[SavedOutput]:
+def iter_outputs(location: Location, omissions: Omissions | None = None) -> Iterator[SavedOutput]:
     """Yield the finished outputs below a folder lazily, for callers that may stop early. Sidecars are not cached."""
     _check_is_folder(location)
-    return _walk_outputs(CachedFolder(open_storage(location)))
+    return _walk_outputs(CachedFolder(open_storage(location), omissions=omissions))
 
 
 def list_first_outputs(root: Location, subfolder: str, count: int) -> list[SavedOutput]:
@@ -230,7 +234,7 @@ def _iter_array_outputs(folder: CachedFolder, version: int | None = None) -> Ite
     """
     formats = list_formats_by_preference()
     sidecars = sorted([name for name in folder.files if name.endswith(SIDECAR_SUFFIX)])
-    entries, finished = [], []
+    entries, finished, unfinished = [], [], []
     for entry in iter_sidecars(folder, sidecars):
         format = find_array_format(folder, entry, formats)
         if format is None:  # no arrays were found, but their names may differ from the sidecar's in letter case
@@ -241,14 +245,29 @@ def _iter_array_outputs(folder: CachedFolder, version: int | None = None) -> Ite
             output = SidecarOutput(entry, folder, format)
             finished.append(output)
             yield output
-        elif folder.with_unfinished:
-            yield SidecarOutput(entry, folder, formats[0])
-    if version is not None and len(entries) == len(sidecars):  # an unreadable sidecar may become readable later
+        else:
+            unfinished.append(entry)
+            if folder.with_unfinished:
+                yield SidecarOutput(entry, folder, formats[0], is_finished=False)
+    # An unreadable sidecar may become readable later, and a cached listing has no unfinished outputs.
+    if version is not None and len(finished) == len(sidecars):
         _remember_listing(folder, version, finished)
     num_known_arrays = sum(map(_count_array_files, finished))
     has_other_files = len(folder.files) != len(sidecars) + num_known_arrays
+    reference_files = set[str]()
     if has_other_files:
-        yield from _iter_outputs_without_sidecar(folder, entries, num_known_arrays)
+        for reference_output in _iter_outputs_without_sidecar(folder, entries, num_known_arrays):
+            reference_files.update(reference_output.names.values())
+            yield reference_output
+    if folder.omissions is None:
+        return
+    has_other_arrays = has_other_files and _count_arrays(folder) != num_known_arrays + len(reference_files)
+    if unfinished or has_other_arrays or folder.broken_links:
+        record_incomplete_outputs(folder, folder.omissions, entries, unfinished, reference_files)
+
+
+def _count_arrays(folder: CachedFolder) -> int:
+    return sum(map(str.endswith, folder.files, repeat(_list_array_suffixes())))
 
 
 def _count_array_files(output: SidecarOutput) -> int:
@@ -257,7 +276,7 @@ def _count_array_files(output: SidecarOutput) -> int:
 
 def _iter_outputs_without_sidecar(
     folder: CachedFolder, sidecar_entries: list[CatalogEntry], num_known_arrays: int
-) -> Iterator[SavedOutput]:
+) -> Iterator[ReferenceOutput]:
     """Yield the outputs of v-iashin/video_features among the array files that no sidecar accounts for."""
     suffixes = _list_array_suffixes()
     arrays = [name for name in folder.files if name.endswith(suffixes)]

@@ -107,13 +107,13 @@ class ReferenceOutput(SavedOutput):
 def find_bare_arrays(
     storage: Storage, paths: OutputPaths, provenance: Provenance, format: Format
 ) -> tuple[ReferenceOutput, bool] | None:
-    """Return the arrays that exist at `paths`, and whether this package wrote them. Lists no folder."""
+    """Return the arrays at `paths`, even broken links, and whether this package wrote them. Lists no folder."""
     if isinstance(format, BundleFormat):
         return _find_bare_bundle(storage, paths, format)
 
     def find_files(keys: Iterable[str], video_paths: OutputPaths = paths) -> dict[str, str]:
         names = {key: video_paths.array(key, format) for key in keys}
-        return {key: posixpath.basename(name) for key, name in names.items() if storage.size(name) is not None}
+        return {key: posixpath.basename(name) for key, name in names.items() if storage.has_entry(name)}
 
     keys = tuple(provenance.weights) or (provenance.feature,)
     if provenance.feature == "i3d":
@@ -140,7 +140,7 @@ def _find_bare_bundle(
     Returns None if the file does not exist.
     """
     name = paths.array(paths.feature, format)
-    if storage.size(name) is None:
+    if not storage.has_entry(name):
         return None
     keys = [paths.feature]  # assumed if the file cannot be read
     try:

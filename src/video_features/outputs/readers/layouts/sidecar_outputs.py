@@ -26,10 +26,11 @@ from .array_files import load_array_files
 
 @dataclass(eq=False)
 class SidecarOutput(CatalogedOutput):
-    """Array files with a sidecar."""
+    """Array files with a sidecar. Unless `is_finished`, some of the arrays are missing."""
 
     folder: CachedFolder
     format: Format
+    is_finished: bool = True
 
     @property
     def sidecar_name(self) -> str:

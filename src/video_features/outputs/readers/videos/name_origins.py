@@ -10,7 +10,6 @@ Legacy metadata has no `default_name`. Then only the form of the name and the vi
 
 from __future__ import annotations
 
-import os
 import re
 from pathlib import PureWindowsPath
 
@@ -85,9 +84,7 @@ def resembles_file_name(output: SavedOutput) -> bool:
 
 def get_relative_location(output: SavedOutput) -> str | None:
     """Return where an output's video would be if the video and the output were moved together."""
-    relative = output.metadata.source.relative_path
-    folder = output.local_folder
-    return None if relative is None or folder is None else os.path.normpath(f"{folder}/{relative}")
+    return output.metadata.source.resolve_relative_path(output.local_folder)
 
 
 def _was_written_elsewhere(output: SavedOutput) -> bool:

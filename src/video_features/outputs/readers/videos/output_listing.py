@@ -12,8 +12,9 @@ to the same video:
 
 from __future__ import annotations
 
+import os
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, TypeVar
@@ -22,7 +23,7 @@ from ....media.identification.identity import get_stem
 from ....storage import open_storage
 from ....storage.file_versions import is_unchanged_at
 from ....storage.paths.locations import Location, display_location, is_absolute_anywhere
-from ....storage.paths.member_paths import get_sample_path
+from ....storage.paths.member_paths import get_holding_file, get_sample_path
 from ....storage.paths.spellings import fold_name
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import Provenance, SourceMetadata
@@ -136,6 +137,13 @@ class OutputListing:
                     examples.update(groups.other_settings)
             self._other_settings = examples
         return self._other_settings
+
+    def find_stale_duplicates(self) -> dict[SavedOutput, SavedOutput]:
+        """Return the `SavedVideo.stale_duplicates` of all videos."""
+        duplicates = {}
+        for video in self.list_videos(self.lookup.list_copied()):
+            duplicates.update(video.stale_duplicates)
+        return duplicates
 
     def _has_model_with_several_settings(self) -> bool:
         variants = {(provenance.model_label, describe_settings(provenance)) for provenance, _ in self._provenances}
@@ -258,6 +266,29 @@ class EntryLookup:
                 if has_repeated_model or len({entry.path for entry in entries}) > 1:
                     contested.update(positions)
         return self.with_related(contested)
+
+    def list_copied(self) -> list[int]:
+        """Return the positions of the outputs that may have been saved again in a copy of their project.
+
+        Such an output shares its file name and time range with another path. Either the two have the same content, or
+        the output's own file is gone.
+        """
+        paths = {entry.path for entry in self._entries}
+        file_names = Counter(map(_get_last_part, paths))
+        if len(file_names) == len(paths):
+            return []
+        paths_by_content = defaultdict[Hashable, set[str]](set)
+        candidates = {}
+        for position, entry in enumerate(self._entries):
+            file_name = _get_last_part(entry.path)
+            if entry.sample_digest and file_names[file_name] > 1:
+                candidates[position] = file_name, entry.sample_digest, entry.segment_key
+                paths_by_content[candidates[position]].add(entry.path)
+        return [
+            position
+            for position, content in candidates.items()
+            if len(paths_by_content[content]) > 1 or not os.path.lexists(get_holding_file(self._entries[position].path))
+        ]
 
     def list_displaced(self) -> list[int]:
         """Return the positions of the outputs whose local video is gone, or has a new size or modification time."""

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cache, cached_property, partial
 from pathlib import Path
+from typing import Any
 
 from ....errors import MediaError, is_access_error
 from ....media.identification.fingerprint import Fingerprint, is_same_content, may_be_same_content
@@ -36,7 +37,13 @@ from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import OWN_CODE_RUNTIME, Provenance, SourceMetadata
 from ..base import SavedOutput
-from .name_origins import find_given_id, find_output_root, get_relative_location, resembles_file_name
+from .name_origins import (
+    find_given_id,
+    find_output_root,
+    get_relative_location,
+    may_have_default_name,
+    resembles_file_name,
+)
 
 log = logging.getLogger(__name__)
 
@@ -70,6 +77,11 @@ class SavedVideo:
     all_outputs: list[SavedOutput] = field(default_factory=list)
     former_outputs: list[SavedOutput] = field(default_factory=list)  # superseded after the video was renamed
     sources: list[SavedSource] = field(default_factory=list)  # the current source comes first
+    # {output from before the project was copied: the output that a run has saved again, under a second name}
+    stale_duplicates: dict[SavedOutput, SavedOutput] = field(default_factory=dict)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update({"stale_duplicates": {}} | state)  # legacy pickles lack this field
 
     def __repr__(self) -> str:
         return f"SavedVideo(name={self.name!r}, path={self.path!r}, features={list(self.outputs)})"
@@ -108,12 +120,17 @@ class SavedVideo:
 
         If the modification time has changed, the file is hashed once to compare its content.
         """
-        return any(source.verified_state is FileState.REPLACED for source in self.sources if not source.is_former)
+        return any(source.verified_state is FileState.REPLACED for source in self._list_sources_in_use())
 
     @property
     def looks_changed(self) -> bool:
         """A faster `is_changed`, which compares only the file's size and a hash of a few kilobytes."""
-        return any(source.state is FileState.REPLACED for source in self.sources if not source.is_former)
+        return any(source.state is FileState.REPLACED for source in self._list_sources_in_use())
+
+    def _list_sources_in_use(self) -> list[SavedSource]:
+        """Leave out the sources from before a move, and those that have only stale duplicates."""
+        current = (source for source in self.sources if not source.is_former)
+        return [source for source in current if not all(output in self.stale_duplicates for output in source.outputs)]
 
     @property
     def file_key(self) -> Hashable:
@@ -132,6 +149,7 @@ class SavedSource:
     is_former: bool = False  # the video was moved, and other outputs have its current path
     # The ID, if the file is several items: regions of its frames, or rows of a table that a `VideoModel` has read.
     row_name: str = ""
+    is_former_content: bool = False  # the project was copied, and then the file was replaced and extracted again
 
     @cached_property
     def state(self) -> FileState:
@@ -146,6 +164,17 @@ class SavedSource:
     @property
     def is_gone(self) -> bool:
         return self.state in (FileState.MISSING, FileState.REPLACED)
+
+
+def find_changed_copy(video: SavedVideo) -> str | None:
+    """For a missing video, return the file with other content that has its place in a copy of the project."""
+    if not video.is_missing:
+        return None
+    source = video.sources[0]
+    path = get_relative_location(source.outputs[0])
+    if path is None or get_file_state(path, source.metadata) is not FileState.REPLACED:
+        return None
+    return path
 
 
 def get_file_key(output: SavedOutput) -> Hashable:
@@ -359,7 +388,8 @@ class _SourceLocator:
         """Find a video file, and set `source.path` or `source.is_missing`. A successful `_try_path` sets the path.
 
         The places are tried in this order: the path relative to the outputs, in case both were moved together; the
-        recorded path; the video's former paths; and folders near the output folder.
+        recorded path; the video's former paths; and folders near the output folder. If the content is in none of these
+        places, the file at the relative path counts only if it was extracted again under a second name.
         """
         source.path = source.metadata.path
         output = source.outputs[0]
@@ -375,11 +405,26 @@ class _SourceLocator:
             return
         folder, _, name = source.path.replace("\\", "/").rpartition("/")
         moved_folders = self._list_moved_folders(folder, output.local_folder)
-        source.is_missing = not any(self._try_path(source, str(moved / name)) for moved in moved_folders)
+        if any(self._try_path(source, str(moved / name)) for moved in moved_folders):
+            return
+        if beside_outputs is not None and self._was_extracted_again(source, beside_outputs):
+            source.path = beside_outputs
+            source.is_former_content = True
+        else:
+            source.is_missing = True
+
+    def _was_extracted_again(self, source: SavedSource, path: str) -> bool:
+        """Return whether a copied project has other content at `path`, with outputs for the source's time range."""
+        if path == source.path or (path, source.metadata.segment) not in self._saved_ranges:
+            return False
+        if not self._was_copied_with_project(source, path) or not all(map(may_have_default_name, source.outputs)):
+            return False
+        return get_file_state(path, source.metadata) is FileState.REPLACED
 
     def _try_path(self, source: SavedSource, path: str) -> bool:
         """Return whether the source's video file is at `path`. If so, also update `source.path`."""
-        if path in self._saved_paths and not self._is_known_move(source, path):  # a copy with its own outputs
+        has_own_outputs = path in self._saved_paths and not self._is_known_move(source, path)
+        if has_own_outputs and not self._was_copied_with_project(source, path):
             return False
         if get_file_state(path, source.metadata) is not FileState.PRESENT:
             return False
@@ -390,12 +435,53 @@ class _SourceLocator:
         """Return whether an output with the same name has recorded `path`, which indicates a move and not a copy."""
         return source.outputs[0].name in self._names_by_path[path]
 
+    def _was_copied_with_project(self, source: SavedSource, path: str) -> bool:
+        """Return whether the source's outputs lead to `path`, and other outputs were saved from there since."""
+        if (source.metadata.path, source.metadata.segment) in self._former_ranges:  # a run has found it elsewhere
+            return False
+        return path == get_relative_location(source.outputs[0]) and path in self._paths_saved_in_place
+
+    @cached_property
+    def _former_ranges(self) -> set[tuple[str, Segment | None]]:
+        return {
+            (path, source.metadata.segment) for source in self._sources for path in source.metadata.former_paths or ()
+        }
+
+    @cached_property
+    def _paths_saved_in_place(self) -> set[str]:
+        """The recorded paths whose outputs have not moved since."""
+        return {
+            source.metadata.path
+            for source in self._sources
+            if get_relative_location(source.outputs[0]) == source.metadata.path
+        }
+
+    @cached_property
+    def _saved_ranges(self) -> set[tuple[str, Segment | None]]:
+        return {(source.metadata.path, source.metadata.segment) for source in self._sources}
+
     @cached_property
     def _names_by_path(self) -> dict[str, set[str]]:
         names = defaultdict[str, set[str]](set)
         for source in self._sources:
             names[source.metadata.path].update(output.name for output in source.outputs)
         return names
+
+
+def is_found_at(path: str, metadata: SourceMetadata, output_folder: str | None) -> bool:
+    """Return whether `path` is the place of an output's video, if the two were moved or copied together.
+
+    The file at the output's relative path counts whatever its content is, like a file at the recorded path. As in
+    `_SourceLocator`, a place that is only guessed counts if the recorded file is gone, and the content may be the same.
+    """
+    if path == metadata.resolve_relative_path(output_folder):
+        return True
+    if not metadata.is_local or _exists(metadata.path):
+        return False
+    folder, _, name = metadata.path.replace("\\", "/").rpartition("/")
+    guesses = [str(moved / name) for moved in _find_moved_folders(os.path.isdir, folder, output_folder)]
+    is_guessed = path in guesses or path in (metadata.former_paths or ())
+    return is_guessed and get_file_state(path, metadata) is FileState.PRESENT
 
 
 def _follow_respelling(source: SavedSource, stored_path: str, others: list[SavedSource]) -> None:
@@ -467,7 +553,8 @@ def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
     videos = [video for candidates in at_path.values() for video in candidates]
     for video in videos:
         if len(video.sources) > 1:
-            video.sources.sort(key=lambda source: source.is_gone)  # sources that still exist come first
+            # Sources that still exist come first, and among them a source that has recorded the current path.
+            video.sources.sort(key=lambda source: (source.is_gone, source.metadata.path != source.path))
     for source, successor in successors.items():
         source.is_former = True
         video_of[successor].sources.append(source)
@@ -483,6 +570,8 @@ def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
         return True
     if first.row_name != second.row_name:
         return False
+    if first.is_former_content or second.is_former_content:
+        return True
     return first.metadata.is_local and may_be_same_content(first.metadata, second.metadata)
 
 
@@ -491,7 +580,7 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
 
     If the video has moved, each output is replaced by a copy with the current path, which inherits the output's entry
     in `positions` (its place in the folder's listing). If the video was extracted again after the move, the superseded
-    output goes to `video.former_outputs`.
+    output goes to `video.former_outputs`. So does a stale duplicate.
     """
     newer_outputs = list(video.all_outputs) if source.is_former else []
     for original in source.outputs:
@@ -500,10 +589,28 @@ def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOu
             former_paths = [path for path in original.metadata.source.known_paths if path != video.path]
             output = original.with_paths(video.path, former_paths)
             positions[output] = positions[original]
-        if any(_supersedes(newer, output) for newer in newer_outputs):
+        replacement = _find_second_name(video, source, original)
+        if replacement is not None:
+            video.stale_duplicates[original] = replacement
+        if replacement is not None or any(_supersedes(newer, output) for newer in newer_outputs):
             video.former_outputs.append(output)
         else:
             video.all_outputs.append(output)
+
+
+def _find_second_name(video: SavedVideo, source: SavedSource, output: SavedOutput) -> SavedOutput | None:
+    """Return the output that a run in a copied project has saved under a second name, instead of replacing `output`."""
+    current = video.sources[0]
+    if source is current or source.is_former or source.metadata.path in current.metadata.known_paths:
+        return None
+    if not may_have_default_name(output):  # the user has chosen its name
+        return None
+    for other in current.outputs:
+        has_same_place = _get_destination(other) == _get_destination(output)
+        is_second_name = has_same_place and other.name != output.name and may_have_default_name(other)
+        if is_second_name and (can_replace(other, output) or outdates(other, output)):
+            return other
+    return None
 
 
 def _supersedes(newer: SavedOutput, older: SavedOutput) -> bool:
