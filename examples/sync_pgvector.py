@@ -6,9 +6,7 @@ The tables mirror one folder: videos that it lacks are deleted. Give each folder
 """
 
 import argparse
-import logging
 import sys
-from pathlib import Path
 
 import numpy as np
 import psycopg
@@ -27,22 +25,11 @@ SEARCH = """
     FROM moments JOIN saved_videos USING (name) ORDER BY embedding <=> %(query)s::vector LIMIT 5"""
 
 
-class StopAtWarning(logging.Handler):
-    def emit(self, record):
-        sys.exit(f"Nothing was changed: {record.getMessage()}")
-
-
 def list_outputs(folder, feature):
-    """Return {name: (path, output)}. Exit if the folder is empty or partly unreadable, which `open_index` only logs."""
-    for path in Path(folder).rglob("*"):
-        if path.is_symlink() and not path.exists():  # perhaps its disk is not mounted
-            sys.exit(f"Nothing was changed: {path} is a broken link")
-    logger, handler = logging.getLogger("video_features.outputs"), StopAtWarning(logging.WARNING)
-    logger.addHandler(handler)
-    try:
-        index = open_index(folder)
-    finally:
-        logger.removeHandler(handler)
+    """Return {name: (path, output)}. An incomplete listing raises an error, because `sync` would delete the rest."""
+    index = open_index(folder, strict=True)
+    if not index.features:
+        sys.exit(f"Nothing was changed: {folder} has no outputs")
     if feature is None and len(index.features) == 1:
         (feature,) = index.features
     if feature not in index.features:
@@ -85,11 +72,7 @@ def sync(database, outputs):
 
 def search(database, output, text):
     """Return the path, start, end and cosine similarity of the best moments. `output` gives the model."""
-    settings = {"model": output.model_name} if output.model_name else {}
-    for checkpoint in output.load().record["weights"].values():
-        if not checkpoint["source"].startswith(("hf-hub:", "http")):  # a checkpoint of your own
-            settings["weights"] = checkpoint["file"]
-    (query,) = embed_text(output.feature, text, **settings)
+    (query,) = embed_text(output, text)
     return database.execute(SEARCH, {"query": str(query.tolist())}).fetchall()
 
 

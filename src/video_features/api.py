@@ -17,6 +17,8 @@ from .analysis.duplicates.duplicate_pairs import Duplicates, Pair
 from .analysis.duplicates.find_duplicates import find_duplicates
 from .analysis.metrics.compare import compare
 from .analysis.metrics.comparison import Comparison, Score
+from .analysis.search.folder_items import create_item
+from .analysis.search.queries import embed_text_queries, load_text_embedder
 from .analysis.search.search import search
 from .analysis.search.text_embeddings import (
     TextEmbedder,
@@ -581,7 +583,7 @@ def plan(
 
 @overload
 def embed_text(
-    feature: str | PathLike[str] | type[ModelFamily] | Extractor,
+    feature: str | PathLike[str] | type[ModelFamily] | Extractor | SavedOutput,
     texts: str | Sequence[str],
     *,
     pool: Literal["tokens"],
@@ -595,7 +597,7 @@ def embed_text(
 ) -> list[npt.NDArray[np.float32]]: ...
 @overload
 def embed_text(
-    feature: str | PathLike[str] | type[ModelFamily] | Extractor,
+    feature: str | PathLike[str] | type[ModelFamily] | Extractor | SavedOutput,
     texts: str | Sequence[str],
     *,
     pool: Literal["mean", "cls", "embedding", "step"] | None = ...,
@@ -610,7 +612,7 @@ def embed_text(
 @names_keywords_as_written
 @names_unsupported_libraries
 def embed_text(
-    feature: str | PathLike[str] | type[ModelFamily] | Extractor,
+    feature: str | PathLike[str] | type[ModelFamily] | Extractor | SavedOutput,
     texts: str | Sequence[str],
     *,
     model: str = DEFAULT,
@@ -627,7 +629,8 @@ def embed_text(
     Args:
         feature: A feature whose model has a text encoder, such as "clip", or "hf_audio" with CLAP, or the file or
             class of your own model with `embed_texts`. You can also pass an extractor from `load`, which brings its
-            settings and keeps the text encoder in memory between calls.
+            settings and keeps the text encoder in memory between calls. Or pass a `SavedOutput` from `open_index`, to
+            use the text encoder that `search` uses for it, with the saved settings and weights.
         texts: One or more non-empty strings.
         pool: Pass "tokens" to get the text encoder's last hidden state instead of its embedding.
         output: A .npy file to also save the embeddings to. With `pool="tokens"`, shorter texts are padded with zeros;
@@ -640,7 +643,7 @@ def embed_text(
         text, without padding.
 
     Raises:
-        SettingsError: The model has no text encoder, or a text is empty.
+        SettingsError: The model has no text encoder, a text is empty, or a `SavedOutput` comes with settings.
         WeightsError: The weights cannot be loaded.
         OutputError: `output` cannot be written.
 
@@ -662,6 +665,8 @@ def embed_text(
         normalize=normalize,
         precision=precision,
     )
+    if isinstance(feature, SavedOutput):
+        return _embed_for_saved_output(feature, texts, settings, output, as_tokens=pool == "tokens")
     request = _create_request([feature], settings)
     (extractor,) = request.build_extractors()
     # If the caller passed a loaded extractor, use it. The extractor built above only validated the arguments.
@@ -678,6 +683,29 @@ def embed_text(
     warn_about_file_names(texts)
     embedder = TextEmbedder(extractor, request.run.device)
     embeddings = embedder.embed_tokens(texts) if pool == "tokens" else embedder(texts)
+    if output is not None:
+        save_text_embeddings(embeddings, output, guard)
+    return embeddings
+
+
+def _embed_for_saved_output(
+    saved: SavedOutput,
+    texts: Sequence[str],
+    settings: Mapping[str, Any],
+    output: str | PathLike[str] | None,
+    *,
+    as_tokens: bool,
+) -> npt.NDArray[np.float32] | list[npt.NDArray[np.float32]]:
+    if settings:
+        raise SettingsError(
+            f"a saved output brings its own settings, so {', '.join(settings)} cannot be given",
+            hints=["for other settings, pass the name of the feature instead"],
+        )
+    guard = WriteGuard(*saved.files, *(weights.file for weights in saved.metadata.provenance.weights.values()))
+    guard.check(output)  # before the model is loaded
+    warn_about_file_names(texts)
+    item = create_item(saved)
+    embeddings = load_text_embedder(item).embed_tokens(texts) if as_tokens else embed_text_queries(item, texts)
     if output is not None:
         save_text_embeddings(embeddings, output, guard)
     return embeddings
@@ -704,12 +732,14 @@ def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInp
 
 def _check_not_swapped(feature: object, texts: object) -> None:
     """Raise SettingsError for `embed_text(texts, feature)`."""
+    if isinstance(texts, SavedOutput):
+        raise SettingsError("the arguments are swapped: the saved output comes first, as in embed_text(output, texts)")
     if isinstance(texts, Extractor):
         raise SettingsError("the arguments are swapped: the extractor comes first, as in embed_text(extractor, texts)")
     if isinstance(feature, str):  # a name has no spaces, unless it is the path of a checkpoint folder
         looks_like_text = " " in feature.strip() and not is_model_file(feature) and not is_input_path(feature)
     else:
-        looks_like_text = not isinstance(feature, Extractor | type | PathLike)
+        looks_like_text = not isinstance(feature, Extractor | SavedOutput | type | PathLike)
     if looks_like_text and isinstance(texts, str) and texts in list_names():
         raise SettingsError(f"the arguments are swapped: the feature comes first, as in embed_text({texts!r}, texts)")
 

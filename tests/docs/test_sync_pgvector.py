@@ -105,12 +105,16 @@ def test_failures_lose_nothing(database, example, installed_families, monkeypatc
     with pytest.raises(SystemExit):
         example["list_outputs"]("empty", None)
     shutil.copytree("out", "private")
-    with monkeypatch.context() as patch, pytest.raises((SystemExit, OSError), match="Permission denied"):
+    with monkeypatch.context() as patch, pytest.raises(OutputError, match="Permission denied"):
         fail_to_read(patch, "private/colour/b_colour.json", errno.EACCES)
         example["list_outputs"]("private", None)
     Path("private/colour/day2").symlink_to("/mnt/unmounted/day2")
-    with pytest.raises(SystemExit, match="day2 is a broken link"):
+    with pytest.raises(OutputError, match=r"broken links, such as .*day2"):
         example["list_outputs"]("private", None)
+    shutil.copytree("out", "damaged")
+    Path("damaged/colour/b_colour.json").write_text("{")
+    with pytest.raises(OutputError, match=r"b_colour\.json"):
+        example["list_outputs"]("damaged", None)
 
     write_video(Path("v/a.mp4"), gray_frames(5))
     extract_colour(overwrite=True)

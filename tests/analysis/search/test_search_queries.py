@@ -26,6 +26,7 @@ from video_features import (
     extract,
     iter_features,
     load,
+    open_index,
     read_segment_table,
     search,
 )
@@ -94,6 +95,37 @@ def test_scores_and_probabilities_are_those_of_transformers(model: tuple[Path, A
     assert [hit.score for hit in hits] == pytest.approx(scores.values.tolist(), abs=1e-5)
     assert [hit.probability for hit in hits] == pytest.approx(probabilities.tolist(), rel=1e-3)
     assert search("out", "a dog jumps", merge=False, min_probability=float(probabilities[1:3].mean())) == hits[:2]
+
+
+def test_saved_output_selects_its_text_encoder(model: tuple[Path, Any]) -> None:
+    folder, siglip = model
+    tokenizer = transformers.AutoTokenizer.from_pretrained(folder / "tiny")
+    tokens = tokenizer(["a dog jumps"], padding="max_length", max_length=20, return_tensors="pt")["input_ids"]
+    with torch.inference_mode():
+        expected = siglip.text_model(tokens).pooler_output.numpy()
+    saved = open_index("out").outputs[0]
+    np.testing.assert_allclose(embed_text(saved, "a dog jumps", output="query.npy"), expected, atol=1e-5)
+    np.testing.assert_allclose(np.load("query.npy"), expected, atol=1e-5)
+    with pytest.raises(SettingsError, match="its own settings, so normalize cannot be given"):
+        embed_text(saved, "a dog jumps", normalize=True)
+    with pytest.raises(SettingsError, match="save under another name"):
+        embed_text(saved, "a dog jumps", output=saved.files[1])
+
+
+def test_saved_output_keeps_its_model_kwargs(model: tuple[Path, Any]) -> None:
+    folder, _ = model
+    changes = {"text_config": {"layer_norm_eps": 1.0}}
+    settings = {"model": str(folder / "tiny"), "fps": 1, "device": "cpu", "model_kwargs": changes}
+    extract(folder / "videos" / "a.mp4", "hf_image", output="changed", **settings).run()
+    config = transformers.SiglipConfig.from_pretrained(folder / "tiny")
+    config.text_config.layer_norm_eps = 1.0
+    siglip = transformers.SiglipModel.from_pretrained(folder / "tiny", config=config)
+    tokenizer = transformers.AutoTokenizer.from_pretrained(folder / "tiny")
+    tokens = tokenizer(["rain"], padding="max_length", max_length=20, return_tensors="pt")["input_ids"]
+    with torch.inference_mode():
+        expected = siglip.text_model(tokens).pooler_output.numpy()
+    np.testing.assert_allclose(embed_text(open_index("changed").outputs[0], "rain"), expected, atol=1e-5)
+    assert not np.allclose(embed_text(open_index("out").outputs[0], "rain"), expected, atol=1e-3)
 
 
 def test_nothing_matches_an_improbable_text(model: tuple[Path, Any], caplog: pytest.LogCaptureFixture) -> None:

@@ -6,7 +6,7 @@ import json
 import logging
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, lru_cache
 from itertools import chain
 from pathlib import Path, PurePath
 
@@ -25,7 +25,7 @@ from ...results.selectors import format_model_title, name_model
 from ...results.time_ranges import starts_with_frame
 from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes, is_detection
 from ...storage.atomic_write import short_hash
-from ...storage.paths.locations import is_remote
+from ...storage.paths.locations import is_remote, split_location
 from ..classification.layer_keys import get_array_key, list_layers, select_array
 
 log = logging.getLogger(__name__)
@@ -219,6 +219,13 @@ class VideoItem:
     def limit_end(self, start: float, end: float) -> float:
         """Clamp the end of a time range to the video's duration. The last time step may extend beyond the video."""
         return min(end, self.seconds) if start < self.seconds else end
+
+
+@lru_cache(maxsize=1)  # the caches of query models have the item as their key
+def create_item(output: SavedOutput) -> FeatureItem:
+    """Return the search item of a single output."""
+    folder, _ = split_location(output.files[0])
+    return FolderItems(OutputIndex(folder, [output])).features[0]
 
 
 class FolderItems:

@@ -347,6 +347,13 @@ def embed_text_queries(saved: FeatureItem, texts: Sequence[str], model: QueryMod
     """Embed texts with the text encoder of the model that computed `saved`. Returns (texts, D)."""
     from .text_embeddings import TEXT_BATCH_SIZE
 
+    encode = load_text_embedder(saved, model)
+    starts = range(0, len(texts), TEXT_BATCH_SIZE)
+    return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
+
+
+def load_text_embedder(saved: FeatureItem, model: QueryModel | None = None) -> TextEmbedder:
+    """Return the text encoder of the model that computed `saved`. The most recent one stays in memory."""
     encode = _text_encoder(_ModelKey.from_output(saved, model))
     # A built-in text encoder matches only the model's first array. `array_key` is set if another array was chosen.
     if saved.array_key and not encode.is_own:
@@ -355,8 +362,7 @@ def embed_text_queries(saved: FeatureItem, texts: Sequence[str], model: QueryMod
             f"{saved.model_in_messages} embeds texts only for {first_key}", hints=[Hint("use {key}", key=first_key)]
         )
     _warn_if_model_changed(saved, model)
-    starts = range(0, len(texts), TEXT_BATCH_SIZE)
-    return np.concatenate([encode(texts[start : start + TEXT_BATCH_SIZE]) for start in starts])
+    return encode
 
 
 def describe_truncation(saved: FeatureItem, text: str, model: QueryModel | None = None) -> str | None:
