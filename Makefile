@@ -31,6 +31,7 @@ ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conver
 	tests/models/test_sscd.py::test_features_match_original_code
 ACTIONLINT := .venv-actionlint
 POSTGRES := .venv-postgres
+WORKFLOWS := .venv-workflows
 # The oldest systems that docs/reference/platforms.md names, and each supported Python.
 PLATFORMS := x86_64-manylinux_2_28 aarch64-manylinux_2_35 x86_64-pc-windows-msvc aarch64-apple-darwin
 OLDEST_MACOS := 14.0
@@ -69,8 +70,8 @@ test-slow: $(READY)
 	$(PYTEST) -m "(slow or downloads) and not sweep" $(TESTS)
 
 # With real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
-# Without micromamba, the tests on PostgreSQL are skipped.
-test-all: lint $(if $(shell command -v micromamba),$(POSTGRES))
+# Without micromamba, the tests with PostgreSQL, Snakemake and DVC are skipped.
+test-all: lint $(if $(shell command -v micromamba),$(POSTGRES) $(WORKFLOWS))
 	$(INSTALL) accelerate lightning peft sentence-transformers onnxruntime colorlog omegaconf pyclipper shapely 'dask[dataframe]' 'psycopg[binary]'
 	$(INSTALL) --no-deps rapidocr
 	$(PYTEST)
@@ -211,5 +212,10 @@ $(ACTIONLINT):
 $(POSTGRES):
 	micromamba create --yes --quiet --channel conda-forge --prefix $(CURDIR)/$@ postgresql pgvector
 
+# Snakemake needs a newer Python than our oldest, and conda-forge does not have it.
+$(WORKFLOWS):
+	micromamba create --yes --quiet --channel conda-forge --prefix $(CURDIR)/$@ python=3.12 pip
+	$@/bin/python -m pip install --quiet snakemake dvc || { rm -rf $@; false; }
+
 clean:
-	rm -rf $(VENV) $(NEWEST) $(LOWEST) $(WINDOWS) $(ARM) $(ACTIONLINT) $(POSTGRES) build dist site
+	rm -rf $(VENV) $(NEWEST) $(LOWEST) $(WINDOWS) $(ARM) $(ACTIONLINT) $(POSTGRES) $(WORKFLOWS) build dist site

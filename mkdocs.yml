@@ -23,6 +23,7 @@ nav:
       - python.md
       - streaming.md
       - runs.md
+      - workflows.md
       - speed.md
   - Use:
       - results.md
