@@ -31,7 +31,7 @@ from support.models.trained_models import (
     prefixed,
 )
 from support.running import check_line
-from video_features import SettingsError, WeightsError, load, load_features, plan, search
+from video_features import SettingsError, WeightsError, embed_text, load, load_features, open_index, plan, search
 from video_features.messages import Setting, to_message
 
 SMALL_CLIP = {
@@ -344,6 +344,7 @@ def test_open_clip_arguments_apply_to_both_encoders(small_clip, frame):
     assert_close(read_saved().embeddings, image)
     check_line(f"embed-text clip 'a dog' {options}")
     assert_close(np.load("texts.npy"), text)
+    assert_close(embed_text(open_index("output").outputs[0], "a dog"), text)
     (hit,) = search("output", "a dog")
     assert hit.score == pytest.approx(torch.cosine_similarity(image, text).item(), abs=1e-4)
 

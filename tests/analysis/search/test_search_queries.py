@@ -112,22 +112,6 @@ def test_saved_output_selects_its_text_encoder(model: tuple[Path, Any]) -> None:
         embed_text(saved, "a dog jumps", output=saved.files[1])
 
 
-def test_saved_output_keeps_its_model_kwargs(model: tuple[Path, Any]) -> None:
-    folder, _ = model
-    changes = {"text_config": {"layer_norm_eps": 1.0}}
-    settings = {"model": str(folder / "tiny"), "fps": 1, "device": "cpu", "model_kwargs": changes}
-    extract(folder / "videos" / "a.mp4", "hf_image", output="changed", **settings).run()
-    config = transformers.SiglipConfig.from_pretrained(folder / "tiny")
-    config.text_config.layer_norm_eps = 1.0
-    siglip = transformers.SiglipModel.from_pretrained(folder / "tiny", config=config)
-    tokenizer = transformers.AutoTokenizer.from_pretrained(folder / "tiny")
-    tokens = tokenizer(["rain"], padding="max_length", max_length=20, return_tensors="pt")["input_ids"]
-    with torch.inference_mode():
-        expected = siglip.text_model(tokens).pooler_output.numpy()
-    np.testing.assert_allclose(embed_text(open_index("changed").outputs[0], "rain"), expected, atol=1e-5)
-    assert not np.allclose(embed_text(open_index("out").outputs[0], "rain"), expected, atol=1e-3)
-
-
 def test_nothing_matches_an_improbable_text(model: tuple[Path, Any], caplog: pytest.LogCaptureFixture) -> None:
     save_siglip(model[0] / "doubtful", bias=-30)
     index(model[0], "doubtful", "doubtful_out")
