@@ -26,6 +26,7 @@ from video_features import (
     extract,
     iter_features,
     load,
+    open_index,
     read_segment_table,
     search,
 )
@@ -94,6 +95,21 @@ def test_scores_and_probabilities_are_those_of_transformers(model: tuple[Path, A
     assert [hit.score for hit in hits] == pytest.approx(scores.values.tolist(), abs=1e-5)
     assert [hit.probability for hit in hits] == pytest.approx(probabilities.tolist(), rel=1e-3)
     assert search("out", "a dog jumps", merge=False, min_probability=float(probabilities[1:3].mean())) == hits[:2]
+
+
+def test_saved_output_selects_its_text_encoder(model: tuple[Path, Any]) -> None:
+    folder, siglip = model
+    tokenizer = transformers.AutoTokenizer.from_pretrained(folder / "tiny")
+    tokens = tokenizer(["a dog jumps"], padding="max_length", max_length=20, return_tensors="pt")["input_ids"]
+    with torch.inference_mode():
+        expected = siglip.text_model(tokens).pooler_output.numpy()
+    saved = open_index("out").outputs[0]
+    np.testing.assert_allclose(embed_text(saved, "a dog jumps", output="query.npy"), expected, atol=1e-5)
+    np.testing.assert_allclose(np.load("query.npy"), expected, atol=1e-5)
+    with pytest.raises(SettingsError, match="its own settings, so normalize cannot be given"):
+        embed_text(saved, "a dog jumps", normalize=True)
+    with pytest.raises(SettingsError, match="save under another name"):
+        embed_text(saved, "a dog jumps", output=saved.files[1])
 
 
 def test_nothing_matches_an_improbable_text(model: tuple[Path, Any], caplog: pytest.LogCaptureFixture) -> None:
