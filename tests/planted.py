@@ -168,8 +168,8 @@ FAULTS = [
     Fault(
         "a frame has no duration",
         "media/video/video_track.py",
-        "yield self.build_frame(*self._pending, start)",
-        "yield self.build_frame(*self._pending, self._pending[1])",
+        "else self.build_frame(*self._pending, start)",
+        "else self.build_frame(*self._pending, self._pending[1])",
         "media/test_video.py",
     ),
     Fault(
