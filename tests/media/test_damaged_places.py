@@ -15,8 +15,8 @@ from support.media.damaged_files import FPS, FRAMES, GOP, RATE, find_position, o
 from support.media.numbered_frames import read_index
 from video_features import MediaError, load, open_video
 
-# In AVI and in raw streams, nothing says how many frames a damaged place had.
-NAMES = [name for name in damaged_files.FORMATS if not name.endswith((".avi", ".h264"))]
+# Not AVI, in which nothing says how many frames a damaged place had.
+NAMES = ["h264.mp4", "hevc.mov", "h264.mkv", "vp9.webm", "h264.ts", "h264.m2ts", "h264.flv", "mpeg2.mpg"]
 INDEXED = ("h264.mp4", "hevc.mov")
 SAMPLING = {
     "frames": {},

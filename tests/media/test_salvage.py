@@ -158,6 +158,50 @@ def test_a_truncated_file_ends_at_its_last_frame(tmp_path, name):
         assert len(video.get_audio(RATE)) / RATE == pytest.approx(5, abs=0.5)
 
 
+@pytest.mark.parametrize("threads", [1, 8])
+def test_a_bad_packet_near_the_end_costs_only_its_frame(threads):
+    path = write_video(Path("a.mp4"), gray_frames(40), b_frames=3)
+    with av.open(str(path)) as file:
+        times = [round(packet.pts * packet.time_base * FPS) for packet in file.demux() if packet.size]
+    with open_source(spoil_packets(path, [38])) as source:
+        source.video.stream.codec_context.thread_count = threads
+        starts = [round(frame.seconds * FPS) for frame in iter_samples(source, source.video)]
+        assert list_missing(starts, 40) == [times[38]] and len(source.warnings.texts()) == 1
+
+
+def test_timestamps_in_decoding_order_are_no_loss(tmp_path):
+    """Remuxing from AVI leaves such timestamps. Their frames leave the decoder with PTS that go back and forth."""
+    with av.open(str(write_recording(tmp_path, "h264.ts", audio=False))) as source, av.open("a.ts", "w") as target:
+        stream = target.add_stream_from_template(source.streams.video[0])
+        for index, packet in enumerate(packet for packet in source.demux() if packet.size):
+            packet.pts = packet.dts = 3600 * index
+            packet.stream = stream
+            target.mux(packet)
+    assert read("a.ts") == (list(range(FRAMES)), ())
+    path = erase_packets(Path("a.ts"), 100, 125)  # one GOP
+    starts, warnings = read(path)
+    assert len(starts) >= 174 and parse_total(warnings) == pytest.approx(1, abs=0.1)
+
+
+def test_lost_frames_keep_their_indices():
+    with open_video(write_plain(count=200)) as video:
+        intact = video.get_frames_at([49, 49, 100, 169])
+    path = spoil_packets(Path("a.mp4"), range(50, 100))
+    with open_video(path, salvage=True) as video:
+        assert np.array_equal(video.get_frames_at([49, 70, 100, 169]), intact) and len(list(video)) == 200
+    with open_video(spoil_packets(write_plain(count=200), range(170, 200)), salvage=True) as video:
+        assert video.num_frames == 170 and np.array_equal(video.get_frames_at([-1]), intact[-1:])
+
+
+def test_erased_keyframes_are_reported(tmp_path, caplog):
+    path = erase_packets(write_recording(tmp_path, "h264.mp4", audio=False), 75, 125)
+    features = load("colour", keyframes=True, max_gap_seconds=8).extract(path)
+    assert_warnings(features.warnings, "erased 2 keyframes of the video, the first at 3 s")
+    caplog.clear()
+    cut([SegmentRow(str(path), 2, 6)], output="clips", copy=True, progress=False)
+    assert_warnings(get_warnings(caplog), "a copied clip has frames that were erased")
+
+
 def test_salvaged_audio_keeps_its_times():
     path = write_audio(Path("a.m4a"), tones(6, RATE), rate=RATE, codec="alac")
     with open_video(path) as file:
@@ -183,7 +227,9 @@ def test_truncated_audio_ends_at_its_last_sample():
 
 @pytest.mark.sample(quick=2, ci=8)
 @pytest.mark.parametrize("audio", [False, True])
-@pytest.mark.parametrize("name", ["h264.mkv", "vp9.webm", "h264.ts", "h264.m2ts", "h264.flv", "mpeg2.mpg"])
+@pytest.mark.parametrize(
+    "name", ["h264.mkv", "vp9.webm", "h264.ts", "h264.m2ts", "h264.flv", "mpeg2.mpg", "wmv2.wmv", "h264.nut"]
+)
 def test_skipped_bytes_are_reported_and_a_pause_is_not(tmp_path, name, audio):
     path = write_recording(tmp_path, name, audio=audio)
     start = find_position(path, 110) + 300
@@ -332,6 +378,7 @@ def test_salvaged_videos_join_the_folder(format, caplog):
     assert re.search(r"3 done\n +2 with lost frames or audio\n.*hole\.mp4\n", check_line("status out"))
     assert_warnings(load_features("out", video="hole.mp4").warnings, "from 2.00 s to 4.00 s")
     assert load_features("out", video="intact.mp4").warnings == ()
+    assert load_features("out", video="truncated.mp4").record["source"]["duration_seconds"] == 2
 
     Path("v/hole.mp4").rename("v/moved.mp4")
     check_line(f"{command} v")

@@ -36,6 +36,7 @@ log = logging.getLogger(__name__)
 
 MARGIN_SECONDS = 2  # a clip's packets may be stored this long before its start
 MIN_SEEK_SECONDS = 30  # for a shorter gap between clips, keep reading instead of seeking
+ERASED_BYTES = 16  # no compressed frame starts with this many zeros
 H264_IDR_SLICE = 5  # the NAL unit type of a keyframe after which nothing refers to earlier frames
 
 
@@ -156,6 +157,10 @@ class CopyingPass:
         # With an edit list, the first packet may not be a keyframe.
         if packet.pts == span.first_pts and packet.is_keyframe:
             self._check_keyframe(packet)
+        if not any(memoryview(packet)[:ERASED_BYTES]) and self._video.codec in DELIVERY_CODECS:
+            seconds = self._video.container.to_seconds(self._video.stream, packet.pts or 0)
+            if span.start_seconds <= seconds < span.end_seconds:
+                self._source.warnings.add("a copied clip has frames that were erased by damage", hints=[REENCODE_HINT])
         remuxer.add_video(packet)
 
     def _check_keyframe(self, packet: Packet[Stream]) -> None:

@@ -95,11 +95,13 @@ class Frame:
             This frame lasts until the next decoded frame all the same.
         precedes_gap: Whether that loss is so long that only `salvage` accepts it.
         precedes_error: Whether the decoder has failed right after this frame.
+        is_decoded_again: Whether a pass with a single thread has taken over from the pass that yielded this frame.
     """
 
     lost_from: Fraction | None = None
     precedes_gap = False
     precedes_error = False
+    is_decoded_again = False
 
     def __init__(
         self,
@@ -206,11 +208,13 @@ class SourceWarnings:
 
     Attributes:
         lost_ranges: What any decoding pass has found to be lost. `finish` logs the ranges that affect `segment`.
+        salvaged_ends: By media type, the time of the last sample of a track that ends before its declared end.
     """
 
     def __init__(self, location: str) -> None:
         self.is_quiet = False  # True if the caller reports `texts` itself
         self.lost_ranges: set[LostRange] = set()
+        self.salvaged_ends: dict[str, Fraction] = {}
         self.segment = Segment()
         self._location = location
         self._texts: dict[str, None] = {}  # an ordered set

@@ -26,7 +26,8 @@ FORMATS = {
     "h264.flv": (X264, "aac"),
     "mpeg2.mpg": (("mpeg2video", {"sc_threshold": "1000000000"}), "mp2"),
     "mpeg4.avi": (("mpeg4", {"sc_threshold": "1000000000"}), "pcm_s16le"),
-    "raw.h264": (X264, None),
+    "wmv2.wmv": (("wmv2", {"sc_threshold": "1000000000"}), "wmav2"),
+    "h264.nut": (X264, "mp2"),
 }
 
 
@@ -43,7 +44,9 @@ def write_recording(
         video.width, video.height, video.pix_fmt = 64, 64, "yuv420p"
         video.gop_size, video.bit_rate = GOP, 300_000
         make_reproducible(video)
-        sound = file.add_stream(audio_codec, rate=RATE, layout="mono") if audio and audio_codec else None
+        sound = file.add_stream(audio_codec, rate=RATE, layout="mono") if audio else None
+        if sound is not None and audio_codec == "wmav2":
+            sound.bit_rate = 64_000
         samples = tones(FRAMES / FPS, RATE).reshape(FRAMES, 1, -1)
         indices = set(indices)
         for index in range(FRAMES):

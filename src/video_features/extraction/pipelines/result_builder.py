@@ -48,6 +48,9 @@ class ResultBuilder:
         """
         metadata = SourceMetadata.from_tracks(self._source, tracks, self._frame_size)
         metadata = replace(metadata, transposed=self._is_transposed or None)
+        salvaged_ends = self._source.warnings.salvaged_ends
+        if isinstance(tracks[0], FileTrack) and tracks[0].kind in salvaged_ends:
+            metadata = replace(metadata, duration_seconds=float(salvaged_ends[tracks[0].kind]))
         if self._segmentation is not None:
             source_end = metadata.duration_seconds if decoded_end is None else decoded_end
             segments = []

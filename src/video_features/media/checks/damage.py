@@ -32,6 +32,7 @@ class DamagedFrameHandler:
         self._segment = segment or Segment()
         self._policy = track.options.damaged
         self._fallback: Generator[Frame | MediaError, None, None] | None = None  # the single-threaded pass
+        self._follows_error = False  # whether a failed packet has started that pass, which then reports the losses
         self._count = 0  # damaged frames in the segment
         self._first_seconds = Fraction(0)  # the start of the first damaged frame
         self._held: Frame | None = None  # the last intact frame, whose duration is extended to cover dropped frames
@@ -48,6 +49,8 @@ class DamagedFrameHandler:
         if self._fallback is None:
             yield from self._apply_policy(sample)
             return
+        if isinstance(sample, Frame):
+            sample.is_decoded_again = self._follows_error
         # Take one frame per call, to keep pace with the other tracks. For a remote file, take all frames at once: both
         # passes share one file position, so their reads must not alternate.
         limit = 1 if self._track.container.is_local else None
@@ -65,6 +68,7 @@ class DamagedFrameHandler:
                 return
             if sample.precedes_error:
                 self._fallback = _decode_single_threaded(self._track, sample.seconds, may_seek=True)
+                self._follows_error = True
             elif sample.is_damaged:
                 may_be_partial_last_frame = self._count == 0 and self._is_near_end(sample.seconds)
                 if not may_be_partial_last_frame:

@@ -6,6 +6,7 @@ A pause in a screen recording looks the same in the timestamps. What differs is 
     a loss      video  audio  au00000000io  video        this chain is broken
 
 Following the chain takes a second read, so it is done only where two packets lie unusually far apart.
+In ASF, NUT and Ogg, the evidence is instead that most bytes between the two packets belong to no stream's packets.
 """
 
 from __future__ import annotations
@@ -34,6 +35,8 @@ ALWAYS_CHECKED_SECONDS = Fraction(1, 2)  # a step of this length is checked even
 JITTER_RATIO = 1.2  # distances that exceed an intact distance by less than this factor are not checked
 MAX_HEADER_BYTES = 64  # containers need about this much between two packets, which is too little to hide a third
 MAX_INDEX_SHARE = 0.05  # of a file's size
+BYTE_COUNTING_FORMATS = {"asf", "nut", "ogg"}
+MIN_UNREAD_BYTES = 4096
 BLOCK_BYTES = 1 << 20
 MATROSKA_BLOCKS = (b"\xa3", b"\xa1")  # SimpleBlock, Block
 MATROSKA_PARENTS = (b"\x18\x53\x80\x67", b"\x1f\x43\xb6\x75", b"\xa0")  # Segment, Cluster, BlockGroup
@@ -50,7 +53,8 @@ PACK_START_CODE, END_CODE = 0xBA, 0xB9  # of MPEG program streams
 class PacketPlace(NamedTuple):
     position: int  # in bytes
     size: int
-    ticks: int  # the DTS; in Matroska, which stores none, the latest PTS so far
+    ticks: int  # the DTS; in Matroska and NUT, which store none, the latest PTS so far
+    bytes_read: int  # in the packets of all streams, up to and including this packet
 
 
 class SkippedBytes(NamedTuple):
@@ -70,7 +74,7 @@ class SkipDetector:
     def __init__(self, container: Container, stream: Stream) -> None:
         self._container = container
         self._stream = stream
-        self._uses_pts = container.format == MATROSKA
+        self._uses_pts = container.format in (MATROSKA, "nut")
         self._always_checked_ticks = ALWAYS_CHECKED_SECONDS // get_time_base(stream)
         self._previous: PacketPlace | None = None
         self._previous_step = 0  # in ticks
@@ -81,11 +85,12 @@ class SkipDetector:
     @classmethod
     def create(cls, container: Container, stream: Stream) -> SkipDetector | None:
         """Return None for a pipe, and for formats such as MP4, whose demuxers return damaged packets too."""
-        if container.format not in CHAIN_CHECKS or container.is_live or not stream.time_base:
+        is_supported = container.format in CHAIN_CHECKS or container.format in BYTE_COUNTING_FORMATS
+        if not is_supported or container.is_live or not stream.time_base:
             return None
         return cls(container, stream)
 
-    def check(self, packet: Packet[Stream]) -> SkippedBytes | None:
+    def check(self, packet: Packet[Stream], bytes_read: int) -> SkippedBytes | None:
         """Add the stream's next packet, and return the damage since the previous packet, if there is any."""
         previous, position = self._previous, packet.pos
         ticks = packet.pts if self._uses_pts else packet.dts
@@ -93,7 +98,7 @@ class SkipDetector:
             return None
         if previous is not None and self._uses_pts:
             ticks = max(ticks, previous.ticks)
-        self._previous = current = PacketPlace(position, packet.size, ticks)
+        self._previous = current = PacketPlace(position, packet.size, ticks, bytes_read)
         if previous is None or position <= previous.position:
             return None
         step = ticks - previous.ticks
@@ -109,6 +114,11 @@ class SkipDetector:
         return None
 
     def _is_intact(self, before: PacketPlace, after: PacketPlace) -> bool:
+        if self._container.format in BYTE_COUNTING_FORMATS:
+            distance = after.position - before.position
+            unread = distance - (after.bytes_read - after.size) + (before.bytes_read - before.size)
+            # A position is that of a whole page, which may be padded.
+            return unread <= max(MIN_UNREAD_BYTES, 2 * self._most_bytes, distance // 2)
         is_transport_stream = self._container.format == "mpegts"
         if not is_transport_stream and after.position - before.position - before.size <= MAX_HEADER_BYTES:
             return True

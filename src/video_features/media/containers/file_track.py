@@ -256,11 +256,12 @@ class FileTrack(Generic[S, StreamT_co]):
         """Called instead of `finish` when the caller stops reading early."""
 
     def finish(self, file_end: Fraction) -> Iterator[S]:
-        """Yield the remaining samples. Raises MediaError if nothing was decoded or the stream ends too early.
-
-        `file_end` is the end of the last packet of any stream, in seconds.
-        """
+        """Yield the remaining samples. `file_end` is the end of the last packet of any stream, in seconds."""
         yield from self._flush()
+        self._check_end(file_end)
+
+    def _check_end(self, file_end: Fraction) -> None:
+        """Raise MediaError if nothing was decoded or the stream ends too early."""
         location = self.container.location
         declared_end = self.declared_end()
         end = self.decoded_until
@@ -271,7 +272,7 @@ class FileTrack(Generic[S, StreamT_co]):
         if self._error is not None:  # decoding failed, and no later sample was decoded
             expected_end = max(self._packets_end, declared_end or 0)
             if self._is_data_missing(expected_end, end, self._end_tolerance):
-                self.raise_unless_salvaging(decoding_error(location, end, self._error))
+                self._salvage_up_to(end, decoding_error(location, end, self._error))
             self._warn_skipped(f"from {float(end):.2f} s on")
             has_all_packets = self._packets_end + END_ROUNDING_SECONDS >= expected_end
             if self.is_salvaged or (has_all_packets and end + MAX_LOST_SECONDS < (declared_end or 0)):
@@ -301,6 +302,10 @@ class FileTrack(Generic[S, StreamT_co]):
             raise MediaError(f"{identity.location}: changed while it was being read", hints=["run the command again"])
         self.is_salvaged = True
 
+    def _salvage_up_to(self, end: Fraction, error: MediaError) -> None:
+        self.raise_unless_salvaging(error)
+        self.container.warnings.salvaged_ends[self.kind] = end
+
     def _check_reaches_declared_end(self, end: Fraction, declared: Fraction) -> None:
         """Compare the time at which decoding ended with the end that the header declares, both in seconds.
 
@@ -316,7 +321,7 @@ class FileTrack(Generic[S, StreamT_co]):
             return
         ends_early = f"ends at {float(end):.2f} s of the declared {float(declared):.2f} s"
         if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):
-            self.raise_unless_salvaging(MediaError(f"{self.container.location}: truncated: it {ends_early}"))
+            self._salvage_up_to(end, MediaError(f"{self.container.location}: truncated: it {ends_early}"))
             self.warn_about_loss(f"the file is truncated: the {self.kind} {ends_early}")
         elif end + self._skipped_seconds + MAX_LOST_SECONDS >= declared:
             return  # the skipped chunks of an AVI, which are reported, explain the difference
@@ -418,6 +423,7 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     reading: dict[Stream, AnyFileTrack] = {track.stream: track for track in active}
     ends: dict[Stream, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
     detectors = {track: SkipDetector.create(container, track.stream) for track in active}
+    bytes_read = 0  # in the packets of all streams
     read_error: Exception | None = None
 
     def note_resync() -> None:
@@ -427,10 +433,11 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
         for packet in iter_packets(container.handle, ends=ends, on_resync=note_resync):
+            bytes_read += packet.size
             track = reading.get(get_stream(packet))
             if track is not None:
                 detector = detectors[track]
-                if detector is not None and (skipped := detector.check(packet)):
+                if detector is not None and (skipped := detector.check(packet, bytes_read)):
                     track.note_skipped_bytes(skipped)
                 try:
                     for sample in track.decode(packet):

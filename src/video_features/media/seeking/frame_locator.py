@@ -155,9 +155,11 @@ class FrameLocator:
     def _has_lost_frames(self) -> bool:
         """Return whether frames that the packet index lists fail to decode.
 
-        Only frames after timestamp gaps are tried.
+        Only frames after timestamp gaps are tried and, with `salvage`, the segment's first and last frame.
         """
         suspects = self._list_frames_after_holes()
+        if self._options.salvage and self.indices:
+            suspects = sorted({self.indices[0], *suspects, self.indices[-1]})
         try:
             for _ in self.decode(suspects):
                 pass
@@ -215,7 +217,7 @@ class FrameLocator:
                 samples.close()
 
     def _number_frames(self, frames: Iterator[Frame | MediaError]) -> Iterator[tuple[range, Frame]]:
-        """Yield each frame with its range of frame indices, which is longer than 1 if it replaces damaged frames.
+        """Yield each frame with its range of frame indices, which is longer than 1 if it replaces later frames.
 
         A frame's index is found by its start time in `self.times`. A frame at an unexpected time raises an error.
         """
@@ -230,7 +232,7 @@ class FrameLocator:
             if index == len(times.starts) or times.starts[index] != frame.seconds:
                 raise self._explain_mismatch(frame.seconds)
             stop = index + 1
-            if self._options.damaged == "drop":  # a frame also replaces the damaged frames after it
+            if self._options.damaged == "drop" or frame.lost_from is not None:  # it also replaces the frames after it
                 stop = bisect_left(times.starts, frame.end_seconds, lo=stop)
             yield range(index, stop), frame
             index = stop

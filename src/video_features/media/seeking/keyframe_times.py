@@ -9,14 +9,15 @@ from fractions import Fraction
 
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
-from ...errors import MediaError
+from ...errors import MediaError, pluralize
 from ...messages import Message
-from ..containers.container import get_time_base, iter_packets
+from ..containers.container import MP4, get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..source import FrameTrack
+from ..timeline.segments import Segment, format_seconds
 from ..timeline.timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
-from .packet_index import SCANNABLE_FORMATS, get_packet_index, was_indexed
+from .packet_index import SCANNABLE_FORMATS, PacketIndex, get_packet_index, was_indexed
 from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, SEEKABLE_FORMATS
 
 log = logging.getLogger(__name__)
@@ -25,6 +26,27 @@ log = logging.getLogger(__name__)
 def can_decode_only_keyframes(track: VideoFileTrack) -> bool:
     """Return whether the track's location, format and codec allow skipping to keyframes. No packets are checked."""
     return _find_unsupported_kind(track) is None
+
+
+def report_erased_keyframes(track: VideoFileTrack, packets: PacketIndex, segment: Segment) -> None:
+    """Warn if an MP4's index lists keyframes whose bytes are zeros. FFmpeg does not flag them, so none is decoded."""
+    entries = track.stream.index_entries
+    if track.container.format != MP4 or len(entries) != len(packets.pts):
+        return
+    flagged = set(packets.keyframes)
+    unflagged = [index for index, entry in enumerate(entries) if entry.is_keyframe and index not in flagged]
+    if not unflagged:
+        return
+    erased = []
+    with track.container.open_binary() as file:
+        for index in unflagged:
+            seconds = track.container.to_seconds(track.stream, packets.pts[index])
+            file.seek(entries[index].pos)
+            if segment.start <= seconds and not segment.ends_by(seconds) and not any(file.read(8)):
+                erased.append(seconds)
+    if erased:
+        count = pluralize(len(erased), "keyframe")
+        track.warn_about_loss(f"damage has erased {count} of the video, the first at {format_seconds(erased[0])}")
 
 
 def report_full_decode(track: VideoFileTrack) -> None:

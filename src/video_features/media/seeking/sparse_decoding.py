@@ -29,7 +29,7 @@ from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..source import ExactPredicate, Frame, FramePredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds
 from ..video.video_track import VideoFileTrack
-from .keyframe_times import can_decode_only_keyframes
+from .keyframe_times import can_decode_only_keyframes, report_erased_keyframes
 from .packet_index import PacketIndex, get_avi_index, get_packet_index
 from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, FramesOrError, decode_after, is_seekable
 
@@ -118,7 +118,11 @@ def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_k
         return None
     if packets is None or not packets.can_skip_gops or len(packets.display_order) < min_frames:
         return None
-    return None if packets.has_skipped_bytes else packets  # only a full decode finds what is lost
+    if packets.has_skipped_bytes:  # only a full decode finds what is lost
+        return None
+    if wants_keyframes:
+        report_erased_keyframes(track, packets, segment or Segment())
+    return packets
 
 
 def _is_short(track: VideoFileTrack, segment: Segment | None, min_share: Fraction) -> bool:

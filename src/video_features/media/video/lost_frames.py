@@ -19,6 +19,9 @@ MAX_REORDERED_FRAMES = 4  # how far from its place in the file a frame is usuall
 class LostFrameFinder:
     """Follows one decoding pass. All times are in ticks.
 
+    In some remuxed files, the PTS are in the wrong order, so a frame cannot be matched with its packet. There, the DTS
+    of the frames show the holes.
+
     Args:
         frame_ticks: The usual duration of a frame.
         drops_silently: Whether a packet without a frame is evidence of damage by itself.
@@ -30,8 +33,11 @@ class LostFrameFinder:
         self._waiting: list[int] = []  # a heap with the times of the packets whose frames have not arrived
         self._latest_packet = 0
         self._last_frame: int | None = None
+        self._last_dts: int | None = None
+        self._num_frames = 0
+        self._is_in_order = True  # False once a frame has arrived slightly too late, and damage does not explain it
         self._damaged_until: int | None = None  # the damage lasts until the first keyframe after this time
-        self._skipped: list[tuple[float, float]] = []  # the times around the bytes that the demuxer has skipped
+        self._suspect_ranges: list[tuple[float, float]] = []  # in which any hole between two frames is a loss
         self._last_loss_end: float = -math.inf
         self._overtaken: set[int] = set()  # the times of frames that count as lost, but may still be in the decoder
 
@@ -44,54 +50,82 @@ class LostFrameFinder:
     def note_error(self) -> None:
         """Record that the decoder has failed on the latest packet, or on one that a thread was still working on."""
         self._damaged_until = self._latest_packet
+        if not self._is_in_order and self._last_dts is not None:
+            self._suspect_ranges[:] = [(self._last_dts, self._latest_packet + self._reordering_ticks)]
 
     def note_skipped_bytes(self, before: int, after: int) -> None:
         """Record that the demuxer has skipped bytes between the packets at these times."""
         self._damaged_until = after
-        margin = MAX_REORDERED_FRAMES * self._frame_ticks
-        self._skipped.append((before - margin, after + margin))
+        self._suspect_ranges.append((before - self._reordering_ticks, after + self._reordering_ticks))
+
+    @property
+    def _reordering_ticks(self) -> float:
+        return MAX_REORDERED_FRAMES * self._frame_ticks
+
+    @property
+    def _has_proven_order(self) -> bool:
+        return self._is_in_order and self._num_frames > MAX_HELD_FRAMES
+
+    @property
+    def awaits_frames(self) -> bool:
+        """Whether packets after the latest frame should still yield frames."""
+        return self._drops_silently and self._has_proven_order and bool(self._waiting)
 
     def is_overtaken(self, ticks: int) -> bool:
-        """Return whether a frame arrives after later frames.
+        """Return whether a frame arrives after later frames, because of a loss.
 
-        After a loss, an H.264 decoder may release earlier frames late. Such a frame would look like a clock reset.
+        An H.264 decoder may then release earlier frames late. Such a frame would look like a clock reset.
         """
-        return ticks in self._overtaken
+        return ticks in self._overtaken and (self._has_proven_order or self._is_far_back(ticks))
 
-    def add_frame(self, ticks: int, *, is_keyframe: bool, has_fields: bool) -> list[int]:
-        """Add the next frame, and return the ascending times of the frames that were lost since the previous frame.
+    def _is_far_back(self, ticks: int) -> bool:
+        return self._last_frame is not None and self._last_frame - ticks > MAX_HELD_FRAMES * self._frame_ticks
+
+    def add_frame(self, ticks: int, dts: int | None, *, is_keyframe: bool, has_fields: bool) -> list[int]:
+        """Add the next frame. Returns how long before it each frame lies that was lost since the previous frame.
+
+        The longest distance comes first. Of the frames that have no packets, only the first and the last are listed.
 
         Args:
             has_fields: Whether a frame may take two packets.
         """
-        previous, self._last_frame = self._last_frame, ticks
+        previous, previous_dts = self._last_frame, self._last_dts
+        if previous is not None and ticks <= previous and not self._is_far_back(ticks):
+            self._is_in_order = False
+        self._last_frame, self._last_dts = ticks, dts
+        self._num_frames += 1
         missing = []
         while self._waiting and self._waiting[0] <= ticks:
             packet = heappop(self._waiting)
-            if previous is not None and previous < packet < ticks:
+            if previous is not None and previous < packet < ticks and self._is_in_order:
                 missing.append(packet)
-        if previous is None or not (missing or self._damaged_until is not None):
+        if previous is None or (not missing and self._damaged_until is None):
             return []
         margin = MIN_FRAME_DISTANCE * self._frame_ticks
         if has_fields or self._damaged_until is None:
             missing = [packet for packet in missing if previous + margin <= packet <= ticks - margin]
+        distances = [ticks - packet for packet in missing]
         if self._damaged_until is None:
-            return missing if self._drops_silently else []
+            return distances if self._drops_silently and self._has_proven_order else []
         self._overtaken.update(missing[:MAX_HELD_FRAMES])
-        missing = sorted({*missing, *self._list_skipped_frames(previous, ticks)})
-        if missing:
+        if self._is_in_order:
+            distances += self._measure_hole(previous, ticks)
+        elif previous_dts is not None and dts is not None:
+            distances += self._measure_hole(previous_dts, dts)
+        if distances:
             self._last_loss_end = ticks
         if is_keyframe and ticks > self._damaged_until:
             self._damaged_until = None
-            self._skipped.clear()
+            self._suspect_ranges.clear()
             self._overtaken.clear()
-        return missing
+        return sorted(set(distances), reverse=True)
 
-    def _list_skipped_frames(self, previous: int, ticks: int) -> list[int]:
-        """Return the first and the last time at which skipped frames would lie between two frames."""
-        is_near_damage = any(before < ticks and previous < after for before, after in self._skipped)
+    def _measure_hole(self, previous: int, ticks: int) -> list[int]:
+        """Return how long before a frame the first and the last frame of a hole would lie, if damage explains it."""
+        is_near_damage = any(before < ticks and previous < after for before, after in self._suspect_ranges)
         # Right after a loss, a decoder may return a frame before it has seen the packets of earlier frames.
-        is_out_of_order = ticks <= self._last_loss_end + MAX_REORDERED_FRAMES * self._frame_ticks
-        if not (is_near_damage or is_out_of_order) or ticks - previous < 1.5 * self._frame_ticks:
+        follows_loss = ticks <= self._last_loss_end + self._reordering_ticks
+        if not (is_near_damage or follows_loss) or ticks - previous < 1.5 * self._frame_ticks:
             return []
-        return [previous + round(self._frame_ticks), ticks - round(self._frame_ticks)]
+        frame_ticks = round(self._frame_ticks)
+        return [ticks - previous - frame_ticks, frame_ticks]

@@ -58,8 +58,8 @@ class VideoLosses:
             before.lost_from = start
             before.precedes_gap = is_gap
         self.total += end - start
-        if track.end_seconds is not None:  # a time range may end before `finish`
-            self._check_share(max(end, track.end_seconds))
+        if track.end_seconds is not None:  # a time range may end before the video does
+            self.check_share(end)
 
     def report_unmeasured(self) -> None:
         """Warn about a failed packet that has cost no frame of its own, as when it held only a reference frame."""
@@ -69,14 +69,13 @@ class VideoLosses:
             )
             self._unmeasured_at = None
 
-    def finish(self, end: Fraction) -> None:
-        self.report_unmeasured()
-        self._check_share(max(end, self._track.end_seconds or end))
-
-    def _check_share(self, end: Fraction) -> None:
+    def check_share(self, decoded_until: Fraction) -> None:
+        """Raise MediaError if too large a share of the video is lost."""
+        if not self.total:
+            return
         track = self._track
-        length = end - track.start_seconds
-        if self.total and self.total > MAX_LOST_SHARE * length:
+        length = max(decoded_until, track.end_seconds or 0) - track.start_seconds
+        if self.total > MAX_LOST_SHARE * length:
             cause = f"{float(self.total):.2f} s of the {float(length):.2f} s of video cannot be decoded"
             error = MediaError(f"{track.container.location}: {cause}", hints=["is the file damaged?"])
             track.raise_unless_salvaging(error)
