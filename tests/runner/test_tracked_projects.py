@@ -150,9 +150,9 @@ def test_ranges_keep_their_names_in_a_copy(
 
 @pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
-@pytest.mark.parametrize(("keeps_original", "level"), [(False, 10), (True, 10), (False, 20)])
+@pytest.mark.parametrize("keeps_original", [False, True])
 def test_stale_duplicates_are_reported_and_pruned(
-    keeps_original: bool, level: int, format: str, caplog: pytest.LogCaptureFixture
+    keeps_original: bool, format: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     write_gray_video("v/match.avi", 10, is_large=True)
     Path("ranges.csv").write_text(RANGES)
@@ -160,7 +160,6 @@ def test_stale_duplicates_are_reported_and_pruned(
     check_line(command)
     num_rows = len(stack_features("out").embeddings)
     enter_copy(keeps_original=keeps_original)
-    write_gray_video("v/match.avi", level, is_large=True)
     check_line(f"{command} --layout mirror --input-root .")  # the names that older releases fell back to
     caplog.clear()
     assert len(stack_features("out").embeddings) == num_rows
@@ -172,7 +171,7 @@ def test_stale_duplicates_are_reported_and_pruned(
     check_line(f"{command} --prune")
     caplog.clear()
     assert len(open_index("out").videos) == 2 and get_warnings(caplog) == []
-    assert get_levels() == [("v/match_0_0.2", level), ("v/match_1_1.2", level)]
+    assert get_levels() == [("v/match_0_0.2", 10), ("v/match_1_1.2", 10)]
 
 
 @pytest.mark.parametrize("is_copy", [False, True])
@@ -233,6 +232,17 @@ def test_deleted_main_file_needs_no_overwrite(caplog: pytest.LogCaptureFixture) 
     assert get_levels() == [("a", 20)]
     assert np.load("out/colour/a_timestamps_ms.npy.edited").tolist() == [7.0]
     assert_warnings(get_warnings(caplog), "a_timestamps_ms.npy has changed since it was written")
+
+
+def test_output_of_other_content_is_no_duplicate(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("v/a.avi", 10)
+    extract_colour()
+    enter_copy()
+    write_gray_video("v/a.avi", 20)
+    check_line("extract colour v -o out --layout mirror --input-root . --prune")
+    assert get_levels() == [("a", 10), ("v/a", 20)]
+    assert [video.is_missing for video in open_index("out").videos] == [True, False]
+    assert "stale duplicate" not in caplog.text
 
 
 def test_outputs_from_work_folders_can_be_merged() -> None:

@@ -12,7 +12,6 @@ to the same video:
 
 from __future__ import annotations
 
-import os
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -23,7 +22,7 @@ from ....media.identification.identity import get_stem
 from ....storage import open_storage
 from ....storage.file_versions import is_unchanged_at
 from ....storage.paths.locations import Location, display_location, is_absolute_anywhere
-from ....storage.paths.member_paths import get_holding_file, get_sample_path
+from ....storage.paths.member_paths import get_sample_path
 from ....storage.paths.spellings import fold_name
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import Provenance, SourceMetadata
@@ -270,8 +269,7 @@ class EntryLookup:
     def list_copied(self) -> list[int]:
         """Return the positions of the outputs that may have been saved again in a copy of their project.
 
-        Such an output shares its file name and time range with another path. Either the two have the same content, or
-        the output's own file is gone.
+        Such an output shares its file name, content and time range with another path.
         """
         paths = {entry.path for entry in self._entries}
         file_names = Counter(map(_get_last_part, paths))
@@ -284,11 +282,7 @@ class EntryLookup:
             if entry.sample_digest and file_names[file_name] > 1:
                 candidates[position] = file_name, entry.sample_digest, entry.segment_key
                 paths_by_content[candidates[position]].add(entry.path)
-        return [
-            position
-            for position, content in candidates.items()
-            if len(paths_by_content[content]) > 1 or not os.path.lexists(get_holding_file(self._entries[position].path))
-        ]
+        return [position for position, content in candidates.items() if len(paths_by_content[content]) > 1]
 
     def list_displaced(self) -> list[int]:
         """Return the positions of the outputs whose local video is gone, or has a new size or modification time."""

@@ -149,7 +149,6 @@ class SavedSource:
     is_former: bool = False  # the video was moved, and other outputs have its current path
     # The ID, if the file is several items: regions of its frames, or rows of a table that a `VideoModel` has read.
     row_name: str = ""
-    is_former_content: bool = False  # the project was copied, and then the file was replaced and extracted again
 
     @cached_property
     def state(self) -> FileState:
@@ -388,8 +387,7 @@ class _SourceLocator:
         """Find a video file, and set `source.path` or `source.is_missing`. A successful `_try_path` sets the path.
 
         The places are tried in this order: the path relative to the outputs, in case both were moved together; the
-        recorded path; the video's former paths; and folders near the output folder. If the content is in none of these
-        places, the file at the relative path counts only if it was extracted again under a second name.
+        recorded path; the video's former paths; and folders near the output folder.
         """
         source.path = source.metadata.path
         output = source.outputs[0]
@@ -405,21 +403,7 @@ class _SourceLocator:
             return
         folder, _, name = source.path.replace("\\", "/").rpartition("/")
         moved_folders = self._list_moved_folders(folder, output.local_folder)
-        if any(self._try_path(source, str(moved / name)) for moved in moved_folders):
-            return
-        if beside_outputs is not None and self._was_extracted_again(source, beside_outputs):
-            source.path = beside_outputs
-            source.is_former_content = True
-        else:
-            source.is_missing = True
-
-    def _was_extracted_again(self, source: SavedSource, path: str) -> bool:
-        """Return whether a copied project has other content at `path`, with outputs for the source's time range."""
-        if path == source.path or (path, source.metadata.segment) not in self._saved_ranges:
-            return False
-        if not self._was_copied_with_project(source, path) or not all(map(may_have_default_name, source.outputs)):
-            return False
-        return get_file_state(path, source.metadata) is FileState.REPLACED
+        source.is_missing = not any(self._try_path(source, str(moved / name)) for moved in moved_folders)
 
     def _try_path(self, source: SavedSource, path: str) -> bool:
         """Return whether the source's video file is at `path`. If so, also update `source.path`."""
@@ -455,10 +439,6 @@ class _SourceLocator:
             for source in self._sources
             if get_relative_location(source.outputs[0]) == source.metadata.path
         }
-
-    @cached_property
-    def _saved_ranges(self) -> set[tuple[str, Segment | None]]:
-        return {(source.metadata.path, source.metadata.segment) for source in self._sources}
 
     @cached_property
     def _names_by_path(self) -> dict[str, set[str]]:
@@ -570,8 +550,6 @@ def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
         return True
     if first.row_name != second.row_name:
         return False
-    if first.is_former_content or second.is_former_content:
-        return True
     return first.metadata.is_local and may_be_same_content(first.metadata, second.metadata)
 
 
@@ -605,12 +583,23 @@ def _find_second_name(video: SavedVideo, source: SavedSource, output: SavedOutpu
         return None
     if not may_have_default_name(output):  # the user has chosen its name
         return None
+    if not _have_equal_digests(source.metadata, current.metadata):
+        return None
     for other in current.outputs:
         has_same_place = _get_destination(other) == _get_destination(output)
         is_second_name = has_same_place and other.name != output.name and may_have_default_name(other)
-        if is_second_name and (can_replace(other, output) or outdates(other, output)):
+        if is_second_name and can_replace(other, output):
             return other
     return None
+
+
+def _have_equal_digests(first: SourceMetadata, second: SourceMetadata) -> bool:
+    """Return whether two files had the same size and sample digest, and the same SHA-256 if both were hashed."""
+    if first.sha256 is not None and second.sha256 is not None:
+        return first.sha256 == second.sha256
+    if first.sample_digest is None:
+        return False
+    return first.size_bytes == second.size_bytes and first.sample_digest == second.sample_digest
 
 
 def _supersedes(newer: SavedOutput, older: SavedOutput) -> bool:
