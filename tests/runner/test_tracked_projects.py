@@ -144,7 +144,7 @@ def test_ranges_keep_their_names_in_a_copy(
     output = check_line(f"{LISTED} --format {format}", exit_code=1)
     assert "changed since it was extracted" in output and "--overwrite" in output
     check_line(f"{LISTED} --format {format} --overwrite")
-    assert get_warnings(caplog) == []
+    assert len(get_warnings(caplog)) == (1 if keeps_original and level != 10 else 0)
     assert get_levels() == [(name, level) for name in names]
 
 
@@ -243,6 +243,19 @@ def test_output_of_other_content_is_no_duplicate(caplog: pytest.LogCaptureFixtur
     assert get_levels() == [("a", 10), ("v/a", 20)]
     assert [video.is_missing for video in open_index("out").videos] == [True, False]
     assert "stale duplicate" not in caplog.text
+
+
+def test_outputs_moved_beside_a_different_video_name_their_own(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("day1/v/a.avi", 10)
+    write_gray_video("day2/v/a.avi", 20)
+    extract_colour("day1/v", "day1/out")
+    shutil.move("day1/out", "day2/out")
+    original = str(Path("day1/v/a.avi").resolve())
+    (outcome,) = extract_colour("day2/v", "day2/out")
+    assert outcome.status == "failed" and original in outcome.reason and "another video" not in outcome.reason
+    extract_colour("day2/v", "day2/out", overwrite=True)
+    assert_warnings(get_warnings(caplog), "which is unchanged")
+    assert original in caplog.text and "another video" not in caplog.text
 
 
 def test_outputs_from_work_folders_can_be_merged() -> None:

@@ -29,10 +29,11 @@ from ..settings.views import read_raw, read_shared
 from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
+from .resume.conflicts import SourceMatch
 from .resume.mixed_settings import MixedSettingsNotice
 from .resume.reencoded_outputs import ReencodedOutputsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
-from .resume.update_decision import Decision, Verb
+from .resume.update_decision import Action, Decision, Verb
 from .run_context import RunContext
 
 log = logging.getLogger(__name__)
@@ -65,9 +66,10 @@ class RunNotices:
         self._has_replaced = False
         self._writes_dataset = isinstance(context.sink, DatasetSink)
         self._num_renamed = 0
-        # The paths of the other videos whose outputs are overwritten: planned by (location, extractor name), and done.
-        self._planned_displacements: dict[tuple[str, str], str] = {}
-        self._displaced_paths = set[str]()
+        # The actions that overwrite the outputs of other files, by (location, extractor name), and these files' paths.
+        self._planned_displacements: dict[tuple[str, str], Action] = {}
+        self._displaced_namesakes = set[str]()
+        self._displaced_originals = set[str]()
 
     def add_decision(self, decision: Decision) -> None:
         self._mixed_settings.add(decision)
@@ -77,16 +79,19 @@ class RunNotices:
             self._num_renamed += 1
         for name, action in decision.actions.items():
             if action.displaced_path is not None:
-                self._planned_displacements[decision.task.location, name] = action.displaced_path
+                self._planned_displacements[decision.task.location, name] = action
             had_outputs = action.match is not None or action.damage is not None
             if had_outputs and action.verb in (Verb.EXTRACT, Verb.COPY):
                 self._has_replaced = True
 
     def add_outcome(self, outcome: Outcome) -> None:
         self._tails.add(outcome)
-        displaced_path = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
-        if displaced_path is not None and outcome.status == "done":
-            self._displaced_paths.add(displaced_path)
+        action = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
+        if action is not None and action.displaced_path is not None and outcome.status == "done":
+            if action.match is SourceMatch.OTHER_VIDEO:
+                self._displaced_namesakes.add(action.displaced_path)
+            else:
+                self._displaced_originals.add(action.displaced_path)
         if outcome.extractor_name in self._with_default_colors:
             self._colors.add(outcome.location, outcome.ignored_color_matrix, is_saved=bool(outcome.files))
         if outcome.status == "skipped":
@@ -97,8 +102,10 @@ class RunNotices:
 
     def finish(self, *, is_alone: bool) -> None:
         """Log the warnings that depend on the whole run. `is_alone` means that no other job shares the folder."""
-        if self._displaced_paths:
-            _warn_about_displaced_videos(self._displaced_paths)
+        if self._displaced_namesakes:
+            _warn_about_displaced_namesakes(self._displaced_namesakes)
+        if self._displaced_originals:
+            _warn_about_displaced_originals(self._displaced_originals)
         if not self._has_benchmark:
             self._tails.warn()
         if is_alone:
@@ -129,7 +136,22 @@ class RunNotices:
         )
 
 
-def _warn_about_displaced_videos(paths: Collection[str]) -> None:
+def _warn_about_displaced_originals(paths: Collection[str]) -> None:
+    log.warning(
+        Message(
+            "{overwrite} has replaced the outputs of {}, which is unchanged, with those of a different file at the "
+            "same relative path",
+            describe_paths(paths),
+            overwrite=True,
+            hints=[
+                "this is expected if you replaced the video in a copy of the project",
+                "if you moved the outputs instead, extract the original again into another folder",
+            ],
+        )
+    )
+
+
+def _warn_about_displaced_namesakes(paths: Collection[str]) -> None:
     hint = Hint(
         "to keep videos with equal names apart, use a new output folder with {layout} and {input_root}",
         layout="mirror",

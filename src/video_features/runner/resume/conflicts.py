@@ -145,8 +145,15 @@ def describe_source_conflict(
             hints=[OVERWRITE_HINT if has_id else either("give each segment an id", OVERWRITE_HINT), *id_hints],
         )
     if match is SourceMatch.CHANGED:
-        # Without a stored hash, a file with the same size and sampled bytes may only have a new timestamp.
-        verb = "may have" if stored.sha256 is None and may_be_same_content(stored, content) else "has"
+        original = find_unchanged_original(stored, current, content)
+        if original is not None:
+            return Message(
+                "has changed since it was extracted, or the outputs were moved here without their video ({}, which is "
+                "unchanged)",
+                original,
+                hints=[CONFLICT_HINTS],
+            )
+        verb = "may have" if _may_be_only_touched(stored, content) else "has"
         return Message(
             "{} changed since it was extracted (then {}, now {})",
             verb,
@@ -155,6 +162,22 @@ def describe_source_conflict(
             hints=[Hint("set {overwrite} to extract the features again", overwrite=True)],
         )
     return None
+
+
+def find_unchanged_original(stored: SourceMetadata, current: SourceMetadata, content: Content) -> str | None:
+    """For a CHANGED video, return the recorded path if that is another file, which still has the recorded content.
+
+    Either the video was replaced in a copy of the project, or the outputs were moved beside a different video. The
+    files look the same in both cases.
+    """
+    if stored.path == current.path or _is_same_file(stored.path, current.path) or _may_be_only_touched(stored, content):
+        return None
+    return stored.path if get_file_state(stored.path, stored) is FileState.PRESENT else None
+
+
+def _may_be_only_touched(stored: SourceMetadata, content: Content) -> bool:
+    """Without a stored hash, a file with the same size and sampled bytes may only have a new timestamp."""
+    return stored.sha256 is None and may_be_same_content(stored, content)
 
 
 def describe_settings_conflict(

@@ -96,6 +96,7 @@ from .conflicts import (
     compare_sources,
     describe_settings_conflict,
     describe_source_conflict,
+    find_unchanged_original,
 )
 from .prune_scope import PruneScope, has_left_its_folder
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
@@ -130,7 +131,7 @@ class Action:
         lacks_metadata: Whether the action refers to arrays without metadata.
         known_paths: For EXTRACT, the paths that the stored output has recorded for this video, oldest first.
         is_deleted: Whether the action replaces a conflicting output because its main file was deleted.
-        displaced_path: The path of another video, which still exists, if the action overwrites its output.
+        displaced_path: If the action overwrites the output of a file that still exists at another path, that path.
     """
 
     verb: Verb
@@ -513,7 +514,7 @@ class _WantedOutput:
         if conflict is None:
             conflict = _describe_column_conflict(saved, self.source, self.cells)
         if conflict is not None:
-            return self._resolve_conflict(conflict, stored, match)
+            return self._resolve_conflict(conflict, stored, saved, match)
 
         try:
             finished = stored.open()
@@ -523,7 +524,9 @@ class _WantedOutput:
             return self._extract_if_name_is_valid(error.problem, match, damage=error.problem)
         return self._extract_if_name_is_valid("saved in another format, or without predictions or preview", match)
 
-    def _resolve_conflict(self, conflict: str, stored: ExistingOutput, match: SourceMatch) -> Action:
+    def _resolve_conflict(
+        self, conflict: str, stored: ExistingOutput, saved: SourceMetadata, match: SourceMatch
+    ) -> Action:
         """Choose the action for an output of another video, or with other content, settings or cells."""
         if stored.is_deleted is not None and stored.is_deleted():
             return replace(self._extract_if_name_is_valid("its main file was deleted", match), is_deleted=True)
@@ -531,7 +534,9 @@ class _WantedOutput:
             return Action.conflict(OutputError(conflict), match=match)
         action = self._extract_if_name_is_valid(Message("overwriting: {}", to_message(conflict).cause), match)
         if match is SourceMatch.OTHER_VIDEO:
-            return replace(action, displaced_path=_find_existing_video(stored))
+            return replace(action, displaced_path=_find_existing_video(saved, stored.local_folder))
+        if match is SourceMatch.CHANGED:
+            return replace(action, displaced_path=find_unchanged_original(saved, self.source, self.content))
         return action
 
     def _decide_on_finished(self, finished: SinkResult, match: SourceMatch, saved: SourceMetadata) -> Action:
@@ -561,12 +566,14 @@ class _WantedOutput:
         return Action(Verb.EXTRACT, reason, match=match, damage=damage)
 
 
-def _find_existing_video(stored: ExistingOutput) -> str | None:
-    """Return the path of an output's video, or None if the video is gone or is not a local file."""
-    source = stored.metadata.source
-    for path in filter(None, [source.resolve_relative_path(stored.local_folder), source.path]):
-        if get_file_state(path, source) in (FileState.PRESENT, FileState.REPLACED):
-            return path
+def _find_existing_video(source: SourceMetadata, output_folder: str | None) -> str | None:
+    """Return the path of an output's video, or None if it is gone or is not a local file. Prefers an unchanged file."""
+    paths = filter(None, [source.resolve_relative_path(output_folder), source.path])
+    states = {path: get_file_state(path, source) for path in paths}
+    for wanted in (FileState.PRESENT, FileState.REPLACED):
+        for path, state in states.items():
+            if state is wanted:
+                return path
     return None
 
 
