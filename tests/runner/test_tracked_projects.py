@@ -228,7 +228,9 @@ def test_deleted_main_file_needs_no_overwrite(caplog: pytest.LogCaptureFixture) 
     assert get_statuses() == ["failed"]
     Path("out/colour/a_colour.npy").unlink()
     np.save("out/colour/a_timestamps_ms.npy", [7.0])
+    Path("out/colour/a_fps.pkl").write_text("mine")
     assert get_statuses(fps=1) == ["done"]
+    assert Path("out/colour/a_fps.pkl").read_text() == "mine"
     assert get_levels() == [("a", 20)]
     assert np.load("out/colour/a_timestamps_ms.npy.edited").tolist() == [7.0]
     assert_warnings(get_warnings(caplog), "a_timestamps_ms.npy has changed since it was written")

@@ -373,9 +373,11 @@ class FileSink:
         if previous is None and not self.storage.has_fast_size:
             return set()  # writing a new video to object storage must not require delete permission
         replaced = {paths.sidecar, paths.predictions, paths.preview}
-        replaces_arrays = self._overwrite or (previous is not None and self._is_deleted(paths, previous))
-        if not replaces_arrays:
-            return replaced  # keep the arrays, which another tool may have written
+        if not self._overwrite:  # keep the arrays that another tool may have written
+            if previous is not None and self._is_deleted(paths, previous):
+                listed = previous.bytes or {}
+                replaced.update(name for name in paths.list_all_formats(previous.arrays) if basename(name) in listed)
+            return replaced
         previous_keys = previous.arrays if previous else ()
         possible = paths.list_all_formats({*metadata.arrays, *previous_keys})
         return replaced | {name for name in possible if not is_foreign_bundle(self.storage, name)}
