@@ -167,8 +167,14 @@ def test_stale_duplicates_are_reported_and_pruned(
     caplog.clear()
     check_line(command)
     assert_warnings(get_warnings(caplog), "ignoring 2 stale duplicates")
+    write_gray_video("other/b.avi", 20)
+    assert "would remove" not in check_line(f"extract colour other -o out --format {format} --prune --dry-run")
+    assert "would remove" not in check_line("extract quality --from-list ranges.csv -o out --prune --dry-run")
     assert check_line(f"{command} --prune --dry-run").count("would remove") == 2
-    check_line(f"{command} --prune")
+    for _ in range(2):
+        caplog.clear()
+        check_line(f"{command} --prune")
+        assert_warnings(get_warnings(caplog), "removes only stale duplicates")
     caplog.clear()
     assert len(open_index("out").videos) == 2 and get_warnings(caplog) == []
     assert get_levels() == [("v/match_0_0.2", 10), ("v/match_1_1.2", 10)]

@@ -50,7 +50,14 @@ from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
 from .resume.saved_episodes import SurplusOutputs, keep_saved_ranges, list_datasets
 from .resume.unverified_outputs import UnverifiedOutputsNotice
-from .resume.update_decision import Removal, Verb, count_removed_videos, decide_outdated_removals, decide_removals
+from .resume.update_decision import (
+    Removal,
+    Verb,
+    count_removed_videos,
+    decide_duplicate_removals,
+    decide_outdated_removals,
+    decide_removals,
+)
 
 log = logging.getLogger(__name__)
 
@@ -307,6 +314,7 @@ class DryRun:
             index = self._simulate_removals(outdated, index)
         if self._run.prune:
             pruned = decide_removals(index, PruneScope(index, self._folders, self._run))
+            pruned += decide_duplicate_removals(index, self._folder.context, self._videos, self._folders)
             index = self._simulate_removals(pruned, index)
         if datasets := list_datasets(self._videos):
             surplus = SurplusOutputs(datasets, index, self._run)

@@ -14,16 +14,24 @@ from .prune import remove_outputs
 from .resume.known_videos import count_missing, open_run_index
 from .resume.prune_scope import PruneScope, is_file_gone
 from .resume.saved_episodes import SurplusOutputs
-from .resume.update_decision import Removal, count_removed_videos, decide_outdated_removals, decide_removals
+from .resume.update_decision import (
+    Removal,
+    count_removed_videos,
+    decide_duplicate_removals,
+    decide_outdated_removals,
+    decide_removals,
+)
 
 log = logging.getLogger(__name__)
 
 
 def prune_outputs(prepared: PreparedRun) -> int:
-    """Remove the outputs of videos that are gone from the input folders, and return the number of these videos."""
+    """Remove stale duplicates and the outputs of videos that are gone, and return the number of these videos."""
     index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
-    removed = _remove(prepared, decide_removals(index, scope), scope.is_gone)
+    removals = decide_removals(index, scope)
+    removals += decide_duplicate_removals(index, prepared.context, prepared.inputs.listed, prepared.inputs.folders)
+    removed = _remove(prepared, removals, scope.is_gone)
     return count_removed_videos(removed)
 
 

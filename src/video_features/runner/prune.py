@@ -25,26 +25,25 @@ from ..storage import Storage, open_storage
 from ..storage.locks.claims import ClaimManager
 from ..storage.locks.folder_lock import folder_lock
 from ..storage.paths.locations import URL_PREFIX, Location, absolute_path, relative_parent
-from .resume.known_videos import open_run_index
 from .resume.update_decision import Removal
 
 log = logging.getLogger(__name__)
 
 
-def check_can_prune(
-    given_paths: Iterable[str], folders: Sequence[Location], run: RunSettings, features: Iterable[str]
-) -> None:
-    """Raise SettingsError if a local input is missing, or unless there are `folders`, all of them local.
-
-    Removing stale duplicates needs no folders, because the time ranges of a list can have them too.
-    """
+def check_can_prune(given_paths: Iterable[str], folders: Sequence[Location]) -> None:
+    """Raise SettingsError if a local input is missing, or if a folder is remote. Warn if there are no `folders`."""
     for path in given_paths:
         is_glob = "*" in path or "?" in path
         if not URL_PREFIX.match(path) and not is_glob and not Path(path).exists():
             raise MissingInputError(f"{path}: no such folder, so nothing is pruned; is its disk mounted?")
-    if not folders and run.output_path is not None and open_run_index(run, features).listing.find_stale_duplicates():
-        return
-    if not folders or not all(isinstance(folder, Path) for folder in folders):
+    if not folders:
+        log.warning(
+            Message(
+                "{prune} removes only stale duplicates, because no input is a folder",
+                hints=["to remove the outputs of deleted videos, give their folder, such as videos/"],
+            )
+        )
+    if not all(isinstance(folder, Path) for folder in folders):
         raise SettingsError(
             Message("{prune} needs local folders of videos as its inputs, such as videos/, or a LeRobot dataset")
         )

@@ -41,6 +41,7 @@ class RunVideos:
 
     Attributes:
         videos: The videos without duplicates, or an iterator if the list is streamed.
+        listed: All input videos. Empty if the list is streamed, except with `prune`.
         shard: The videos of this run's shard, or None if the list is streamed.
         total: The number of videos in the shard, if it is known before the run.
         folders: The folders of videos among the inputs.
@@ -57,6 +58,7 @@ class RunVideos:
         self._run_log = run_log
         self.folders = folders
         self.datasets = set[str]()
+        self.listed: list[Video] = []
         self.shard: list[Video] | None = None
         self.total: int | None = None
         self.has_unlisted_members = False
@@ -116,6 +118,7 @@ class RunVideos:
     def _list_videos(self) -> list[Video]:
         """Return the videos to process: all inputs or, with `retry_failed`, the failed videos. Updates `folders`."""
         videos = list(self._watch_episodes(collect_request_videos(self._request, self.folders)))
+        self.listed = videos
         # A folder of frames is itself one video, so remove it from the folders of videos.
         if self.folders:
             possible_frame_folders = {video.key()[0] for video in videos if not video.path.endswith(VIDEO_SUFFIXES)}
@@ -176,8 +179,7 @@ def resolve_folders(request: Request) -> tuple[Request, list[Location]]:
     folders = list_given_folders(request.videos, recursive=run.recursive)
     if run.prune:
         datasets = list_datasets(request.videos) if isinstance(request.videos, list | tuple) else ()
-        features = map(request.get_feature, request.features)
-        check_can_prune(list_given_paths(request.videos), [*folders, *map(parse_location, datasets)], run, features)
+        check_can_prune(list_given_paths(request.videos), [*folders, *map(parse_location, datasets)])
     return request, folders
 
 

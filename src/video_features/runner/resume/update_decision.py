@@ -22,7 +22,7 @@ random, only the video's own output from before a rename is copied. With a segme
 copied. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
 With `overwrite`, the outputs under a renamed video's former names are removed if they have other settings. A rename
 never removes an output that the user has named or copied. In a copy of a project, an output belongs to the file at its
-relative path, and `prune` also removes stale duplicates.
+relative path, and `prune` also removes the stale duplicates of the run's models and inputs.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -58,6 +58,7 @@ from ...extraction import Extractor
 from ...inputs.row_columns import FILE_CELLS, add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
+from ...media.video_spec import Video
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult
 from ...outputs.code_versions import lacks_link
@@ -70,7 +71,6 @@ from ...outputs.readers.videos.name_origins import has_default_name, may_have_de
 from ...outputs.readers.videos.saved_videos import (
     FileState,
     SavedSource,
-    SavedVideo,
     can_replace,
     describe_settings,
     get_file_state,
@@ -79,7 +79,8 @@ from ...outputs.readers.videos.saved_videos import (
 from ...outputs.sink_factory import create_sink
 from ...results import Change, Outcome
 from ...settings.reference_config import IGNORE_CLONE_HINT
-from ...storage.paths.locations import display_location
+from ...storage.paths.locations import Location, display_location, is_remote, local_address, to_local_path
+from ...storage.paths.member_paths import get_holding_file
 from ..legacy import LegacyChecker, VideoProbe, find_legacy_defect
 from ..run_context import RunContext
 from .bare_arrays import (
@@ -710,7 +711,7 @@ def decide_outdated_removals(
 
 
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
-    """Return the removals for videos that were deleted or renamed, and for stale duplicates.
+    """Return the removals for videos that were deleted or renamed.
 
     An output is kept if an existing file may have the same content and has no equivalent output of its own.
     """
@@ -728,7 +729,6 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
             elif source.is_former and scope.is_gone(source):  # the video was renamed
                 removal = Removal(source, gone=source)
             else:
-                removals += _decide_duplicate_removals(video, source)
                 continue
             copy_paths = scope.find_files(source.metadata)
             if copy_paths is None:  # the folders cannot be read, so any file may still need these outputs
@@ -742,12 +742,26 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
     return removals
 
 
-def _decide_duplicate_removals(video: SavedVideo, source: SavedSource) -> list[Removal]:
-    return [
-        Removal(source, source, [output], [video.stale_duplicates[output]], is_duplicate=True)
-        for output in source.outputs
-        if output in video.stale_duplicates
-    ]
+def decide_duplicate_removals(
+    index: OutputIndex, context: RunContext, inputs: Iterable[Video], folders: Sequence[Location]
+) -> list[Removal]:
+    """Return the removals for the stale duplicates that a run's models have for the files among its `inputs`."""
+    videos = [video for video in index.videos if video.stale_duplicates and not video.is_missing]
+    if not videos:
+        return []
+    labels = {provenance.model_label for provenance in context.provenance.values()}
+    local_inputs = [video for video in inputs if not video.is_in_memory and not is_remote(video.path)]
+    input_paths = {local_address(to_local_path(video.path), folders) for video in local_inputs}
+    removals = []
+    for video in videos:
+        if video.path not in input_paths and get_holding_file(video.path) not in input_paths:
+            continue
+        for source in video.sources:
+            for output in source.outputs:
+                if output in video.stale_duplicates and output.model_label in labels:
+                    replacements = [video.stale_duplicates[output]]
+                    removals.append(Removal(source, source, [output], replacements, is_duplicate=True))
+    return removals
 
 
 def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -> list[SavedOutput]:
