@@ -194,7 +194,7 @@ def test_recipe_file_is_not_written_from_former_content(
     write_gray_video("v/a.avi", 30)
     Path("out/plain/a.npy").unlink()
     check_line("extract --recipe plain.yaml v/b.avi -o out")
-    assert_warnings(get_warnings(caplog), "a.avi: changed since extraction")
+    assert_warnings(get_warnings(caplog), "a.avi: is unchanged, but" if is_copy else "a.avi: changed since extraction")
     check_line("extract --recipe plain.yaml v/a.avi -o out", exit_code=1)
     assert [path.name for path in Path("out/plain").iterdir()] == ["b.npy"]
     check_line("extract --recipe plain.yaml v/a.avi -o out --overwrite")
@@ -202,17 +202,52 @@ def test_recipe_file_is_not_written_from_former_content(
     assert_store_is_intact(tmp_path / "store")
 
 
-def test_shared_recipe_file_leaves_out_a_changed_video(caplog: pytest.LogCaptureFixture) -> None:
+def list_shared_file(inputs: str) -> list[str]:
+    """Run a recipe with one HDF5 file, and return the videos in that file."""
     h5py = require("h5py")
     Path("one.yaml").write_text('feature: colour\nfiles: [{path: all.h5, arrays: {"{video}": colour}}]\n')
+    check_line(f"extract --recipe one.yaml {inputs} -o out")
+    with h5py.File("out/one/all.h5") as file:
+        return list(file)
+
+
+def test_shared_recipe_file_keeps_the_ids_of_a_reused_path(caplog: pytest.LogCaptureFixture) -> None:
+    for level, name in enumerate(["one", "two"]):
+        write_gray_video("scratch.avi", level)
+        Path("list.csv").write_text(f"path,id\nscratch.avi,{name}\n")
+        list_shared_file("--from-list list.csv")
+    write_gray_video("scratch.avi", 10)
+    write_gray_video("b.avi", 20)
+    assert list_shared_file("b.avi") == ["b", "one", "two"]
+    assert get_warnings(caplog) == []
+
+
+def test_shared_recipe_file_warns_about_broken_links(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("a.avi", 10)
+    write_gray_video("b.avi", 20)
+    list_shared_file("a.avi")
+    break_links("out", "a_*")
+    assert list_shared_file("b.avi") == ["b"]
+    assert_warnings(get_warnings(caplog), "all.h5 lacks videos: 1 output cannot be read because of broken links")
+
+
+def test_recipe_cannot_verify_a_touched_range(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("v/match.avi", 10, is_large=True)
+    write_gray_video("b.avi", 20)
+    Path("ranges.csv").write_text(RANGES)
+    list_shared_file("--from-list ranges.csv")
+    os.utime("v/match.avi", (1e9, 1e9))
+    assert list_shared_file("b.avi") == ["b"]
+    assert_warnings(get_warnings(caplog), "cannot be verified")
+
+
+def test_shared_recipe_file_leaves_out_a_changed_video(caplog: pytest.LogCaptureFixture) -> None:
     write_gray_video("v/a.avi", 10)
     write_gray_video("v/b.avi", 20)
-    check_line("extract --recipe one.yaml v/a.avi -o out")
+    list_shared_file("v/a.avi")
     write_gray_video("v/a.avi", 30)
-    check_line("extract --recipe one.yaml v/b.avi -o out")
+    assert list_shared_file("v/b.avi") == ["b"]
     assert_warnings(get_warnings(caplog), "a.avi: changed since extraction")
-    with h5py.File("out/one/all.h5") as file:
-        assert list(file) == ["b"]
 
 
 def test_overwriting_a_namesake_warns(caplog: pytest.LogCaptureFixture) -> None:

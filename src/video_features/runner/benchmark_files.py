@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from itertools import product
 from pathlib import Path, PurePath
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -21,6 +21,8 @@ import numpy.typing as npt
 from .._utils.logs import log_and_ignore
 from ..errors import OutputError, SettingsError, missing_extra_message
 from ..extraction import Extractor
+from ..media.identification.fingerprint import may_be_same_content
+from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
 from ..models.registry import names
 from ..outputs.code_versions import get_linked_settings
@@ -30,6 +32,7 @@ from ..outputs.provenance import Provenance, get_revision
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.index import OutputIndex, describe_paths
 from ..outputs.readers.layouts.discovery import iter_outputs
+from ..outputs.readers.omissions import Omissions
 from ..outputs.readers.videos.name_origins import find_given_id, get_relative_location
 from ..outputs.readers.videos.saved_videos import FileState, SavedSource, get_file_state
 from ..outputs.run_log import CONFIGS_FOLDER
@@ -138,12 +141,22 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
     if outdated:
         with folder.lock():
             # List the outputs again: a file with all videos must include the videos that other processes have finished.
+            omissions = Omissions()
             if any(file.is_shared for file in recipe.files):
-                outdated = _list_files(recipe, folder, _group_outputs(root, provenances))
+                outdated = _list_files(recipe, folder, _group_outputs(root, provenances, omissions))
             outdated = [file for file in outdated if run.verify or not file.is_complete()]
-            num_written = sum(file.update() for file in _drop_changed_videos(outdated, root, verify=run.verify))
+            for file in _drop_changed_videos(outdated, root, verify=run.verify):
+                num_written += file.update()
+                if isinstance(file, _SharedFile):
+                    _warn_about_broken_links(file, omissions)
     folder.finish()
     return num_written
+
+
+def _warn_about_broken_links(file: _SharedFile, omissions: Omissions) -> None:
+    problem = omissions.describe_broken_links()
+    if problem is not None:
+        log.warning(Message("{} lacks videos: {}", file.path, problem, hints=["then run the command again"]))
 
 
 def _drop_changed_videos(
@@ -152,42 +165,80 @@ def _drop_changed_videos(
     """Return the files that remain to be written without the videos that have changed, and warn about these videos."""
     parts = [part for file in files for part in file.list_parts()]
     outputs = dict.fromkeys(output for part in parts for output in part.outputs.values())
-    changed = _find_changed_videos(OutputIndex(root, list(outputs)))
-    if not changed:
+    changes = _find_changes(OutputIndex(root, list(outputs)))
+    if not changes:
         return list(files)
-    log.warning(
-        Message(
-            "{}: changed since extraction, and so left out of the recipe's new files",
-            describe_paths(set(changed.values())),
-            hints=[Hint("extract it again with {overwrite}", overwrite=True)],
-        )
-    )
+    _warn_about_changes(changes.values())
+
+    def is_current(part: _VideoFile) -> bool:
+        return not any(output in changes for output in part.outputs.values())
+
     kept: list[_VideoFile | _SharedFile] = []
     for file in files:
-        videos = {part.video: part for part in file.list_parts() if changed.keys().isdisjoint(part.outputs.values())}
-        if isinstance(file, _VideoFile):
-            kept += videos.values()
-        elif videos:
-            shared = replace(file, videos=videos)
-            if verify or not shared.is_complete():
-                kept.append(shared)
+        if isinstance(file, _SharedFile):
+            reduced = replace(file, videos={video: part for video, part in file.videos.items() if is_current(part)})
+            if reduced.videos and (verify or not reduced.is_complete()):
+                kept.append(reduced)
+        elif is_current(file):
+            kept.append(file)
     return kept
 
 
-def _find_changed_videos(index: OutputIndex) -> dict[SavedOutput, str]:
-    """Return {output: path of its video} for the outputs whose video has other content now."""
-    sources = [source for video in index.videos for source in video.sources]
-    places = {source: _find_place(source) for source in sources}
-    in_use = {(path, source.metadata.segment) for source, (path, state) in places.items() if state is FileState.PRESENT}
-    changed = {}
-    for source, (path, state) in places.items():
-        if state is FileState.REPLACED:
-            # A program may write one video after another to the same path, and extract each under its own ID.
-            is_reused_path = (path, source.metadata.segment) in in_use
+class _Change(NamedTuple):
+    """Why a video's outputs may be stale. The warning starts with `path`."""
+
+    path: str
+    cause: str
+
+
+def _warn_about_changes(changes: Iterable[_Change]) -> None:
+    paths_by_cause = defaultdict[str, set[str]](set)
+    for change in changes:
+        paths_by_cause[change.cause].add(change.path)
+    for cause, paths in paths_by_cause.items():
+        hint = Hint("if the file is a version of the same video, extract it again with {overwrite}", overwrite=True)
+        log.warning(
+            Message("{}: {}, so the recipe's new files leave it out", describe_paths(paths), cause, hints=[hint])
+        )
+
+
+def _find_changes(index: OutputIndex) -> dict[SavedOutput, _Change]:
+    """Return the outputs whose video has, or may have, other content now."""
+    sources_by_place = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
+    replaced = set[SavedSource]()
+    for video in index.videos:
+        for source in video.sources:
+            path, state = _find_place(source)
+            sources_by_place[path, source.metadata.segment].append(source)
+            if state is FileState.REPLACED:
+                replaced.add(source)
+    changes = {}
+    for (path, _), sources in sources_by_place.items():
+        for source in sources:
+            if source not in replaced:
+                continue
+            is_reused_path = any(_is_other_video(source, other) for other in sources)
             for output in source.outputs:
                 if not is_reused_path or find_given_id(output) is None:
-                    changed[output] = path
-    return changed
+                    changes[output] = _describe_change(source, path)
+    return changes
+
+
+def _is_other_video(source: SavedSource, other: SavedSource) -> bool:
+    """A program may write one video after another to the same path, and extract each under its own ID."""
+    has_other_name = source.outputs[0].name != other.outputs[0].name
+    return has_other_name and not may_be_same_content(source.metadata, other.metadata)
+
+
+def _describe_change(source: SavedSource, path: str) -> _Change:
+    """Explain why the file at `path` does not match a source."""
+    recorded = source.metadata
+    if recorded.sha256 is None and get_file_state(path, recorded) is FileState.PRESENT:
+        return _Change(path, "has a new modification time, and cannot be verified because it was only partly read")
+    if path != recorded.path and get_file_state(recorded.path, recorded) is FileState.PRESENT:
+        cause = "is unchanged, but its outputs were copied or moved beside a different file at the same relative path"
+        return _Change(recorded.path, cause)
+    return _Change(path, "changed since extraction")
 
 
 def _find_place(source: SavedSource) -> tuple[str, FileState]:
@@ -221,10 +272,10 @@ def remove_benchmark_files(
                     files_by_video.get(video, _VideoFile(file, folder, video, {})).remove()
 
 
-def _group_outputs(root: Path, provenances: Iterable[Provenance]) -> OutputsByVideo:
+def _group_outputs(root: Path, provenances: Iterable[Provenance], omissions: Omissions | None = None) -> OutputsByVideo:
     outputs_by_video: defaultdict[str, dict[str, SavedOutput]] = defaultdict(dict)
     for provenance in provenances:
-        for output in _find_outputs(root, provenance):
+        for output in _find_outputs(root, provenance, omissions):
             outputs_by_video[output.name][output.feature] = output
     return outputs_by_video
 
@@ -271,9 +322,9 @@ def _list_video_files(
     return files_by_video
 
 
-def _find_outputs(root: Path, provenance: Provenance) -> Iterator[SavedOutput]:
+def _find_outputs(root: Path, provenance: Provenance, omissions: Omissions | None) -> Iterator[SavedOutput]:
     try:
-        outputs = iter_outputs(root / provenance.feature)
+        outputs = iter_outputs(root / provenance.feature, omissions)
     except OutputError:  # every video has failed
         return
     settings = get_linked_settings(provenance.as_json())

@@ -36,7 +36,7 @@ class Omissions:
 
     def raise_if_incomplete(self) -> None:
         """Raise OutputError if anything is unreadable, damaged or a broken link."""
-        problems = [*self.errors, *filter(None, [self._describe_damage(), self._describe_broken_links()])]
+        problems = [*self.errors, *filter(None, [self._describe_damage(), self.describe_broken_links()])]
         if problems:
             raise OutputError(problems[0])
 
@@ -50,7 +50,7 @@ class Omissions:
 
     def list_warnings(self) -> list[Message]:
         """Describe everything except for the `errors`."""
-        messages = [self._describe_broken_links(), self._describe_missing_sidecars(), self._describe_damage()]
+        messages = [self.describe_broken_links(), self._describe_missing_sidecars(), self._describe_damage()]
         return [message for message in messages if message is not None]
 
     def _describe_damage(self) -> Message | None:
@@ -59,7 +59,7 @@ class Omissions:
         cause = f"{pluralize(len(self.damaged), 'damaged output')} cannot be read, such as {min(self.damaged)}"
         return to_message(escape_unprintable(cause), hints=[REPAIR_HINT])
 
-    def _describe_broken_links(self) -> Message | None:
+    def describe_broken_links(self) -> Message | None:
         counts = []
         if self.broken_outputs:
             counts.append(pluralize(len(self.broken_outputs), "output"))
