@@ -27,7 +27,7 @@ from support.outputs.tracked_projects import (
 from support.platforms import require, skip_on_windows
 from support.running import check_line, extract_colour, run_line
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import OutputError, iter_features, open_index, stack_features
+from video_features import OutputError, iter_features, open_index, stack_features, status
 from video_features.storage import open_storage
 
 pytestmark = [pytest.mark.usefixtures("installed_families"), skip_on_windows("read-only files cannot be removed")]
@@ -299,6 +299,27 @@ def test_outputs_moved_beside_a_different_video_name_their_own(caplog: pytest.Lo
     extract_colour("day2/v", "day2/out", overwrite=True)
     assert_warnings(get_warnings(caplog), "which is unchanged")
     assert original in caplog.text and "another video" not in caplog.text
+
+
+@pytest.mark.parametrize("recursive", [False, True])
+def test_status_of_a_copy_ignores_the_inputs_of_the_original(recursive: bool) -> None:
+    write_gray_video("v/a.avi", 10)
+    extract_colour(recursive=recursive)
+    enter_copy(keeps_original=True)
+    write_gray_video("v/a.avi", 20)
+    extract_colour(recursive=recursive, overwrite=True, prune=True)
+    (report,) = status("out")
+    assert (report.videos, report.done) == (1, 1)
+    assert open_index("out").count_unfinished("colour") == 0
+
+
+def test_status_keeps_a_failed_namesake_outside_the_project(tmp_path: Path) -> None:
+    (tmp_path / "a.avi").write_text("no video")
+    write_gray_video("a.avi", 10)
+    extract_colour(tmp_path / "a.avi")
+    extract_colour("a.avi")
+    (report,) = status("out")
+    assert (report.videos, report.done) == (2, 1)
 
 
 def test_outputs_from_work_folders_can_be_merged() -> None:

@@ -19,6 +19,7 @@ from ....media.video_spec import Video, has_empty_range
 from ....storage.paths.locations import (
     URL_PREFIX,
     LocalAddresses,
+    absolute_path,
     is_remote,
     local_address,
     relative_parent,
@@ -233,10 +234,13 @@ class RunGroup:
     def _is_obsolete(self, video: Video, run: RunMetadata, index: VideoIndex) -> bool:
         """Return whether a logged input without outputs should be ignored, instead of being reported as unfinished.
 
-        That is the case for a deleted video, a mistyped path, and a folder whose videos were extracted individually.
+        That is the case for a deleted video, a mistyped path, a folder whose videos were extracted individually, and a
+        video of the project from which this one was copied.
         """
         if is_remote(video.path):
             return False
+        if self._is_continued_in_copy(video, run):
+            return True
         # A LeRobot episode that was pruned or renumbered leaves its file behind.
         is_former_episode = video.id is not None and run is not self.runs[0] and guess_dataset(video.path)
         if is_former_episode and _is_finished(self.get_latest_outcome(video)):
@@ -254,6 +258,31 @@ class RunGroup:
         # Also ignore it if it was deleted after its extraction, or if a later run has scanned its folder.
         later_runs = takewhile(lambda other: other is not run, self.runs)
         return _is_finished(self.get_latest_outcome(video)) or any(_has_scanned(later, video) for later in later_runs)
+
+    def _is_continued_in_copy(self, video: Video, run: RunMetadata) -> bool:
+        """Return whether a later run had the input that corresponds to `video` in a copy of the project.
+
+        With the outputs in `/copy/out`, the input `/copy/videos/a.mp4` corresponds to `/original/videos/a.mp4`.
+        """
+        root = run.settings.output_path
+        if run is self.runs[0] or not isinstance(root, Path):
+            return False
+        root, path = absolute_path(root), Path(video.path)
+        later_runs = takewhile(lambda other: other is not run, self.runs)
+        later_inputs = self._input_keys[: len(list(later_runs))]
+        for copy in takewhile(lambda folder: not path.is_relative_to(folder), root.parents):
+            for original in path.parents:
+                key = str(copy / path.relative_to(original)), video.start_seconds, video.end_seconds, video.id
+                if any(key in inputs for inputs in later_inputs):
+                    # A failed or pending video may be a mere namesake, unless its project has an output folder too.
+                    has_output_folder = os.path.isdir(original / root.relative_to(copy))  # noqa: PTH112
+                    return has_output_folder or _is_finished(self.get_latest_outcome(video))
+        return False
+
+    @cached_property
+    def _input_keys(self) -> list[set[Hashable]]:
+        """For each run, the keys of its inputs."""
+        return [{video.key() for video in run.videos or ()} for run in self.runs]
 
 
 def _find_saved_video(video: Video, run: RunMetadata, index: VideoIndex) -> SavedVideo | None:
