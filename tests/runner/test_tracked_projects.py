@@ -111,6 +111,8 @@ def test_dataset_with_a_broken_shard_is_not_changed() -> None:
     break_links("out", "*.parquet")
     with pytest.raises(OutputError, match="is a broken link, so its videos are unknown"):
         extract_colour(format="parquet", overwrite=True)
+    assert "is a broken link" in check_line("extract colour v -o out --format parquet --dry-run", exit_code=1)
+    assert "is a broken link" in run_line("status out").output
     with pytest.raises(OutputError, match="1 shard or folder cannot be read because of broken links"):
         stack_features("out")
 

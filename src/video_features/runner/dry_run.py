@@ -41,7 +41,7 @@ from ..settings.views import read_shared
 from ..storage.paths.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .notices import warn_about_stride_gaps, warn_about_unused_prompts
-from .preparing.checks import check_distinct_folders
+from .preparing.checks import check_distinct_folders, check_no_broken_shards
 from .preparing.run_videos import collect_request_videos, iter_named_tasks, resolve_folders
 from .request import Request
 from .resume.known_videos import count_missing
@@ -225,6 +225,7 @@ class DryRun:
         self._run = request.run
         self._extractors, self._weights_errors = _build_extractors(request)
         check_distinct_folders(request, self._extractors)
+        check_no_broken_shards(self._run, self._extractors)
         warn_about_unused_prompts(request)
         warn_about_stride_gaps(request, self._extractors)
         watch_for_filler(self._extractors, self._run.recipe)  # they were built one by one

@@ -28,7 +28,7 @@ from ..errors import (
 )
 from ..inputs.scanning.archive_scan import is_whole_archive
 from ..inputs.tasks import Task
-from ..messages import Message, Setting
+from ..messages import Message, Setting, to_message
 from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import ExtraFiles
@@ -313,7 +313,12 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     report.is_total_known &= group.is_total_known(report.videos + num_missing)
     # It is unknown which videos an unreadable shard holds, so report the shard itself.
     if isinstance(sink, DatasetSink):
-        report.damaged += [error.problem for error in sink.get_dataset(provenance).shards.damaged.values()]
+        shards = sink.get_dataset(provenance).shards
+        report.damaged += [error.problem for error in shards.damaged.values()]
+        try:
+            shards.check_no_broken_links()
+        except OutputError as error:
+            report.notes.append(to_message(error))
     report.damaged.sort()
     for videos in (*report.failed_videos.values(), *report.conflicting_videos.values(), report.videos_with_losses):
         videos.sort()

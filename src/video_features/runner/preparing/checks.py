@@ -5,6 +5,7 @@ from __future__ import annotations
 import glob
 import os
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 from ...errors import MediaError, SettingsError
 from ...extraction import Extractor
@@ -20,6 +21,7 @@ from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, get_recorded_settings
 from ...outputs.run_log import RunLog
+from ...outputs.sink_factory import create_sink
 from ...settings import RunSettings
 from ...storage.paths.locations import URL_PREFIX
 from ..request import Request
@@ -75,6 +77,16 @@ def check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
         # The model's output shape may vary between videos, so the sink checks each video's shapes when writing.
         shapes = []
     sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
+
+
+def check_no_broken_shards(run: RunSettings, extractors: Iterable[Extractor]) -> None:
+    """For a dry run, raise OutputError if a dataset has a shard that is a broken link, as the run itself does."""
+    if not run.writes_files or not isinstance(run.output_path, Path) or not run.output_path.is_dir():
+        return
+    sink = create_sink(run)
+    if isinstance(sink, DatasetSink):
+        for extractor in extractors:
+            sink.get_dataset(_describe_without_weights(extractor)).shards.check_no_broken_links()
 
 
 def _describe_without_weights(extractor: Extractor) -> Provenance:
