@@ -105,6 +105,14 @@ def test_broken_links_are_kept_except_for_the_log(caplog: pytest.LogCaptureFixtu
     assert get_levels() == [("a", 10), ("b", 20)]
 
 
+def test_broken_sidecar_without_arrays_is_kept() -> None:
+    write_gray_video("v/a.avi", 10)
+    Path("out/colour").mkdir(parents=True)
+    Path("out/colour/a_colour.json").symlink_to("absent")
+    assert get_statuses() == ["failed"]
+    assert get_statuses(overwrite=True) == ["done"]
+
+
 def test_dataset_with_a_broken_shard_is_not_changed() -> None:
     write_gray_video("v/a.avi", 10)
     extract_colour(format="parquet")

@@ -118,6 +118,7 @@ class FileSink:
         paths = OutputPaths.for_video(name, provenance)
         match = find_bare_arrays(self.storage, paths, provenance, self._format)
         if match is None:
+            self._check_no_broken_links([paths.sidecar])
             return None
         output, is_native = match
         self._check_no_broken_links([paths.sidecar, *map(output.folder.path, output.names.values())])
