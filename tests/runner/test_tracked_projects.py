@@ -71,6 +71,7 @@ def test_linked_folder_takes_changes(link: Any, format: str, tmp_path: Path) -> 
     assert get_statuses(format=format, overwrite=True) == ["done", "done"]
     assert get_levels() == [("a", 20), ("b", 30)]
     assert Path("out/outcomes.jsonl").read_text().startswith(log)
+    assert [path.name for path in Path("out").glob(".*")] == [".video_features"]
     for path in map(Path, ["out/outcomes.jsonl", "out/.video_features/outcomes.lock"]):
         assert not path.is_symlink() and path.stat().st_nlink == 1
     assert_store_is_intact(tmp_path / "store")

@@ -49,12 +49,15 @@ def is_protected_file(path: Path) -> bool:
     return stat.S_ISREG(status.st_mode) and (status.st_nlink > 1 or is_read_only)
 
 
-def replace_link(path: Path) -> None:
-    """Replace a link with a writable copy of its content, and a broken link with an empty file. Raises OSError."""
+def replace_link(path: Path, claims_parent: Path | None = None) -> None:
+    """Replace a link with a writable copy of its content, and a broken link with an empty file. Raises OSError.
+
+    A folder for claims remains in `claims_parent`, by default beside the file. All processes must pass the same value.
+    """
     if not is_protected_file(path):
         return
     # Without the claim, a slower process would replace the copy that a faster process has already locked or extended.
-    folder = path.with_name(f".{path.name.lstrip('.')}.claims")
+    folder = (claims_parent or path.parent) / f".{path.name.lstrip('.')}.claims"
     with closing(ClaimManager(path.parent, CLAIM_SECONDS, folder=folder)) as claims:
         wait = Wait(POLL_SECONDS)
         claim = claims.claim([path])
@@ -75,10 +78,10 @@ def _replace_with_copy(path: Path) -> None:
             fsync_path(temporary, is_folder=False)
 
 
-def open_log(path: Path) -> IO[bytes]:
-    """Open a file for appending and reading, in place of any link. Raises OSError."""
+def open_log(path: Path, claims_parent: Path | None = None) -> IO[bytes]:
+    """Open a file for appending and reading, in place of any link (see `replace_link`). Raises OSError."""
     if is_protected_file(path):
         if is_broken_link(path):
             log.warning("%s is a broken link, so it is replaced with a new file that lacks the earlier entries", path)
-        replace_link(path)
+        replace_link(path, claims_parent)
     return path.open("ab+")

@@ -194,7 +194,7 @@ class LocalStorage(Storage):
 
 
 def _append_lines(path: Path, lock: Path, lines: bytes) -> None:
-    with brief_lock(lock), open_log(path) as file:
+    with brief_lock(lock), open_log(path, lock.parent) as file:
         if file.tell() and file.seek(-1, os.SEEK_END) and file.read(1) != b"\n":
             lines = b"\n" + lines  # the last line was truncated by a kill or a full disk
         file.write(lines)
