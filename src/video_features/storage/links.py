@@ -30,10 +30,12 @@ WRITE_PERMISSIONS = stat.S_IWUSR | stat.S_IWGRP | stat.S_IWOTH
 
 def is_broken_link(path: str | Path) -> bool:
     """Return whether a path is a symbolic link whose target does not exist."""
+    if not os.path.islink(path):  # noqa: PTH114
+        return False
     try:
         os.stat(path)  # noqa: PTH116
     except OSError as error:
-        return error.errno in BROKEN_LINK_ERRNOS and os.path.islink(path)  # noqa: PTH114
+        return error.errno in BROKEN_LINK_ERRNOS
     return False
 
 
