@@ -27,7 +27,7 @@ from support.outputs.tracked_projects import (
 from support.platforms import require, skip_on_windows
 from support.running import check_line, extract_colour, run_line
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import OutputError, iter_features, open_index, stack_features
+from video_features import OutputError, iter_features, open_index, stack_features, status
 from video_features.storage import open_storage
 
 pytestmark = [pytest.mark.usefixtures("installed_families"), skip_on_windows("read-only files cannot be removed")]
@@ -71,6 +71,7 @@ def test_linked_folder_takes_changes(link: Any, format: str, tmp_path: Path) -> 
     assert get_statuses(format=format, overwrite=True) == ["done", "done"]
     assert get_levels() == [("a", 20), ("b", 30)]
     assert Path("out/outcomes.jsonl").read_text().startswith(log)
+    assert [path.name for path in Path("out").glob(".*")] == [".video_features"]
     for path in map(Path, ["out/outcomes.jsonl", "out/.video_features/outcomes.lock"]):
         assert not path.is_symlink() and path.stat().st_nlink == 1
     assert_store_is_intact(tmp_path / "store")
@@ -105,12 +106,22 @@ def test_broken_links_are_kept_except_for_the_log(caplog: pytest.LogCaptureFixtu
     assert get_levels() == [("a", 10), ("b", 20)]
 
 
+def test_broken_sidecar_without_arrays_is_kept() -> None:
+    write_gray_video("v/a.avi", 10)
+    Path("out/colour").mkdir(parents=True)
+    Path("out/colour/a_colour.json").symlink_to("absent")
+    assert get_statuses() == ["failed"]
+    assert get_statuses(overwrite=True) == ["done"]
+
+
 def test_dataset_with_a_broken_shard_is_not_changed() -> None:
     write_gray_video("v/a.avi", 10)
     extract_colour(format="parquet")
     break_links("out", "*.parquet")
     with pytest.raises(OutputError, match="is a broken link, so its videos are unknown"):
         extract_colour(format="parquet", overwrite=True)
+    assert "is a broken link" in check_line("extract colour v -o out --format parquet --dry-run", exit_code=1)
+    assert "is a broken link" in run_line("status out").output
     with pytest.raises(OutputError, match="1 shard or folder cannot be read because of broken links"):
         stack_features("out")
 
@@ -144,15 +155,15 @@ def test_ranges_keep_their_names_in_a_copy(
     output = check_line(f"{LISTED} --format {format}", exit_code=1)
     assert "changed since it was extracted" in output and "--overwrite" in output
     check_line(f"{LISTED} --format {format} --overwrite")
-    assert get_warnings(caplog) == []
+    assert len(get_warnings(caplog)) == (1 if keeps_original and level != 10 else 0)
     assert get_levels() == [(name, level) for name in names]
 
 
 @pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
-@pytest.mark.parametrize(("keeps_original", "level"), [(False, 10), (True, 10), (False, 20)])
+@pytest.mark.parametrize("keeps_original", [False, True])
 def test_stale_duplicates_are_reported_and_pruned(
-    keeps_original: bool, level: int, format: str, caplog: pytest.LogCaptureFixture
+    keeps_original: bool, format: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     write_gray_video("v/match.avi", 10, is_large=True)
     Path("ranges.csv").write_text(RANGES)
@@ -160,7 +171,6 @@ def test_stale_duplicates_are_reported_and_pruned(
     check_line(command)
     num_rows = len(stack_features("out").embeddings)
     enter_copy(keeps_original=keeps_original)
-    write_gray_video("v/match.avi", level, is_large=True)
     check_line(f"{command} --layout mirror --input-root .")  # the names that older releases fell back to
     caplog.clear()
     assert len(stack_features("out").embeddings) == num_rows
@@ -168,11 +178,17 @@ def test_stale_duplicates_are_reported_and_pruned(
     caplog.clear()
     check_line(command)
     assert_warnings(get_warnings(caplog), "ignoring 2 stale duplicates")
+    write_gray_video("other/b.avi", 20)
+    assert "would remove" not in check_line(f"extract colour other -o out --format {format} --prune --dry-run")
+    assert "would remove" not in check_line("extract quality --from-list ranges.csv -o out --prune --dry-run")
     assert check_line(f"{command} --prune --dry-run").count("would remove") == 2
-    check_line(f"{command} --prune")
+    for _ in range(2):
+        caplog.clear()
+        check_line(f"{command} --prune")
+        assert_warnings(get_warnings(caplog), "removes only stale duplicates")
     caplog.clear()
     assert len(open_index("out").videos) == 2 and get_warnings(caplog) == []
-    assert get_levels() == [("v/match_0_0.2", level), ("v/match_1_1.2", level)]
+    assert get_levels() == [("v/match_0_0.2", 10), ("v/match_1_1.2", 10)]
 
 
 @pytest.mark.parametrize("is_copy", [False, True])
@@ -189,7 +205,7 @@ def test_recipe_file_is_not_written_from_former_content(
     write_gray_video("v/a.avi", 30)
     Path("out/plain/a.npy").unlink()
     check_line("extract --recipe plain.yaml v/b.avi -o out")
-    assert_warnings(get_warnings(caplog), "a.avi: changed since extraction")
+    assert_warnings(get_warnings(caplog), "a.avi: is unchanged, but" if is_copy else "a.avi: changed since extraction")
     check_line("extract --recipe plain.yaml v/a.avi -o out", exit_code=1)
     assert [path.name for path in Path("out/plain").iterdir()] == ["b.npy"]
     check_line("extract --recipe plain.yaml v/a.avi -o out --overwrite")
@@ -197,17 +213,52 @@ def test_recipe_file_is_not_written_from_former_content(
     assert_store_is_intact(tmp_path / "store")
 
 
-def test_shared_recipe_file_leaves_out_a_changed_video(caplog: pytest.LogCaptureFixture) -> None:
+def list_shared_file(inputs: str) -> list[str]:
+    """Run a recipe with one HDF5 file, and return the videos in that file."""
     h5py = require("h5py")
     Path("one.yaml").write_text('feature: colour\nfiles: [{path: all.h5, arrays: {"{video}": colour}}]\n')
+    check_line(f"extract --recipe one.yaml {inputs} -o out")
+    with h5py.File("out/one/all.h5") as file:
+        return list(file)
+
+
+def test_shared_recipe_file_keeps_the_ids_of_a_reused_path(caplog: pytest.LogCaptureFixture) -> None:
+    for level, name in enumerate(["one", "two"]):
+        write_gray_video("scratch.avi", level)
+        Path("list.csv").write_text(f"path,id\nscratch.avi,{name}\n")
+        list_shared_file("--from-list list.csv")
+    write_gray_video("scratch.avi", 10)
+    write_gray_video("b.avi", 20)
+    assert list_shared_file("b.avi") == ["b", "one", "two"]
+    assert get_warnings(caplog) == []
+
+
+def test_shared_recipe_file_warns_about_broken_links(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("a.avi", 10)
+    write_gray_video("b.avi", 20)
+    list_shared_file("a.avi")
+    break_links("out", "a_*")
+    assert list_shared_file("b.avi") == ["b"]
+    assert_warnings(get_warnings(caplog), "all.h5 lacks videos: 1 output cannot be read because of broken links")
+
+
+def test_recipe_cannot_verify_a_touched_range(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("v/match.avi", 10, is_large=True)
+    write_gray_video("b.avi", 20)
+    Path("ranges.csv").write_text(RANGES)
+    list_shared_file("--from-list ranges.csv")
+    os.utime("v/match.avi", (1e9, 1e9))
+    assert list_shared_file("b.avi") == ["b"]
+    assert_warnings(get_warnings(caplog), "cannot be verified")
+
+
+def test_shared_recipe_file_leaves_out_a_changed_video(caplog: pytest.LogCaptureFixture) -> None:
     write_gray_video("v/a.avi", 10)
     write_gray_video("v/b.avi", 20)
-    check_line("extract --recipe one.yaml v/a.avi -o out")
+    list_shared_file("v/a.avi")
     write_gray_video("v/a.avi", 30)
-    check_line("extract --recipe one.yaml v/b.avi -o out")
+    assert list_shared_file("v/b.avi") == ["b"]
     assert_warnings(get_warnings(caplog), "a.avi: changed since extraction")
-    with h5py.File("out/one/all.h5") as file:
-        assert list(file) == ["b"]
 
 
 def test_overwriting_a_namesake_warns(caplog: pytest.LogCaptureFixture) -> None:
@@ -229,10 +280,57 @@ def test_deleted_main_file_needs_no_overwrite(caplog: pytest.LogCaptureFixture) 
     assert get_statuses() == ["failed"]
     Path("out/colour/a_colour.npy").unlink()
     np.save("out/colour/a_timestamps_ms.npy", [7.0])
+    Path("out/colour/a_fps.pkl").write_text("mine")
     assert get_statuses(fps=1) == ["done"]
+    assert Path("out/colour/a_fps.pkl").read_text() == "mine"
     assert get_levels() == [("a", 20)]
     assert np.load("out/colour/a_timestamps_ms.npy.edited").tolist() == [7.0]
     assert_warnings(get_warnings(caplog), "a_timestamps_ms.npy has changed since it was written")
+
+
+def test_output_of_other_content_is_no_duplicate(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("v/a.avi", 10)
+    extract_colour()
+    enter_copy()
+    write_gray_video("v/a.avi", 20)
+    check_line("extract colour v -o out --layout mirror --input-root . --prune")
+    assert get_levels() == [("a", 10), ("v/a", 20)]
+    assert [video.is_missing for video in open_index("out").videos] == [True, False]
+    assert "stale duplicate" not in caplog.text
+
+
+def test_outputs_moved_beside_a_different_video_name_their_own(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("day1/v/a.avi", 10)
+    write_gray_video("day2/v/a.avi", 20)
+    extract_colour("day1/v", "day1/out")
+    shutil.move("day1/out", "day2/out")
+    original = str(Path("day1/v/a.avi").resolve())
+    (outcome,) = extract_colour("day2/v", "day2/out")
+    assert outcome.status == "failed" and original in outcome.reason and "another video" not in outcome.reason
+    extract_colour("day2/v", "day2/out", overwrite=True)
+    assert_warnings(get_warnings(caplog), "which is unchanged")
+    assert original in caplog.text and "another video" not in caplog.text
+
+
+@pytest.mark.parametrize("recursive", [False, True])
+def test_status_of_a_copy_ignores_the_inputs_of_the_original(recursive: bool) -> None:
+    write_gray_video("v/a.avi", 10)
+    extract_colour(recursive=recursive)
+    enter_copy(keeps_original=True)
+    write_gray_video("v/a.avi", 20)
+    extract_colour(recursive=recursive, overwrite=True, prune=True)
+    (report,) = status("out")
+    assert (report.videos, report.done) == (1, 1)
+    assert open_index("out").count_unfinished("colour") == 0
+
+
+def test_status_keeps_a_failed_namesake_outside_the_project(tmp_path: Path) -> None:
+    (tmp_path / "a.avi").write_text("no video")
+    write_gray_video("a.avi", 10)
+    extract_colour(tmp_path / "a.avi")
+    extract_colour("a.avi")
+    (report,) = status("out")
+    assert (report.videos, report.done) == (2, 1)
 
 
 def test_outputs_from_work_folders_can_be_merged() -> None:

@@ -22,7 +22,7 @@ random, only the video's own output from before a rename is copied. With a segme
 copied. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
 With `overwrite`, the outputs under a renamed video's former names are removed if they have other settings. A rename
 never removes an output that the user has named or copied. In a copy of a project, an output belongs to the file at its
-relative path, and `prune` also removes stale duplicates.
+relative path, and `prune` also removes the stale duplicates of the run's models and inputs.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -58,6 +58,7 @@ from ...extraction import Extractor
 from ...inputs.row_columns import FILE_CELLS, add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
+from ...media.video_spec import Video
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult
 from ...outputs.code_versions import lacks_link
@@ -70,7 +71,6 @@ from ...outputs.readers.videos.name_origins import has_default_name, may_have_de
 from ...outputs.readers.videos.saved_videos import (
     FileState,
     SavedSource,
-    SavedVideo,
     can_replace,
     describe_settings,
     get_file_state,
@@ -79,7 +79,8 @@ from ...outputs.readers.videos.saved_videos import (
 from ...outputs.sink_factory import create_sink
 from ...results import Change, Outcome
 from ...settings.reference_config import IGNORE_CLONE_HINT
-from ...storage.paths.locations import display_location
+from ...storage.paths.locations import Location, display_location, is_remote, local_address, to_local_path
+from ...storage.paths.member_paths import get_holding_file
 from ..legacy import LegacyChecker, VideoProbe, find_legacy_defect
 from ..run_context import RunContext
 from .bare_arrays import (
@@ -96,6 +97,7 @@ from .conflicts import (
     compare_sources,
     describe_settings_conflict,
     describe_source_conflict,
+    find_unchanged_original,
 )
 from .prune_scope import PruneScope, has_left_its_folder
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
@@ -130,7 +132,7 @@ class Action:
         lacks_metadata: Whether the action refers to arrays without metadata.
         known_paths: For EXTRACT, the paths that the stored output has recorded for this video, oldest first.
         is_deleted: Whether the action replaces a conflicting output because its main file was deleted.
-        displaced_path: The path of another video, which still exists, if the action overwrites its output.
+        displaced_path: If the action overwrites the output of a file that still exists at another path, that path.
     """
 
     verb: Verb
@@ -513,7 +515,7 @@ class _WantedOutput:
         if conflict is None:
             conflict = _describe_column_conflict(saved, self.source, self.cells)
         if conflict is not None:
-            return self._resolve_conflict(conflict, stored, match)
+            return self._resolve_conflict(conflict, stored, saved, match)
 
         try:
             finished = stored.open()
@@ -523,7 +525,9 @@ class _WantedOutput:
             return self._extract_if_name_is_valid(error.problem, match, damage=error.problem)
         return self._extract_if_name_is_valid("saved in another format, or without predictions or preview", match)
 
-    def _resolve_conflict(self, conflict: str, stored: ExistingOutput, match: SourceMatch) -> Action:
+    def _resolve_conflict(
+        self, conflict: str, stored: ExistingOutput, saved: SourceMetadata, match: SourceMatch
+    ) -> Action:
         """Choose the action for an output of another video, or with other content, settings or cells."""
         if stored.is_deleted is not None and stored.is_deleted():
             return replace(self._extract_if_name_is_valid("its main file was deleted", match), is_deleted=True)
@@ -531,7 +535,9 @@ class _WantedOutput:
             return Action.conflict(OutputError(conflict), match=match)
         action = self._extract_if_name_is_valid(Message("overwriting: {}", to_message(conflict).cause), match)
         if match is SourceMatch.OTHER_VIDEO:
-            return replace(action, displaced_path=_find_existing_video(stored))
+            return replace(action, displaced_path=_find_existing_video(saved, stored.local_folder))
+        if match is SourceMatch.CHANGED:
+            return replace(action, displaced_path=find_unchanged_original(saved, self.source, self.content))
         return action
 
     def _decide_on_finished(self, finished: SinkResult, match: SourceMatch, saved: SourceMetadata) -> Action:
@@ -561,12 +567,14 @@ class _WantedOutput:
         return Action(Verb.EXTRACT, reason, match=match, damage=damage)
 
 
-def _find_existing_video(stored: ExistingOutput) -> str | None:
-    """Return the path of an output's video, or None if the video is gone or is not a local file."""
-    source = stored.metadata.source
-    for path in filter(None, [source.resolve_relative_path(stored.local_folder), source.path]):
-        if get_file_state(path, source) in (FileState.PRESENT, FileState.REPLACED):
-            return path
+def _find_existing_video(source: SourceMetadata, output_folder: str | None) -> str | None:
+    """Return the path of an output's video, or None if it is gone or is not a local file. Prefers an unchanged file."""
+    paths = filter(None, [source.resolve_relative_path(output_folder), source.path])
+    states = {path: get_file_state(path, source) for path in paths}
+    for wanted in (FileState.PRESENT, FileState.REPLACED):
+        for path, state in states.items():
+            if state is wanted:
+                return path
     return None
 
 
@@ -703,7 +711,7 @@ def decide_outdated_removals(
 
 
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
-    """Return the removals for videos that were deleted or renamed, and for stale duplicates.
+    """Return the removals for videos that were deleted or renamed.
 
     An output is kept if an existing file may have the same content and has no equivalent output of its own.
     """
@@ -721,7 +729,6 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
             elif source.is_former and scope.is_gone(source):  # the video was renamed
                 removal = Removal(source, gone=source)
             else:
-                removals += _decide_duplicate_removals(video, source)
                 continue
             copy_paths = scope.find_files(source.metadata)
             if copy_paths is None:  # the folders cannot be read, so any file may still need these outputs
@@ -735,12 +742,26 @@ def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
     return removals
 
 
-def _decide_duplicate_removals(video: SavedVideo, source: SavedSource) -> list[Removal]:
-    return [
-        Removal(source, source, [output], [video.stale_duplicates[output]], is_duplicate=True)
-        for output in source.outputs
-        if output in video.stale_duplicates
-    ]
+def decide_duplicate_removals(
+    index: OutputIndex, context: RunContext, inputs: Iterable[Video], folders: Sequence[Location]
+) -> list[Removal]:
+    """Return the removals for the stale duplicates that a run's models have for the files among its `inputs`."""
+    videos = [video for video in index.videos if video.stale_duplicates and not video.is_missing]
+    if not videos:
+        return []
+    labels = {provenance.model_label for provenance in context.provenance.values()}
+    local_inputs = [video for video in inputs if not video.is_in_memory and not is_remote(video.path)]
+    input_paths = {local_address(to_local_path(video.path), folders) for video in local_inputs}
+    removals = []
+    for video in videos:
+        if video.path not in input_paths and get_holding_file(video.path) not in input_paths:
+            continue
+        for source in video.sources:
+            for output in source.outputs:
+                if output in video.stale_duplicates and output.model_label in labels:
+                    replacements = [video.stale_duplicates[output]]
+                    removals.append(Removal(source, source, [output], replacements, is_duplicate=True))
+    return removals
 
 
 def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -> list[SavedOutput]:
