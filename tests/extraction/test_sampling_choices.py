@@ -408,13 +408,13 @@ def test_video_shorter_than_half_an_interval_gets_one_embedding(suffix: str, tmp
 def finished_passes(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The kind of each track that has been decoded to its end."""
     passes = []
-    finish = FileTrack.finish
+    check_end = FileTrack._check_end
 
     def record(track: Any, file_end: Fraction) -> Any:
         passes.append(track.kind)
-        return finish(track, file_end)
+        return check_end(track, file_end)
 
-    monkeypatch.setattr(FileTrack, "finish", record)
+    monkeypatch.setattr(FileTrack, "_check_end", record)
     return passes
 
 
