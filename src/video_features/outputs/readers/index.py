@@ -448,7 +448,7 @@ class OutputIndex:
                 f"{self.name}: ignoring {pluralize(len(duplicates), 'stale duplicate')} from before the project was "
                 f"copied, such as {stale.name}, which is also saved as {current.name}"
             )
-            log.warning("%s; to remove them, run their `extract` command with --prune", escape_unprintable(cause))
+            log.warning("%s; to remove them, rerun their command as `extract --prune`", escape_unprintable(cause))
 
     def warn_about_other_settings(self, labels: Iterable[str]) -> None:
         """Warn once per model in `labels` if a video has several outputs of that model, with different settings."""
