@@ -241,7 +241,7 @@ def run_suggested_command(warning: str, folder: Path) -> Path:
     return folder / output
 
 
-@pytest.mark.sample(quick=4, ci=7)
+@pytest.mark.sample(ci=7)
 @pytest.mark.parametrize("name", THERMAL)
 def test_suggested_command_stretches_a_narrow_band(tmp_path: Path, name: str) -> None:
     path = write_thermal(tmp_path / name, np.stack([ROOM] * 3))
@@ -252,6 +252,7 @@ def test_suggested_command_stretches_a_narrow_band(tmp_path: Path, name: str) ->
     assert not warnings_of(copy)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["gray.mkv", "ppm"])
 def test_narrow_band_within_the_bit_depth(tmp_path: Path, name: str) -> None:
     path = write_thermal(tmp_path / name, np.stack([ROOM - 22300] * 2))  # 7000 to 8400 of 14 bits
@@ -268,7 +269,7 @@ def test_dead_pixels_do_not_hide_a_narrow_band(tmp_path: Path) -> None:
     np.testing.assert_allclose(read(run_suggested_command(warnings[0], tmp_path))[0, 5, 5:7, 0], [0, 255], atol=1)
 
 
-@pytest.mark.sample(quick=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("fps", [9, 5000])
 def test_stretched_copy_keeps_the_times_and_the_audio(tmp_path: Path, fps: int) -> None:
     source = f"-f lavfi -i sine=d=0.5 -f rawvideo -pix_fmt gray16le -s 64x48 -r {fps} -i -"

@@ -144,7 +144,7 @@ def test_no_time_step_reaches_into_a_gap():
     assert load("colour", salvage=True, gaps="fail").extract(path, end_seconds=1.5).warnings == ()
 
 
-@pytest.mark.sample(quick=2, ci=8)
+@pytest.mark.sample(ci=8)
 @pytest.mark.parametrize("name", ["h264.mp4", "hevc.mov", "h264.mkv", "vp9.webm", "h264.flv", "mpeg4.avi"])
 def test_a_truncated_file_ends_at_its_last_frame(tmp_path, name):
     path = truncate(write_recording(tmp_path, name), 125)  # within a keyframe
@@ -169,6 +169,7 @@ def test_a_bad_packet_near_the_end_costs_only_its_frame(threads):
         assert list_missing(starts, 40) == [times[38]] and len(source.warnings.texts()) == 1
 
 
+@pytest.mark.slow
 def test_timestamps_in_decoding_order_are_no_loss(tmp_path):
     """Remuxing from AVI leaves such timestamps. Their frames leave the decoder with PTS that go back and forth."""
     with av.open(str(write_recording(tmp_path, "h264.ts", audio=False))) as source, av.open("a.ts", "w") as target:
@@ -193,6 +194,7 @@ def test_lost_frames_keep_their_indices():
         assert video.num_frames == 170 and np.array_equal(video.get_frames_at([-1]), intact[-1:])
 
 
+@pytest.mark.slow
 def test_erased_keyframes_are_reported(tmp_path, caplog):
     path = erase_packets(write_recording(tmp_path, "h264.mp4", audio=False), 75, 125)
     features = load("colour", keyframes=True, max_gap_seconds=8).extract(path)
@@ -257,6 +259,7 @@ def test_skipped_bytes_keep_the_previous_frame_on_screen_even_with_salvage():
     assert default.start_seconds.tolist() == salvaged.start_seconds.tolist() == list(range(8))
 
 
+@pytest.mark.slow
 def test_lost_transport_packets_are_reported(tmp_path):
     """Their counter has 4 bits, so the loss of a multiple of 16 packets leaves no trace."""
     path = write_recording(tmp_path, "h264.ts")
@@ -281,6 +284,7 @@ def test_later_times_of_an_avi_may_be_early(tmp_path, has_index):
     assert warnings[-1].endswith("all later times may be early")
 
 
+@pytest.mark.slow
 def test_fragments_behind_a_damaged_place_are_reported(tmp_path):
     path = write_recording(tmp_path, "h264.mp4", movflags="frag_keyframe+empty_moov")
     assert read(path)[1] == ()
@@ -323,6 +327,7 @@ def test_one_implausible_timestamp_is_ignored():
     assert_warnings(warnings[:1], "some timestamps of the video are damaged")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.mp4", "a.mkv", "a.avi"])
 @pytest.mark.parametrize("is_persistent", [True, False])
 def test_an_io_error_is_not_salvaged(name, is_persistent):
@@ -385,6 +390,7 @@ def test_salvaged_videos_join_the_folder(format, caplog):
     assert len(status("out")[0].videos_with_losses) == 2
 
 
+@pytest.mark.slow
 def test_a_feature_saves_the_losses_of_its_own_track(tmp_path):
     path = spoil_packets(write_recording(tmp_path, "h264.mp4"), [60])
     check_line(f"extract colour,loudness {path.name} -o out")

@@ -191,6 +191,7 @@ def test_stale_duplicates_are_reported_and_pruned(
     assert get_levels() == [("v/match_0_0.2", 10), ("v/match_1_1.2", 10)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_recipe_file_is_not_written_from_former_content(
     is_copy: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -346,7 +347,7 @@ def test_outputs_from_work_folders_can_be_merged() -> None:
     assert json.loads(Path("out/colour/b_colour.json").read_text())["source"]["path"] == str(Path("v/b.avi").resolve())
 
 
-@pytest.mark.sample(quick=1, ci=8)
+@pytest.mark.sample(ci=8)
 @pytest.mark.parametrize("seed", range(40))
 def test_random_steps(seed: int, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """After each run, no input has two outputs, no row is stale without a message, and the store is unchanged."""
