@@ -83,6 +83,7 @@ def list_steps(features, begin, end):
     return [(start, stop, values.tolist()) for start, stop, values in steps if stop < begin or start >= end + 0.05]
 
 
+@pytest.mark.slow
 @pytest.mark.sample(ci=8)
 @pytest.mark.parametrize("seed", range(48))
 def test_the_rest_equals_the_intact_file(tmp_path, intact_folder, extractors, seed):

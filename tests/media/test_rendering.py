@@ -241,6 +241,7 @@ def run_suggested_command(warning: str, folder: Path) -> Path:
     return folder / output
 
 
+@pytest.mark.slow
 @pytest.mark.sample(ci=7)
 @pytest.mark.parametrize("name", THERMAL)
 def test_suggested_command_stretches_a_narrow_band(tmp_path: Path, name: str) -> None:

@@ -144,6 +144,7 @@ def test_no_time_step_reaches_into_a_gap():
     assert load("colour", salvage=True, gaps="fail").extract(path, end_seconds=1.5).warnings == ()
 
 
+@pytest.mark.slow
 @pytest.mark.sample(ci=8)
 @pytest.mark.parametrize("name", ["h264.mp4", "hevc.mov", "h264.mkv", "vp9.webm", "h264.flv", "mpeg4.avi"])
 def test_a_truncated_file_ends_at_its_last_frame(tmp_path, name):

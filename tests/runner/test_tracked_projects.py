@@ -347,6 +347,7 @@ def test_outputs_from_work_folders_can_be_merged() -> None:
     assert json.loads(Path("out/colour/b_colour.json").read_text())["source"]["path"] == str(Path("v/b.avi").resolve())
 
 
+@pytest.mark.slow
 @pytest.mark.sample(ci=8)
 @pytest.mark.parametrize("seed", range(40))
 def test_random_steps(seed: int, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
