@@ -140,8 +140,8 @@ def check_array_file(storage: Storage, name: str, format: Format, size: int, sha
 
 
 def check_finite(features: Features, location: str) -> None:
-    """Check that no value is NaN or infinite, as extraction never saves such values. A `VideoModel` may save NaN."""
-    allows_nan = OWN_CODE_RUNTIME in features.record.get("runtime", {}).values()
+    """Check that no value is NaN or infinite, as extraction never saves them. A `VideoModel` or `ask` may save NaN."""
+    allows_nan = OWN_CODE_RUNTIME in features.record.get("runtime", {}).values() or "measures" in features.record
     arrays = [*features.values.values(), *(features.scales or {}).values()]
     # Only our own outputs record weights. In outputs of v-iashin/video_features, NaN stands for an unknown time.
     if features.record.get("weights"):

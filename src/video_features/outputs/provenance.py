@@ -150,6 +150,8 @@ class Provenance:
         counts_as: Values that comparisons use in place of the actual settings, so that several versions of a user's
             code count as one model. None omits a setting. See `code_versions`.
         linked_versions: For a run, the versions of the code whose outputs count as done. They are not saved.
+        measures: The names of the array's columns, if the array holds measures from 0 to 1 instead of embeddings. Only
+            the built-in `caption` and `ask` have them, which tells them apart from a user's model of the same name.
     """
 
     feature: str
@@ -161,6 +163,7 @@ class Provenance:
     code: CodeMetadata | None = None
     counts_as: dict[str, Any] = field(default_factory=dict)
     linked_versions: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
+    measures: tuple[str, ...] = ()
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update({"counts_as": {}, **state})  # legacy pickles lack the field
@@ -224,6 +227,8 @@ class Provenance:
         weights = {key: dict(vars(metadata)) for key, metadata in self.weights.items()}
         data = {"feature": self.feature, "settings": dict(self.settings), "weights": weights}
         data["versions"] = dict(self.versions)
+        if self.measures:
+            data["measures"] = list(self.measures)
         if self.fast is not None:
             data["fast"] = dict(self.fast)
         if self.signatures:
@@ -243,7 +248,11 @@ class Provenance:
         code = _from_known_keys(CodeMetadata, data["code"]) if "code" in data else None
         versions = dict(data.get("versions", {}))
         counts_as = dict(data.get("counts_as", {}))
-        return cls(data["feature"], dict(data["settings"]), weights, versions, fast, signatures, code, counts_as)
+        measures = data.get("measures", [])
+        if not isinstance(measures, list) or not all(isinstance(name, str) for name in measures):
+            raise ValueError("measures is not a list of names")
+        feature, settings = data["feature"], dict(data["settings"])
+        return cls(feature, settings, weights, versions, fast, signatures, code, counts_as, measures=tuple(measures))
 
 
 @dataclass(frozen=True)

@@ -20,7 +20,7 @@ from ..errors import Fault, OutputError, SettingsError, short_repr
 from ..storage.paths.locations import Location, display_location
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
-from .quality_measures import QUALITY, split_measures
+from .quality_measures import get_measure_units, split_measures
 from .selectors import format_model_title
 from .time_ranges import TimeRanges, check_timestamps, find_steps, find_words, to_nanosecond_ranges
 from .vectors import SPEECH, get_measurement
@@ -77,8 +77,8 @@ class Features(Generic[Array]):
         record: The metadata (settings, weights, library versions and source), as in the JSON sidecar file.
         scales: `{key: float32 (N,)}` with `dtype="int8"`, else None. The values are then int8, and `embeddings[k]` is
             `values[key][k] * scales[key][k]`. Outputs that are integers have no scale.
-        texts: One string per step, or None. For `speech`, each string is a word. With `segments="sentences"`, each
-            string is the sentence that is spoken.
+        texts: One string per step, or None. For `speech`, each string is a word, and for `caption`, a caption. For
+            embeddings with `segments="sentences"`, each string is the sentence that is spoken.
         extractor_name: The name that was given to `extract`, `load` or `load_features`, such as "siglip", or "".
         warnings: One sentence for each problem found in the video, such as data that was repaired or skipped.
             They are not part of the saved features, so `load_features` returns none.
@@ -201,14 +201,20 @@ class Features(Generic[Array]):
 
     @property
     def measures(self) -> dict[str, npt.NDArray[np.float32]]:
-        """The values of `quality` by name, such as "sharpness", as float32 (N,). `loudness` is NaN without audio.
+        """The values of `quality`, `ask` or `caption` by name, as float32 (N,).
+
+        `quality` has measures such as "sharpness"; its "loudness" is NaN without audio. `ask` has the probability of
+        "yes" for each question, or NaN without an answer. `caption` has "caption_truncated", which is 0 or 1.
 
         Raises:
-            SettingsError: These are not `quality` features.
+            SettingsError: The feature has no measures.
         """
-        if QUALITY not in self.values:
-            raise SettingsError(f"{self._label} has no measures, which only {QUALITY} has; use `embeddings`")
-        return split_measures(self.read_float32(QUALITY), self.record)
+        for key, shape in self.shapes.items():
+            if get_measure_units(key, shape, self.record):
+                return split_measures(self.read_float32(key), self.record)
+        raise SettingsError(
+            f"{self._label} has no measures, which only the built-in quality, ask and caption have; use `embeddings`"
+        )
 
     @property
     def name(self) -> str:
@@ -346,8 +352,9 @@ class Features(Generic[Array]):
         The columns are `video` (the `name`), `start_seconds`, `end_seconds` and `embedding`, which holds float32
         arrays. With predictions, `label` and `probability` give the top class. If the feature has several arrays,
         `embedding`, `label` and `probability` are prefixed with each array's key, as in `rgb_embedding`. With `texts`,
-        there is also a column `text`. In place of `embedding`, `speech` has each word's `probability`, and `quality`
-        has its `measures`. `to_parquet` writes embeddings with layers, crops or tokens as nested lists.
+        there is also a column `text`. In place of `embedding`, `speech` has each word's `probability`, and `quality`,
+        `ask` and `caption` have their `measures`. A question named `video` becomes `ask_video`. `to_parquet` writes
+        embeddings with layers, crops or tokens as nested lists.
 
         Raises:
             ImportError: pandas is not installed.
@@ -374,7 +381,7 @@ class Features(Generic[Array]):
         components are fitted to each video, so the colors of two figures cannot be compared.
 
         With predictions, each top class gets a heat map row. For optical flow, a curve shows the mean magnitude in
-        pixels. `quality` has a curve per measure, and `speech` a bar per sentence.
+        pixels. Each of the `measures` has a curve, and `speech` has a bar per sentence.
         The figure belongs to pyplot: `plt.show()` shows it, and `plt.close(figure)` frees it.
         Once 20 figures are open (`figure.max_open_warning`), each new plot closes the oldest plot.
 
@@ -531,11 +538,15 @@ def _to_data_frame(features: Features[Any]) -> pd.DataFrame:
         columns["text"] = pd.Series(features.texts, dtype=str)
     for key, array in embeddings.items():
         prefix = f"{key}_" if len(embeddings) > 1 else ""
-        measurement = get_measurement(key, array.shape)  # None for an ordinary embedding
-        if measurement == SPEECH:
+        if get_measurement(key, array.shape) == SPEECH:
             columns[f"{prefix}probability"] = array[:, 0]
-        elif measurement == QUALITY:
-            columns |= split_measures(array, features.record)
+        elif get_measure_units(key, array.shape, features.record):
+            measures = split_measures(array, features.record)
+            for name, measure in measures.items():
+                column = name
+                while column in columns or (column != name and column in measures):
+                    column = f"{key}_{column}"
+                columns[column] = measure
         else:
             columns[f"{prefix}embedding"] = pd.Series(list(array), dtype=object)
         if predictions := (features.predictions or {}).get(key):

@@ -20,7 +20,7 @@ import numpy as np
 import numpy.typing as npt
 
 from .predictions import Prediction
-from .quality_measures import MEASURE_UNITS, QUALITY, split_measures
+from .quality_measures import QUALITY, get_measure_units, split_measures
 from .transcript import split_sentences
 from .vectors import (
     BOX,
@@ -54,6 +54,7 @@ ROUNDING_MARGIN = 1e-6  # subtracted before `ceil`, so that 2.0000001 gives 2 in
 MIN_COLOR_RANGE = 1e-4
 COLOR_MIDDLE, COLOR_SPAN = 136, 176  # channels from 48 to 224: black and white would look like gaps
 MAX_POOLED_STEPS = 4096  # steps with the same times are sampled, to read about this many per lane
+MIN_MEASURE_GAP_SECONDS = 0.002  # a shorter gap between two segments comes from rounded times
 FLOW_STRIDE = 8  # in pixels; optical flow is smooth, so a subsample gives its mean magnitude
 
 
@@ -62,16 +63,17 @@ class Lane:
     """One array of a feature, drawn over time in M bins.
 
     Attributes:
-        key: The array's key, such as `clip` or `rgb`, or the name of a quality measure.
+        key: The array's key, such as `clip` or `rgb`, or the name of a measure.
         edges: (M + 1,) bin edges.
         colors: (M, 3) RGB, similar for similar embeddings, and black for NaN. None for a lane of curves.
-        curves: `{label: (M,)}` class probabilities, the mean flow magnitude, a quality measure, or an array
+        curves: `{label: (M,)}` class probabilities, the mean flow magnitude, a measure, or an array
             with one number per step, which is NaN where nothing was measured.
         unit: The unit of the curves, such as `probability` or `pixels`.
         layers: For a lane of time ranges, such as shots or sentences: one (n, 2) array of starts and ends for each row
             of the lane. Ranges in one row do not overlap.
         is_exact: False if the bins of a curve cover several time steps. A bin then has the maximum of a class
-            probability or a number, the mean of a quality measure, or the flow magnitude of its middle step.
+            probability or a number, the mean of a measure, or the flow magnitude of its middle step.
+        axis_max: The top of a curve's axis. If it is None, the axis fits the values.
     """
 
     key: str
@@ -81,21 +83,21 @@ class Lane:
     unit: str = ""
     layers: Sequence[Seconds] | None = None
     is_exact: bool = True
+    axis_max: float | None = None
 
 
 class LaneBuilder:
     """Reduces one feature to lanes, the strips of a timeline. Raises ValueError without time steps or timestamps."""
 
     def __init__(self, features: FeaturesLike) -> None:
-        self._measurements = {
-            get_measurement(key, features.values[key].shape) for key in {SPEECH, QUALITY} & {*features.values}
-        }
-        if SPEECH in self._measurements and not features.texts:
+        self._is_speech = SPEECH in features.values and get_measurement(SPEECH, features.values[SPEECH].shape) == SPEECH
+        if self._is_speech and not features.texts:
             raise ValueError("no speech was detected")
+        self._measures_key = _find_measures_key(features)
         self._features = features
         # The steps that count as step k are `_order[_firsts[k] : _firsts[k + 1]]`.
         self._order, self._firsts = np.arange(len(features)), np.arange(len(features) + 1)
-        if not (self._measurements & {SPEECH, QUALITY} or features.predictions):  # their curves have a value per step
+        if not (self._is_speech or self._measures_key or features.predictions):  # their curves have a value per step
             self._group_by_time()
         distinct = self._order[self._firsts[:-1]]
         self._starts, self._ends = features.start_seconds[distinct], features.end_seconds[distinct]
@@ -131,10 +133,10 @@ class LaneBuilder:
         features = self._features
         if SHOTS in features.values:
             return [self._build_segment_lane(SHOTS, np.stack([features.start_seconds, features.end_seconds], axis=1))]
-        if SPEECH in self._measurements:
+        if self._is_speech:
             lanes = [self._sentence_lane]
-        elif QUALITY in self._measurements:
-            lanes = list(self._iter_curve_lanes(QUALITY, bounds, None))
+        elif self._measures_key:
+            lanes = list(self._iter_curve_lanes(self._measures_key, bounds, None))
         else:
             palettes = {} if palettes is None else palettes
             lanes = [*self._iter_value_lanes(bounds, palettes), *self._iter_window_lanes(first, stop)]
@@ -202,14 +204,14 @@ class LaneBuilder:
             yield from self._iter_curve_lanes(key, bounds, MAX_LANE_CLASSES)
 
     def _iter_curve_lanes(self, key: str, bounds: Indices, max_classes: int | None) -> Iterator[Lane]:
-        """Yield the curves of one array, if any: its numbers, flow magnitude, quality measures or probabilities.
+        """Yield the curves of one array, if any: its numbers, flow magnitude, measures or probabilities.
 
         `bounds` are the edges of the bins, as time step indices. Each curve has one value per bin.
         """
         values = self._features.values[key]
         edges = self._edges[bounds]
         is_exact = bool(np.diff(bounds).max() == 1)  # every bin has a single time step
-        if _is_scalar(values) and key not in (SHOTS, SPEECH):
+        if _is_scalar(values) and key not in (SHOTS, SPEECH, self._measures_key):
             firsts = self._firsts[bounds]
             numbers = to_vectors(self._features, key, self._order[firsts[0] : firsts[-1]])[:, 0]
             highest = np.fmax.reduceat(numbers, firsts[:-1] - firsts[0])
@@ -219,24 +221,35 @@ class LaneBuilder:
         if self._is_flow(values):
             motion = _mean_flow_magnitude(values, self._order[self._firsts[_get_middle_steps(bounds)]])
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
-        elif key == QUALITY and QUALITY in self._measurements:
-            measures = split_measures(values[bounds[0] : bounds[-1]], self._features.record)
-            for name, measure in measures.items():
-                if not np.isnan(measure).all():  # loudness is all NaN for a video without audio
-                    bin_sums = np.add.reduceat(measure, bounds[:-1] - bounds[0])
-                    means = bin_sums / np.diff(bounds)
-                    yield Lane(name, edges, curves={name: means}, unit=MEASURE_UNITS[name], is_exact=is_exact)
+        elif key == self._measures_key:
+            yield from self._iter_measure_lanes(key, bounds, is_exact=is_exact)
         elif key in self._classes:
             peaks = self._classes[key].get_peaks(bounds, max_classes)
             yield Lane(key, edges, curves=peaks, unit="probability", is_exact=is_exact)
 
-    def _insert_gaps(self, bounds: Indices, curve: Floats) -> tuple[Seconds, Floats]:
-        """Return a curve's edges and values, with NaN where time steps are missing, as between a model's detections."""
+    def _iter_measure_lanes(self, key: str, bounds: Indices, *, is_exact: bool) -> Iterator[Lane]:
+        metadata = self._features.record
+        values = to_vectors(self._features, key, slice(bounds[0], bounds[-1]))
+        units = get_measure_units(key, values.shape, metadata)
+        for name, measure in split_measures(values, metadata).items():
+            means = _average_bins(measure, bounds[:-1] - bounds[0])
+            if metadata.get("measures"):  # an answer applies only to its own segment
+                edges, means = self._insert_gaps(bounds, means, MIN_MEASURE_GAP_SECONDS)
+                yield Lane(name, edges, curves={name: means}, unit=units[name], is_exact=is_exact, axis_max=1.0)
+            elif not np.isnan(means).all():  # loudness is all NaN for a video without audio
+                yield Lane(name, self._edges[bounds], curves={name: means}, unit=units[name], is_exact=is_exact)
+
+    def _insert_gaps(self, bounds: Indices, curve: Floats, min_gap: float | None = None) -> tuple[Seconds, Floats]:
+        """Return a curve's edges and values, with NaN where time steps are missing, as between a model's detections.
+
+        A gap must be longer than `min_gap` seconds, which defaults to the usual hop between time steps.
+        """
         edges, inner = self._edges[bounds], bounds[1:-1]
         if not len(inner):
             return edges, curve
-        usual_hop = np.quantile(np.diff(self._starts), 0.5, method="lower")
-        before = np.flatnonzero(self._starts[inner] - self._ends[inner - 1] > usual_hop)  # the bins that a gap follows
+        if min_gap is None:
+            min_gap = float(np.quantile(np.diff(self._starts), 0.5, method="lower"))
+        before = np.flatnonzero(self._starts[inner] - self._ends[inner - 1] > min_gap)  # the bins that a gap follows
         edges[before + 1] = self._starts[inner[before]]
         return np.insert(edges, before + 1, self._ends[inner[before] - 1]), np.insert(curve, before + 1, np.nan)
 
@@ -257,6 +270,20 @@ class LaneBuilder:
     @cached_property
     def _classes(self) -> dict[str, _ClassProbabilities]:
         return {key: _ClassProbabilities(steps) for key, steps in (self._features.predictions or {}).items()}
+
+
+def _find_measures_key(features: FeaturesLike) -> str | None:
+    values = features.values
+    # Reading a shape may load the array, so skip the arrays that cannot hold measures.
+    candidates = [key for key in values if key == QUALITY or features.record.get("measures")]
+    return next((key for key in candidates if get_measure_units(key, values[key].shape, features.record)), None)
+
+
+def _average_bins(values: Floats, firsts: Indices) -> Floats:
+    """Return the mean of each bin, ignoring NaN. Bin k starts at `firsts[k]`. A bin without any value is NaN."""
+    sums = np.add.reduceat(np.nan_to_num(values), firsts)
+    counts = np.add.reduceat(~np.isnan(values), firsts, dtype=np.intp)
+    return np.divide(sums, counts, out=np.full(len(sums), np.nan), where=counts > 0)
 
 
 def _is_scalar(values: Floats) -> bool:

@@ -91,5 +91,7 @@ def _draw_curve(axes: Axes, lane: Lane) -> None:
     axes.stairs(values, lane.edges, baseline=None, linewidth=1.2, clip_on=False)
     title = f"{label}, {lane.unit}" if lane.unit else label
     axes.set_ylabel(textwrap.fill(title, CURVE_LABEL_WIDTH), fontsize=8, color=LABEL_COLOR)
-    if values.min() >= 0:  # loudness is negative
+    if lane.axis_max is not None:
+        axes.set_ylim(0, lane.axis_max)
+    elif values.min() >= 0:  # loudness is negative
         axes.set_ylim(bottom=0)

@@ -1,8 +1,11 @@
-"""The names and units of the columns of the feature `quality`."""
+"""Measures: the named columns of an array that holds no embeddings.
+
+`quality` has fixed columns. For `ask` and `caption`, the metadata lists the columns under `measures`.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -21,14 +24,29 @@ MEASURE_UNITS = {
     "frozen": "share of the time",
     "loudness": "LUFS",
 }
+LISTED_MEASURE_UNIT = "0 to 1"
+
+
+def get_measure_units(key: str, shape: Sequence[int], metadata: Mapping[str, Any]) -> dict[str, str]:
+    """Return `{measure: unit}` for the columns of an array, or {} if the array holds no measures.
+
+    The shape is checked too, because a plug-in may use the key `quality` for an embedding.
+    """
+    units = dict.fromkeys(metadata.get("measures", ()), LISTED_MEASURE_UNIT)
+    if not units and key == QUALITY:
+        units = MEASURE_UNITS
+    return units if units and tuple(shape[1:]) == (len(units),) else {}
 
 
 def split_measures(values: npt.NDArray[Any], metadata: Mapping[str, Any]) -> dict[str, npt.NDArray[np.float32]]:
-    """Return the columns of `quality`, (N, 8), by name. `loudness` is NaN if the metadata lists no audio.
+    """Return the columns of an (N, M) array of measures by name.
 
-    For a video without audio, the saved array has `SILENCE_LUFS` instead of NaN, because saved features must be finite.
+    The `loudness` of `quality` is NaN if the metadata lists no audio. The saved array then has `SILENCE_LUFS`.
     """
-    measures = dict(zip(MEASURE_UNITS, np.array(values, np.float32).T, strict=True))
+    columns = np.array(values, np.float32).T
+    if metadata.get("measures"):
+        return dict(zip(metadata["measures"], columns, strict=True))
+    measures = dict(zip(MEASURE_UNITS, columns, strict=True))
     if metadata.get("source", {}).get("sample_rate") is None:
         measures["loudness"][:] = np.nan
     return measures

@@ -16,6 +16,7 @@ Floats = npt.NDArray[np.floating[Any]]
 Vectors = npt.NDArray[np.float32]
 SHOTS = "shots"
 SPEECH = "speech"
+CAPTION = "caption"
 SENTENCES = "sentences"
 BOX, KEYPOINTS = "box", "keypoints"
 SEGMENTING_FEATURES = {SHOTS: SHOTS, SENTENCES: SPEECH}  # {value of the setting `segments`: the feature it needs}
@@ -69,9 +70,14 @@ def get_measurement(key: str, shape: Sequence[int]) -> str | None:
     return key if tuple(shape[1:]) == (width,) else None
 
 
-def has_vector_shapes(shapes: Mapping[str, Sequence[int]], settings: Mapping[str, Any] | None = None) -> bool:
-    """Return whether the arrays are non-empty embeddings, as opposed to optical flow or `NON_EMBEDDING_FEATURES`."""
-    is_measurement = SHOTS in shapes or any(map(get_measurement, shapes, shapes.values()))
+def has_vector_shapes(
+    shapes: Mapping[str, Sequence[int]], settings: Mapping[str, Any] | None = None, measures: Sequence[str] = ()
+) -> bool:
+    """Return whether the arrays are non-empty embeddings, as opposed to optical flow, shots, words or measures.
+
+    `settings` and `measures` are those of the output's metadata.
+    """
+    is_measurement = bool(measures) or SHOTS in shapes or any(map(get_measurement, shapes, shapes.values()))
     return (
         bool(shapes)
         and not is_measurement

@@ -14,7 +14,7 @@ from .._utils.hints import names_unsupported_libraries
 from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
-from ..messages import Setting
+from ..messages import Hint, Setting, name_choices
 from ..outputs.base import Sink, write_copy
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import BackgroundPacker, create_background_packer
@@ -27,6 +27,7 @@ from ..outputs.readers.guard_inputs import folder_inputs
 from ..outputs.readers.index import open_index
 from ..outputs.sink_factory import create_sink
 from ..results import Outcome
+from ..results.selectors import name_models
 from ..results.vectors import is_flow
 from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
@@ -49,6 +50,7 @@ def convert(
     overwrite: bool = False,
     verify: bool = False,
     per: Per | None = None,
+    feature: str | None = None,
 ) -> Run:
     """Convert the finished outputs in a folder to another format, and yield an outcome for each.
 
@@ -67,17 +69,21 @@ def convert(
     Args:
         folder: The output folder of a run, or a folder inside it, as a local path or a URL. It is not modified.
             Outputs of the reference tool, v-iashin/video_features, are supported.
-        format: Any format that `extract` saves, such as "parquet", "numpy" or that of a plug-in. Shots and speech can
-            be exported as segment tables ("csv", "json"), speech as subtitles ("srt", "vtt"), and shots as timelines
-            ("edl", "otio"). An existing table or timeline is rewritten only if `convert` wrote it.
+        format: Any format that `extract` saves, such as "parquet", "numpy" or that of a plug-in. Shots and texts
+            (speech, captions or those of your model) can be exported as segment tables ("csv", "json"), texts as
+            subtitles ("srt", "vtt") or one text file per video ("txt"), and shots as timelines ("edl", "otio"). An
+            existing table or timeline is rewritten only if `convert` wrote it.
         output: The folder or URL to write to.
-        overwrite: Replace outputs in `output` that come from other settings or another video, and subtitle files with
-            different content. An edited copy is renamed to `NAME.edited` before it is converted again.
+        overwrite: Replace outputs in `output` that come from other settings or another video, and subtitle or text
+            files with different content. An edited copy is renamed to `NAME.edited` before it is converted again.
         verify: Read the outputs in `output` in full, and convert damaged ones again.
         per: Export one row or cue per "shot", "sentence" or "word". With `per`, "parquet" writes a segment table.
+        feature: Convert only this feature or model. It chooses between several kinds of text. By default, transcripts
+            are exported if there are any.
 
     Raises:
-        SettingsError: The format is unknown, one folder contains the other, or there are no shots or words to export.
+        SettingsError: The format is unknown, one folder contains the other, there are no shots or texts to export, or
+            `feature` is needed to choose between texts.
         OutputError: `folder` does not exist, or `output` is not writable.
     """
     check_not_empty(Setting("folder"), fspath(folder))
@@ -95,17 +101,20 @@ def convert(
     index.warn_about_unfinished()
     index.warn_about_missing()
     index.warn_about_changed()
+    outputs = [output for output in index.outputs if output.matches(feature)]
+    if feature is not None and not outputs:
+        hints = [Hint("use {}", name_choices("feature", name_models(index.features)))] if index.features else []
+        raise SettingsError(f"{index.name} has no feature {feature!r}", hints=hints)
     if is_export:
-        outcomes = export_segments(
-            index.outputs, format, target, WriteGuard(folder_inputs(source)), per=per, overwrite=overwrite
-        )
+        guard = WriteGuard(folder_inputs(source))
+        outcomes = export_segments(outputs, format, target, guard, per=per, overwrite=overwrite, feature=feature)
         return _as_run(outcomes, target)
     if format == "print":
         format = "save_print"  # printing is no conversion, so let it be reported as an unknown format
     on_extraction = normalize_format(format)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     warn_if_named_like_a_file(target)
-    outputs = [*index.outputs, *index.former_outputs]
+    outputs += (output for output in index.former_outputs if output.matches(feature))
     return _as_run(_convert_all(outputs, create_sink(run, cache_listings=True, writes_copies=True), run), target)
 
 

@@ -142,6 +142,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/api/videos/{id:int}/preview", preview),
         _route("/api/features/{id:int}/similarity", lambda request, id: api.similarity(id)),
         _route("/api/features/{id:int}/transcript", lambda request, id: api.transcript(id)),
+        _route("/api/features/{id:int}/texts", lambda request, id: api.texts(id)),
         _route("/api/features/{id:int}/values", lambda request, id: api.values(id, _get_seconds(request))),
         _route("/api/features/{id:int}/detections", lambda request, id: api.detections(id, _get_seconds(request))),
         _route("/api/features/{id:int}/overview", overview),

@@ -173,6 +173,15 @@ class ViewerApi:
         words = list(zip(_to_list(speech.start_seconds), _to_list(speech.end_seconds), pieces, strict=True))
         return {"sentences": [[words[index] for index in sentence.words] for sentence in split_sentences(speech)]}
 
+    def texts(self, feature_id: int) -> JsonObject:
+        """Return a model's texts, such as captions, as a list of [start, end, text]. `problem` says why it is empty."""
+        try:
+            features = self.contents.get_features(feature_id).features
+        except OutputError as error:
+            return {"steps": [], "problem": render(error)}
+        starts, ends = _to_list(features.start_seconds), _to_list(features.end_seconds)
+        return {"steps": list(zip(starts, ends, get_words(features), strict=True))}
+
     def palettes(self, item: FeatureItem) -> dict[str, Palette]:
         """Return the lane palettes by array key, which all videos of an embedding space share.
 
@@ -301,6 +310,7 @@ def _feature_summary(item: FeatureItem) -> JsonObject:
         "rows": num_steps,
         "settings": settings,
         "is_transcript": item.output.feature == SPEECH,
+        "has_captions": item.has_captions,
         "is_searchable": item.is_searchable,
         "has_detections": bool(item.detection_keys and num_steps),
         "first_detection": first_detection,
@@ -316,6 +326,7 @@ def _lane_payload(lane: Lane) -> JsonObject:
         "unit": lane.unit,
         "layers": None if lane.layers is None else [np.round(windows, 3).tolist() for windows in lane.layers],
         "is_exact": lane.is_exact,
+        "axis_max": lane.axis_max,
     }
 
 

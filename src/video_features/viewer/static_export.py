@@ -45,7 +45,7 @@ def export_viewer(
     segments: Sequence[str | PathLike[str]] = (),
     column_map: str | None = None,
 ) -> Path:
-    """Write the viewer with one video, its filmstrip, lanes, detections and transcript. Returns `index.html`.
+    """Write the viewer with one video, its filmstrip, lanes, detections and texts. Returns `index.html`.
 
     `name` is the video's path, the end of its path or its ID. It is optional if there is only one video.
     A lane is a track on the viewer's timeline, and each of the `segments` files adds one.
@@ -99,6 +99,11 @@ def _collect_responses(api: ViewerApi, video: VideoItem, details: dict[str, Any]
     for item in video.features:
         if item.output.feature == SPEECH:
             responses[f"api/features/{item.id}/transcript"] = api.transcript(item.id)
+        if item.has_captions:
+            responses[f"api/features/{item.id}/texts"] = texts = api.texts(item.id)
+            if "problem" in texts:
+                log.warning("The viewer is exported without texts: %s", texts["problem"])
+                texts["problem"] = "Its texts are not included in this export."  # hide local paths
         if item.detection_keys:
             responses[f"api/features/{item.id}/detections"] = detections = api.detections(item.id)
             if "problem" in detections:

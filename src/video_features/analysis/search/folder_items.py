@@ -59,7 +59,7 @@ class EmbeddingSpace:
             shapes = [searched_key, dim]
         # Embeddings can be compared only if their spaces have the same key.
         space_key = json.dumps([provenance.feature, settings, shapes], sort_keys=True)
-        is_searchable = dim > 0 and has_vector_shapes(metadata.shapes, provenance.settings)
+        is_searchable = dim > 0 and has_vector_shapes(metadata.shapes, provenance.settings, provenance.measures)
         is_first_array = searched_key == next(iter(metadata.shapes))
         return cls(space_key, dim, is_searchable, "" if is_first_array else searched_key)
 
@@ -128,6 +128,11 @@ class FeatureItem:
         """The keys of the arrays that are drawn: `box` (N, 4) and `keypoints` (N, K, 2), in pixels."""
         shapes = self.metadata.shapes if self.metadata else {}
         return [key for key in sorted(shapes) if is_detection(key, shapes[key])]
+
+    @property
+    def has_captions(self) -> bool:
+        """Whether the viewer shows the texts beside the video. The labels of detections are drawn onto it instead."""
+        return self.output.has_model_texts and not self.detection_keys
 
     @cached_property
     def features(self) -> Features:

@@ -45,7 +45,12 @@ from ...messages import Hint, Message, either, name_choices, shell_quote, to_mes
 from ...models.registry import family, names
 from ...outputs.code_versions import find_differences
 from ...outputs.comparability import check_same_embedding_space
-from ...outputs.readers.feature_set import VARYING_SHAPES_HINT, describe_default_key, report_averaged_layers
+from ...outputs.readers.feature_set import (
+    VARYING_SHAPES_HINT,
+    describe_default_key,
+    report_averaged_layers,
+    report_other_texts,
+)
 from ...outputs.readers.index import OutputIndex, prefer_entire_videos
 from ...results import Features
 from ...results.selectors import name_models
@@ -137,6 +142,8 @@ def select_transcripts(items: FolderItems, feature: str | None) -> list[FeatureI
     transcripts = list_searched_texts(items, feature)
     if transcripts:
         items.index.warn_about_other_settings(saved.model for saved in transcripts)
+        if feature is None and items.transcripts:
+            report_other_texts(items.index.listing.outputs, "searching")
         return transcripts
     root = items.index.root
     advice = _suggest_extraction(root, f"video-features extract {SPEECH}")
@@ -640,6 +647,8 @@ def _explain_missing_embeddings(index: OutputIndex, spaces: Sequence[SpaceItems]
         return Message("{} has no embeddings of {!r}", folder, feature, hints=[Hint("use {}", choices)])
     features = sorted({output.feature for output in index.listing.outputs if output.entry.kind_text})
     spoken = [Hint("use {said} to find spoken words", said="WORDS")] if SPEECH in features else []
+    if not spoken and any(output.has_texts for output in index.listing.outputs):
+        spoken = [SAID_HINT]
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
     return Message("{} has no embeddings, only {}", folder, " and ".join(features), hints=[either(*spoken, advice)])
 

@@ -35,7 +35,7 @@ from ...results.transcript import (
     restore_spacing,
     split_sentences,
 )
-from ...results.vectors import SENTENCES, SPEECH, to_vectors
+from ...results.vectors import SPEECH, to_vectors
 from ...storage.caches.index_cache import IndexCache
 from .folder_items import FeatureItem, FolderItems, VideoItem
 from .moment_ranges import TIME_TOLERANCE
@@ -145,14 +145,8 @@ def list_searched_texts(items: FolderItems, feature: str | None) -> list[Feature
     with_texts = [items.get(position) for position, output in outputs if output.has_texts and position not in unchosen]
     requested = [saved for saved in with_texts if saved.output.matches(feature)]
     if items.transcripts:  # which have the same words as their sentences, with exact times
-        requested = [saved for saved in requested if not _has_spoken_sentences(saved)]
+        requested = [saved for saved in requested if saved.output.has_model_texts or saved.output.feature == SPEECH]
     return requested or items.transcripts or with_texts
-
-
-def _has_spoken_sentences(saved: FeatureItem) -> bool:
-    """Return whether an output's texts are copied from a transcript. A `VideoModel` may have returned its own."""
-    metadata = saved.output.metadata
-    return metadata.provenance.settings.get("segments") == SENTENCES and not metadata.is_from_video_model
 
 
 def load_folded_text(saved: FeatureItem, cache: IndexCache) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
@@ -14,11 +15,13 @@ import numpy.typing as npt
 
 from ...errors import SettingsError
 from ...inputs.segment_tables import read_segment_table
-from ...messages import Hint, name_choices
+from ...messages import Hint, Message, name_choices
 from ...outputs.readers.index import OutputIndex
+from ...outputs.segments import SEGMENT_COLUMNS
 from ...results import Features
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
-from ...results.time_ranges import TimeRanges, find_steps, find_words
+from ...results.selectors import name_model
+from ...results.time_ranges import Indices, TimeRanges, Times, find_steps, find_words
 from ...results.transcript import get_words, join_words
 from ...results.vectors import NON_EMBEDDING_FEATURES, l2_normalize
 from ...storage import open_storage
@@ -37,6 +40,7 @@ LOUDNESS_DECIMALS = 2
 # Reserved names: these columns have a special meaning when the table is read as a list of videos.
 LIST_COLUMNS = ("path", "id", "start", "end", "box")
 PAIRWISE_MEASURES = ("camera_motion", "object_motion", "frozen")  # these compare a step with its neighbors
+ROUNDING_SECONDS = 0.002  # tables round times to milliseconds
 
 
 class ColumnGroup(Protocol):
@@ -143,7 +147,8 @@ def find_number_columns(run: SavedRun, other_columns: Iterable[str]) -> Iterator
     """
     taken = {name.lower() for name in (*other_columns, *LIST_COLUMNS)}
     for model_label, outputs in run.by_label.items():
-        if not outputs[0].metadata.is_from_own_model or model_label in NON_EMBEDDING_FEATURES:
+        metadata = outputs[0].metadata
+        if not metadata.is_from_own_model or metadata.provenance.measures or model_label in NON_EMBEDDING_FEATURES:
             continue
         keys_by_column = {}
         for key in _list_number_keys(run, model_label):
@@ -255,6 +260,151 @@ def find_text_column(run: SavedRun, label: str, other_columns: Iterable[str]) ->
     if any(output.has_texts for output in outputs):
         is_taken = "text" in map(str.lower, other_columns)
         yield TextColumn(label, f"{outputs[0].feature}_text" if is_taken else "text")
+
+
+class ModelTextColumn:
+    """The texts that a model has saved for each row's time steps, such as captions, joined by spaces."""
+
+    def __init__(self, label: str, column: str) -> None:
+        self._label = label
+        self.types = {column: str}
+
+    def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
+        features = video.get(self._label)
+        if features is None or not video.saved_video.outputs[self._label].has_model_texts:
+            return {}
+        texts = get_words(features)
+        cells = []
+        for steps, _ in _iter_row_steps(features, ranges):
+            distinct_steps = dict.fromkeys(steps.tolist())  # a long step may be listed once for each of its seconds
+            cells.append(" ".join(texts[step] for step in distinct_steps if texts[step]))
+        return dict.fromkeys(self.types, cells)
+
+
+class MeasureColumns:
+    """The mean of each measure that the metadata lists, such as the answers of `ask`. NaN is skipped."""
+
+    def __init__(self, label: str, measures_by_column: Mapping[str, str]) -> None:
+        self._label = label
+        self._measures_by_column = measures_by_column
+        self.types = dict.fromkeys(measures_by_column, float)
+
+    def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
+        features = video.get(self._label)
+        if not features or not features.record.get("measures"):
+            return {}
+        measures = features.measures
+        row_steps = list(_iter_row_steps(features, ranges))
+        cells: Cells = {}
+        for column, name in self._measures_by_column.items():
+            if name in measures:  # videos may have been asked different questions
+                means = [_average_measured(measures[name][steps], weights) for steps, weights in row_steps]
+                cells[column] = _to_cells(np.array(means, float))
+        return cells
+
+
+def _iter_row_steps(features: Features, ranges: TimeRanges) -> Iterator[tuple[Indices, Times]]:
+    """Yield the time steps of each row and their weights, like `find_steps`, but without those of other segments.
+
+    A caption or an answer is about its own segment only. So a row that is one of the extracted segments gets no step of
+    an overlapping segment, and no row gets a step that it only touches because its times were rounded.
+    """
+    lookup = find_steps(features, ranges)
+    has_segments = bool(features.record["source"].get("segments"))
+    for row_start, row_end, part in zip(ranges.starts, ranges.ends, lookup.slices(), strict=True):
+        steps, weights = lookup.steps[part], lookup.weights[part]
+        starts, ends = features.start_seconds[steps].clip(0), features.end_seconds[steps]
+        is_same_range = np.maximum(abs(starts - row_start), abs(ends - row_end)) <= ROUNDING_SECONDS
+        if has_segments and is_same_range.any():
+            is_kept = is_same_range
+        else:
+            overlaps = ends.clip(max=row_end) - starts.clip(min=row_start)
+            is_instant = (ends - starts).clip(max=row_end - row_start) <= 2 * ROUNDING_SECONDS  # the step or the row
+            is_kept = (overlaps > ROUNDING_SECONDS) | is_instant
+        yield steps[is_kept], weights[is_kept]
+
+
+def find_model_text_columns(
+    run: SavedRun, feature: str | None, other_columns: Iterable[str]
+) -> Iterator[ModelTextColumn]:
+    """Yield a column for each model that has saved texts, named after its feature, or else `FEATURE_text`."""
+    taken = {name.lower() for name in (*other_columns, *SEGMENT_COLUMNS, *LIST_COLUMNS)}
+    wanted = {
+        label: [outputs[0].feature]
+        for label, outputs in run.by_label.items()
+        if any(output.has_model_texts for output in outputs)
+    }
+    for label, columns in _qualify_shared_names(run, feature, wanted).items():
+        (name,) = columns.values()
+        column = name
+        while column.lower() in taken:
+            column += "_text"
+        taken.add(column.lower())
+        if column != name:
+            log.info(
+                "%s: its texts are in the column %s, because the name %s is taken", name_model(label), column, name
+            )
+        run.warn_about_columns(label, [column], "their texts are empty")
+        yield ModelTextColumn(label, column)
+
+
+def find_measure_columns(run: SavedRun, feature: str | None, other_columns: Iterable[str]) -> Iterator[MeasureColumns]:
+    """Yield the columns of each model whose metadata lists measures. A name that is taken becomes `FEATURE_NAME`."""
+    taken = {name.lower() for name in (*other_columns, *SEGMENT_COLUMNS, *LIST_COLUMNS)}
+    wanted = {label: _list_measures(run, label) for label in run.by_label}
+    wanted_names = {name.lower() for names in wanted.values() for name in names}
+    for label, columns in _qualify_shared_names(run, feature, wanted).items():
+        measures_by_column = {}
+        for measure, name in columns.items():
+            column = name
+            while column.lower() in taken or (column != name and column.lower() in wanted_names):
+                column = f"{run.by_label[label][0].feature}_{column}"
+            taken.add(column.lower())
+            measures_by_column[column] = measure
+            if column != name:  # a condition on the name would silently test the other column
+                log.warning("%s: %s is in the column %s, because its name is taken", name_model(label), measure, column)
+        if measures_by_column:
+            run.warn_about_columns(label, measures_by_column, "their measures are empty")
+            yield MeasureColumns(label, measures_by_column)
+
+
+def _list_measures(run: SavedRun, label: str) -> list[str]:
+    """Return the measures that any output of a model lists. Warns if a name stands for different questions."""
+    questions = defaultdict[str, set[str | None]](set)
+    for output in run.by_label[label]:
+        provenance = output.metadata.provenance
+        for name in provenance.measures:
+            questions[name].add(provenance.settings.get("questions", {}).get(name))
+    for name, texts in questions.items():
+        if len(texts) > 1:
+            log.warning("%s: the column %s mixes the answers to %d questions", name_model(label), name, len(texts))
+    return list(questions)
+
+
+def _qualify_shared_names(
+    run: SavedRun, feature: str | None, wanted: Mapping[str, Sequence[str]]
+) -> dict[str, dict[str, str]]:
+    """Return `{label: {wanted name: column}}`. A name that several models want becomes `NAME_MODEL` for each of them.
+
+    If `feature` selects one of these models, that model keeps the name.
+    """
+    labels_by_name = defaultdict[str, list[str]](list)
+    for label, names in wanted.items():
+        for name in names:
+            labels_by_name[name].append(label)
+    columns = {label: {name: name for name in names} for label, names in wanted.items()}
+    for name, labels in labels_by_name.items():
+        preferred = run.narrow_labels(labels, feature)
+        for label in labels:
+            model = run.by_label[label][0].model_name.rpartition("/")[2]
+            if model and preferred != [label]:
+                columns[label][name] = re.sub(r"\W+", "_", f"{name}_{model}")
+        if len(preferred) > 1:
+            qualified = " and ".join(columns[label][name] for label in labels)
+            models = [run.by_label[label][0].model_name for label in preferred]
+            hint = Hint("to name one of them {}, use {}", name, name_choices("feature", filter(None, models)))
+            log.warning(Message("several models have {}, so the columns are {}", name, qualified, hints=[hint]))
+    return columns
 
 
 class SimilarityColumns:

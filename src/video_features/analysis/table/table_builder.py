@@ -32,6 +32,8 @@ from .columns import (
     SimilarityColumns,
     SourceColumns,
     TranscriptColumn,
+    find_measure_columns,
+    find_model_text_columns,
     find_number_columns,
     find_pairs_file,
     find_prediction_columns,
@@ -70,15 +72,21 @@ class TableBuilder:
         self._rows_label = self._choose_rows_label(per, feature)
         pairs_file = pairs_file or find_pairs_file(run.index.root)
         self._groups = list(self._choose_groups(texts, feature, pairs_file, query_model))
-        self._groups += find_number_columns(run, [name for group in self._groups for name in group.types])
+        user_columns = segments.columns if segments is not None else ()
+        # Each of these groups takes only the names that are still free.
+        self._groups += find_number_columns(run, self._get_computed_types())
         if self._rows_label is not None:
-            taken = [name for group in self._groups for name in group.types]
-            self._groups += find_text_column(run, self._rows_label, taken)
-        computed_types = {name: kind for group in self._groups for name, kind in group.types.items()}
+            self._groups += find_text_column(run, self._rows_label, self._get_computed_types())
+        self._groups += find_model_text_columns(run, feature, [*self._get_computed_types(), *user_columns])
+        self._groups += find_measure_columns(run, feature, self._get_computed_types())
+        computed_types = self._get_computed_types()
         # Rename the user's columns whose names collide with a computed column.
-        self._user_column_names = _rename_taken(segments.columns if segments is not None else (), list(computed_types))
+        self._user_column_names = _rename_taken(user_columns, list(computed_types))
         # The type of each column by name, or None for the user's columns.
         self.columns: dict[str, type | None] = {**dict.fromkeys(self._user_column_names.values()), **computed_types}
+
+    def _get_computed_types(self) -> dict[str, type]:
+        return {name: kind for group in self._groups for name, kind in group.types.items()}
 
     def _choose_rows_label(self, per: str, feature: str | None) -> str | None:
         """Return the label of the feature that gives one row per time step, or None for rows per video or segment.
@@ -235,7 +243,7 @@ def _assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVi
     for number, row in enumerate(rows):
         candidates = videos[row.path]  # several if time ranges of the video were extracted separately
         if candidates:
-            best = max(candidates, key=lambda video: _get_overlap_seconds(video.segment, row))
+            best = max(candidates, key=lambda video: _rate_fit(video.segment, row))
             matched[best].append(number)
         else:
             unmatched.append(row.path)
@@ -252,8 +260,9 @@ def _assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVi
     return matched
 
 
-def _get_overlap_seconds(segment: Segment | None, row: SegmentRow) -> float:
-    """Return the seconds by which an extracted time range overlaps a row."""
+def _rate_fit(segment: Segment | None, row: SegmentRow) -> tuple[float, bool, float]:
+    """Rate an extracted time range by its overlap with a row. Ties go to the entire video, then to the shortest."""
     segment = segment or Segment()
-    end = min(float(segment.end or math.inf), row.end_seconds or math.inf)
-    return end - max(float(segment.start), row.start_seconds or 0)
+    start, end = float(segment.start), float(segment.end or math.inf)
+    overlap = min(end, row.end_seconds or math.inf) - max(start, row.start_seconds or 0)
+    return overlap, segment == Segment(), start - end

@@ -36,7 +36,8 @@ MAX_PRINTED_QUERIES = 3  # in a terminal, if the hits of --queries are saved
     "--said",
     metavar="WORDS",
     multiple=True,
-    help="Find a word or a phrase in transcripts from `extract speech`, or in the texts that your model saved.",
+    help="Find a word or a phrase in transcripts from `extract speech`, in captions, or in the texts that your model "
+    "saved. If FOLDER has transcripts, other texts need --feature.",
 )
 @click.option(
     "--queries",

@@ -53,8 +53,8 @@ MAX_TEXT_LENGTH = 30
 @click.option(
     "--feature",
     metavar="NAME",
-    help="The feature or model to use for time steps, predictions and --text, if FOLDER has several. "
-    "For --text with your own model, its Python file.",
+    help="The feature or model to use for time steps, predictions, captions, answers and --text, if FOLDER has "
+    "several. For --text with your own model, its Python file.",
 )
 @click.option(
     "--duplicates",
@@ -85,7 +85,10 @@ def table(as_json: bool, **options: Any) -> None:
                       contrast, borders, frozen, loudness
       --show-pred     prediction, probability
       speech          transcript
-      your model      one column for each output that is a scalar per time step
+      caption         caption, caption_truncated
+      ask             one column for each question
+      your model      one column for each output that is a scalar per time step,
+                      and one with its texts, named after the feature
       --per step      text, if the time steps have texts
       duplicates      duplicate_group, is_duplicate
       --text          similarity, similarity_2, …

@@ -68,20 +68,30 @@ class _FormatOption(AliasedOption):
     "a table of time ranges instead of features.",
 )
 @click.option(
+    "--feature",
+    metavar="NAME",
+    help="Convert only this feature or model. If FOLDER has several kinds of text, it chooses one; without it, the "
+    "transcripts are exported.",
+)
+@click.option(
     "--overwrite",
     is_flag=True,
-    help="Replace converted outputs whose settings differ, and subtitle files whose content differs.",
+    help="Replace converted outputs whose settings differ, and subtitle or text files whose content differs.",
 )
 @click.option("--verify", is_flag=True, help="Read converted outputs in full, and convert damaged ones again.")
-def convert(folder: str, format: str, output: str | None, per: Per | None, overwrite: bool, verify: bool) -> None:
+def convert(
+    folder: str, format: str, output: str | None, per: Per | None, feature: str | None, overwrite: bool, verify: bool
+) -> None:
     """Convert the finished outputs in FOLDER to another format. The originals are kept.
 
     \b
     Dataset formats, such as parquet, store many videos per file:
       video-features convert output --format parquet
-    srt and vtt are subtitles from `extract speech`, named after each video:
+    srt and vtt are subtitles from speech, captions or your model's texts:
       video-features convert output --format srt -o videos
-    csv and json are tables of shots, sentences and words, which
+    txt is a file per video with one line per text, as video trainers read it:
+      video-features convert output --format txt -o videos
+    csv and json are tables of shots, sentences, words or other texts, which
     `extract --from-list` and `cut` can read.
     edl and otio are shot lists for video editors.
 
@@ -98,7 +108,7 @@ def convert(folder: str, format: str, output: str | None, per: Per | None, overw
     named_folder = folder.rstrip("/") if has_name else absolute_path(folder)
     target = output or f"{named_folder}-{format}"
     counts: Counter[str] = Counter()
-    outcomes = convert_outputs(folder, format, target, overwrite=overwrite, verify=verify, per=per)
+    outcomes = convert_outputs(folder, format, target, overwrite=overwrite, verify=verify, per=per, feature=feature)
     repeats = RepeatedFailures(is_limited=is_brief())
     with tqdm(outcomes, unit=" outputs", leave=False, disable=not is_terminal(sys.stderr)) as progress_bar:
         for outcome in progress_bar:

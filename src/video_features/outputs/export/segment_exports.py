@@ -1,31 +1,37 @@
-"""Exports saved shots and speech as segment tables, as subtitles, or as timelines for video editors.
+"""Exports saved shots, speech and other texts as segment tables, subtitles, text files or timelines for video editors.
 
-csv, json, parquet    shots.csv, sentences.csv, words.csv    one file for all videos
-srt, vtt, edl, otio   talk.srt                               one file per video, named as players expect
+csv, json, parquet    shots.csv, sentences.csv, words.csv, caption.csv    one file for all videos
+srt, vtt, edl, otio   talk.srt                                            one file per video, named as players expect
+txt                   talk.txt                                            one file per video, named as trainers expect
 """
 
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Literal, TypeVar
 
 from ..._utils.logs import log_traceback
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
-from ...messages import Hint, Message
+from ...media.identification.identity import get_stem
+from ...messages import Hint, Message, name_choices
 from ...results import Features, LazyFeatures, Outcome
 from ...results.transcript import Phrase, get_words, make_phrase, split_cues, split_sentences
 from ...results.vectors import SHOTS, SPEECH
 from ...settings import unknown_name_message
 from ...storage import Storage
 from ...storage.paths.locations import Location, display_location
+from ...storage.paths.member_paths import split_member_path
 from ...storage.write_guard import GuardedFolder, WriteGuard
-from ..formats import SEGMENT_FORMATS, SUBTITLE_FORMATS, TABLE_FORMATS, TIMELINE_FORMATS
+from ..formats import SEGMENT_FORMATS, SUBTITLE_FORMATS, TABLE_FORMATS, TEXT_FORMATS, TIMELINE_FORMATS
 from ..readers.base import SavedOutput
+from ..readers.feature_set import name_text_models, report_other_texts
 from ..readers.videos.saved_videos import get_file_key
-from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, write_segments
+from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, split_printable_lines, write_segments
 from ..segments.edl import MAX_EDL_EVENTS, render_edls
 
 log = logging.getLogger(__name__)
@@ -39,7 +45,7 @@ SPEECH_COLUMNS = {"text": str, "probability": float}
 
 @dataclass(frozen=True)
 class _Unit:
-    """What one row of an export stands for: a shot, a sentence, a word or a subtitle cue.
+    """What one row of an export stands for: a shot, a sentence, a word, a subtitle cue or a model's text.
 
     `name` is also the stem of the table's file. `iter_rows` takes the video's path and its features.
     """
@@ -70,6 +76,12 @@ def _split_words(speech: Features) -> Iterator[Phrase]:
     return (make_phrase(speech, range(index, index + 1)) for index in range(len(get_words(speech))))
 
 
+def _iter_text_rows(path: str, features: Features) -> Iterator[SegmentRow]:
+    starts, ends = features.start_seconds.clip(0).round(6).tolist(), features.end_seconds.round(6).tolist()
+    for start, end, text in zip(starts, ends, get_words(features), strict=True):
+        yield SegmentRow(path, start, end, {"text": text})
+
+
 UNITS = {
     "shot": _Unit(SHOTS, SHOTS, _iter_shot_rows),
     "sentence": _make_speech_unit("sentences", split_sentences),
@@ -86,35 +98,82 @@ def export_segments(
     *,
     per: str | None,
     overwrite: bool,
+    feature: str | None = None,
 ) -> Iterator[Outcome]:
     """Return an iterator that writes the files, and yields an outcome for each output that goes into them.
 
-    Raises SettingsError if there is nothing to export in this format, or if a video has two different transcripts.
+    `feature` is the name by which the user has selected the `outputs`, if any. Raises SettingsError if there is nothing
+    to export in this format, or if the user has to choose between texts.
     """
+    all_outputs = list(outputs)
     units = _choose_units(format, per)  # what the rows stand for: shots, sentences, words or subtitle cues
     features = list(dict.fromkeys(unit.feature for unit in units))
-    outputs = [output for output in outputs if output.feature in features]
+    outputs = [output for output in all_outputs if output.feature in features]
+    with_texts = _choose_model_texts(all_outputs, outputs, feature) if _takes_model_texts(format, per) else []
+    if with_texts:
+        name = with_texts[0].feature
+        units = [unit for unit in units if unit.feature == SHOTS]
+        units.append(_Unit(name, name, _iter_text_rows, {"text": str}))
+        outputs += with_texts
     if not outputs:
-        raise _nothing_to_export_error(format, per, features)
-    _check_single_transcripts(outputs)
+        raise _nothing_to_export_error(format, per, features, feature)
+    _check_single_texts(outputs)
     # The videos' current and former paths help to recognize the files of a previous export, which may be replaced.
     sources = {path for output in outputs for path in (output.source, *(output.metadata.source.former_paths or ()))}
-    folder = GuardedFolder(target, "convert", guard, partial(_is_exported_file, sources=sources))
+    folder = GuardedFolder(target, "convert", guard, partial(_is_exported_file, units=units, sources=sources))
     if format in TABLE_FORMATS:
         saved_features = {output.feature for output in outputs}
         units = [unit for unit in units if unit.feature in saved_features]
         folder.check(*(f"{unit.name}.{format}" for unit in units))
         return _write_tables(outputs, units, format, folder)
     write = folder.write_bytes
-    if format in SUBTITLE_FORMATS:
-        write = partial(_write_subtitles, folder.storage, guard, overwrite=overwrite)
-    return _write_video_files(outputs, units[0], format, folder.storage, write)
+    if format in TEXT_FORMATS:
+        write = partial(_write_editable_file, folder.storage, guard, overwrite=overwrite)
+    groups = _group_by(outputs, lambda output: _name_text_file(output, target) if format == "txt" else output.name)
+    return _write_video_files(groups, units[0], format, folder.storage, write)
 
 
-def _nothing_to_export_error(format: str, per: str | None, features: list[str]) -> SettingsError:
+def _takes_model_texts(format: str, per: str | None) -> bool:
+    return per is None and format not in TIMELINE_FORMATS
+
+
+def _choose_model_texts(
+    outputs: Sequence[SavedOutput], exported: Sequence[SavedOutput], feature: str | None
+) -> list[SavedOutput]:
+    """Return the outputs of the one model whose texts are exported, if any. Transcripts take precedence.
+
+    `exported` has the shots and transcripts among the `outputs` that the format takes. If several models have texts,
+    none is chosen. That is an error, unless there are shots to export.
+    """
+    if any(output.feature == SPEECH for output in exported):
+        report_other_texts(outputs, "converting")
+        return []
+    with_texts = (output for output in outputs if output.has_model_texts and output.feature != SHOTS)
+    by_label = _group_by(with_texts, lambda output: output.model_label)
+    if len(by_label) <= 1:
+        return next(iter(by_label.values()), [])
+    if feature in by_label:  # a user's model named `caption` has no other name that tells it from the built-in feature
+        others = name_choices("feature", [label for label in by_label if label != feature])
+        log.warning(Message("converting your own model {}", feature, hints=[Hint("for other texts, use {}", others)]))
+        return by_label[feature]
+    hint = Hint("choose one with {}", name_choices("feature", name_text_models(by_label)))
+    if not exported:
+        raise SettingsError("the folder has the texts of several models", hints=[hint])
+    log.warning(Message("converting only the shots, because the folder has the texts of several models", hints=[hint]))
+    return []
+
+
+def _nothing_to_export_error(format: str, per: str | None, features: list[str], selector: str | None) -> SettingsError:
     requested = format if per is None else f"{format} per {per}"
-    hints = []
-    if format in TIMELINE_FORMATS and per is None:
+    takes_texts = _takes_model_texts(format, per)
+    if selector is not None:
+        contents = " or ".join([*features, "other texts"] if takes_texts else features)
+        cause = Message("{} is a format for {}, which {feature} does not have", requested, contents, feature=selector)
+        return SettingsError(cause, hints=[Hint("omit {feature}" if per is None else "omit {feature} or {per}")])
+    hints: list[Hint | str] = []
+    if takes_texts:
+        hints.append("for captions, run `video-features extract caption`")
+    elif per is None:
         hints.append(Hint("for spoken sentences, add {per}", per="sentence"))
     return SettingsError(
         f"{requested} is a format for {' or '.join(features)}, and the folder has no such outputs: "
@@ -123,7 +182,7 @@ def _nothing_to_export_error(format: str, per: str | None, features: list[str]) 
     )
 
 
-def _is_exported_file(storage: Storage, name: str, sources: Collection[str]) -> bool:
+def _is_exported_file(storage: Storage, name: str, units: Sequence[_Unit], sources: Collection[str]) -> bool:
     """Return whether an existing file is from an earlier export, so that it is safe to replace.
 
     A timeline must have our title. A table must have our columns, and be empty or start with a video in `sources`.
@@ -131,7 +190,7 @@ def _is_exported_file(storage: Storage, name: str, sources: Collection[str]) -> 
     stem, _, format = name.rpartition(".")
     if format in TIMELINE_TITLES:
         return TIMELINE_TITLES[format] in storage.read(name, TITLE_BYTES)
-    columns = next(unit.columns for unit in UNITS.values() if unit.name == stem)
+    columns = next(unit.columns for unit in units if unit.name == stem)
     first_row = peek_table(storage, name)
     if not first_row:  # compare with the empty table that an export would write
         return storage.read(name, TITLE_BYTES) == render_segments([], format, columns)
@@ -141,11 +200,13 @@ def _is_exported_file(storage: Storage, name: str, sources: Collection[str]) -> 
 def _choose_units(format: str, per: str | None) -> list[_Unit]:
     """Return what the exported rows stand for: shots, sentences, words or subtitle cues.
 
-    `per` is the user's choice. By default, tables get shots, sentences and words, subtitles get cues, and timelines get
-    shots.
+    `per` is the user's choice. By default, tables get shots, sentences and words, subtitles get cues, text files get
+    sentences, and timelines get shots.
     """
     if per is None and format in TABLE_FORMATS:
         return list(UNITS.values())
+    if per is None and format == "txt":
+        return [UNITS["sentence"]]
     if per is None:
         return [CUES if format in SUBTITLE_FORMATS else UNITS["shot"]]
     if per not in UNITS:
@@ -155,27 +216,49 @@ def _choose_units(format: str, per: str | None) -> list[_Unit]:
             Message("{per} writes time ranges, which {} cannot hold", format, per=per),
             hints=["use csv, json or parquet"],
         )
-    if format in SUBTITLE_FORMATS and UNITS[per].feature != SPEECH:
+    if format in TEXT_FORMATS and UNITS[per].feature != SPEECH:
         raise SettingsError(f"{format} needs text, which a {per} does not have", hints=[Hint("omit {per}, or use csv")])
     return [UNITS[per]]
 
 
-def _check_single_transcripts(outputs: Iterable[SavedOutput]) -> None:
-    """Raise SettingsError if a video has two transcripts that were extracted with different settings."""
+def _check_single_texts(outputs: Iterable[SavedOutput]) -> None:
+    """Raise SettingsError if a video has two transcripts, or two outputs of a model, with different settings."""
     first: dict[object, SavedOutput] = {}
     for output in outputs:
-        if output.feature != SPEECH:
+        if output.feature == SHOTS:
             continue
-        other = first.setdefault((output.source, output.metadata.source.segment), output)
+        video = output.source if output.feature == SPEECH else get_file_key(output)  # regions have their own settings
+        other = first.setdefault((video, output.metadata.source.segment), output)
         if other.metadata.provenance.get_compared_settings() != output.metadata.provenance.get_compared_settings():
             files = " and ".join(display_location(item.files[0]) for item in (other, output))
-            raise SettingsError(f"{output.source} has two transcripts, {files}; convert the folder of one of them")
+            kind = "transcripts" if output.feature == SPEECH else f"outputs of {output.feature}"
+            raise SettingsError(f"{output.source} has two {kind}, {files}; convert the folder of one of them")
+
+
+def _name_text_file(output: SavedOutput, target: Location) -> str:
+    """Return the name of an output's text file in `target`, without its suffix.
+
+    If `target` holds the video, the file lies beside the video and has its stem, and all of its time ranges share the
+    file. Otherwise the file has the output's name, which is also the name of the clip that `cut` writes for a range.
+    """
+    if isinstance(target, Path):
+        video = Path(output.source)
+        for folder in (target.resolve(), target.absolute()):  # a video's recorded path may go through a link
+            if video.parent.is_relative_to(folder) and os.path.exists(video):  # noqa: PTH110  # never raises
+                stem = video.name if video.is_dir() else get_stem(video.name)  # a folder of frames has no suffix
+                return (video.parent / stem).relative_to(folder).as_posix()
+        return output.name
+    prefix = f"{display_location(target).rstrip('/')}/"
+    if output.source.startswith(prefix) and split_member_path(output.source) is None:
+        subfolder, slash, file_name = output.source.removeprefix(prefix).rpartition("/")
+        return subfolder + slash + get_stem(file_name)
+    return output.name
 
 
 def _write_tables(
     outputs: Sequence[SavedOutput], units: Sequence[_Unit], format: str, folder: GuardedFolder
 ) -> Iterator[Outcome]:
-    """Write one table of all videos for each unit (shots, sentences or words), then yield each output's outcome."""
+    """Write one table of all videos for each unit, such as shots or sentences, then yield each output's outcome."""
     errors: dict[SavedOutput, VideoFeaturesError] = {}  # filled by `_load_rows`
     files: dict[str, list[Location]] = {}  # by feature
     for unit in units:
@@ -190,14 +273,20 @@ def _write_tables(
 
 
 def _write_video_files(
-    outputs: Sequence[SavedOutput], unit: _Unit, format: str, storage: Storage, write: Callable[[str, bytes], None]
+    outputs_by_stem: Mapping[str, Sequence[SavedOutput]],
+    unit: _Unit,
+    format: str,
+    storage: Storage,
+    write: Callable[[str, bytes], None],
 ) -> Iterator[Outcome]:
-    """Write separate subtitle or timeline files for each video, and yield each output's outcome."""
-    for name, group in _group_by(outputs, lambda output: output.name).items():
+    """Write separate subtitle, text or timeline files for each video, and yield each output's outcome."""
+    for name, group in outputs_by_stem.items():
         errors: dict[SavedOutput, VideoFeaturesError] = {}  # filled by `_load_rows`
         rows = _load_rows(group, unit, errors)
         files: dict[str, bytes] = {}
         try:
+            if format == "txt":
+                _check_complete_text(name, group, errors)
             if len(errors) < len(group):  # at least one output was readable
                 files = _render_files(name, rows, format)
             for file, content in files.items():
@@ -205,6 +294,20 @@ def _write_video_files(
         except VideoFeaturesError as error:
             errors = dict.fromkeys(group, error)
         yield from (_make_outcome(output, map(storage.location, files), errors.get(output)) for output in group)
+
+
+def _check_complete_text(
+    stem: str, outputs: Sequence[SavedOutput], errors: Mapping[SavedOutput, VideoFeaturesError]
+) -> None:
+    """Raise an error unless a text file would have all texts of exactly one video."""
+    first, *others = dict.fromkeys(output.source for output in outputs)
+    if others:
+        cause = escape_unprintable(f"{stem}.txt would belong to both {first} and {others[0]}")
+        raise OutputError(cause, hints=["rename one of them, and run `extract` again"])
+    readable_ranges = {output.metadata.source.segment for output in outputs if output not in errors}
+    for output, error in errors.items():
+        if output.metadata.source.segment not in readable_ranges:
+            raise error
 
 
 def _group_by(outputs: Iterable[SavedOutput], get_key: Callable[[SavedOutput], Key]) -> dict[Key, list[SavedOutput]]:
@@ -232,6 +335,10 @@ def _load_rows(
 
 def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, bytes]:
     """Return {file name: content}."""
+    if format == "txt":  # not the segment table's format of this name, which lists paths
+        in_order = sorted(rows, key=lambda row: row.start_seconds or 0)
+        lines = (" ".join(split_printable_lines(row.columns["text"])) for row in in_order)
+        return {f"{stem}.txt": "".join(f"{line}\n" for line in lines).encode()}
     if format != "edl":
         return {f"{stem}.{format}": render_segments(rows, format)}
     texts = render_edls(rows)
@@ -242,8 +349,8 @@ def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, b
     return dict(zip(names, texts, strict=True))
 
 
-def _write_subtitles(storage: Storage, guard: WriteGuard, name: str, content: bytes, *, overwrite: bool) -> None:
-    """Write a subtitle file.
+def _write_editable_file(storage: Storage, guard: WriteGuard, name: str, content: bytes, *, overwrite: bool) -> None:
+    """Write a subtitle or text file.
 
     An existing file with other content may have been edited by hand, so replacing it requires `overwrite`.
     """

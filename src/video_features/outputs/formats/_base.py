@@ -37,11 +37,12 @@ SAVE_H5_HINTS = (
     "besides the .npy files, all devices then share one file, with float32 arrays by video stem, and no timestamps",
 )
 SAVE_PREFIX = "save_"  # on_extraction=save_NAME selects the format NAME
-# The formats in which `convert` exports shots, sentences and words
+# The formats in which `convert` exports shots, transcripts and other texts
 TABLE_FORMATS = ("csv", "json", "parquet")
 SUBTITLE_FORMATS = ("srt", "vtt")
+TEXT_FORMATS = (*SUBTITLE_FORMATS, "txt")
 TIMELINE_FORMATS = ("edl", "otio")
-SEGMENT_FORMATS = (*TABLE_FORMATS, *SUBTITLE_FORMATS, *TIMELINE_FORMATS)
+SEGMENT_FORMATS = (*TABLE_FORMATS, *TEXT_FORMATS, *TIMELINE_FORMATS)
 # Listed here so that a file's format is known without importing every format's library.
 DATASET_FORMAT_SUFFIXES = {
     "safetensors": ".safetensors",
@@ -219,9 +220,9 @@ def normalize_format(name: str) -> str:
             return candidate
     if name.startswith(SAVE_PREFIX):  # raise an error whose suggestions also start with `save_`
         check_format(name)
-    if name in SUBTITLE_FORMATS:
+    if name in TEXT_FORMATS:
         raise SettingsError(
-            f"{name} cannot hold features; extract speech in the default format, then run "
+            f"{name} cannot hold features; extract speech or captions in the default format, then run "
             f"`video-features convert FOLDER --format {name}`"
         )
     raise SettingsError(unknown_name_message(Setting("on_extraction"), name, list_short_format_names()))

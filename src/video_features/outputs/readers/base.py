@@ -15,7 +15,16 @@ import numpy as np
 from ...errors import DamagedError
 from ...results import TEXTS_KEY, Features, LazyArrays, LazyFeatures
 from ...results.selectors import matches_selector
-from ...results.vectors import Vectors, get_vector_dim, has_vector_shapes, is_flow, to_vectors
+from ...results.vectors import (
+    CAPTION,
+    SENTENCES,
+    SPEECH,
+    Vectors,
+    get_vector_dim,
+    has_vector_shapes,
+    is_flow,
+    to_vectors,
+)
 from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import Location, display_location
 from ..output_digest import compute_output_digest
@@ -164,13 +173,14 @@ class SavedOutput(ABC):
     @property
     def has_embeddings(self) -> bool:
         """Whether the output has vectors to compare: it is not empty, optical flow, or a feature such as `shots`."""
-        return has_vector_shapes(self.metadata.shapes, self.metadata.provenance.settings)
+        provenance = self.metadata.provenance
+        return has_vector_shapes(self.metadata.shapes, provenance.settings, provenance.measures)
 
     def has_embeddings_beside_flow(self, key: str | None) -> bool:
         """Return whether the array `key`, or the default array, has embeddings if flow-shaped arrays are ignored."""
-        settings = self.metadata.provenance.settings
+        settings, measures = self.metadata.provenance.settings, self.metadata.provenance.measures
         shapes = {name: shape for name, shape in self.metadata.shapes.items() if not is_flow(shape, settings)}
-        return has_vector_shapes(shapes, settings) and (key or self.choose_default_key()) in shapes
+        return has_vector_shapes(shapes, settings, measures) and (key or self.choose_default_key()) in shapes
 
     @property
     def has_predictions(self) -> bool:
@@ -181,6 +191,17 @@ class SavedOutput(ABC):
     def has_texts(self) -> bool:
         """Whether a text was saved for each time step. No arrays are read."""
         return False
+
+    @property
+    def has_model_texts(self) -> bool:
+        """Whether the texts are a model's own, such as captions, and not the words or sentences of a transcript."""
+        if not self.has_texts or self.feature == SPEECH:
+            return False
+        provenance = self.entry.kind.provenance
+        if provenance.settings.get("segments") != SENTENCES:
+            return True
+        # Each time step has its spoken sentence, unless the model has returned a text in its place.
+        return self.feature == CAPTION if provenance.measures else self.metadata.is_from_video_model
 
     def choose_default_key(self) -> str:
         """Return the key of the array that analysis uses unless the user chooses another.

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize
-from ...messages import Hint, Message, either
+from ...messages import Hint, Message, either, name_choices
 from ...results.selectors import name_model, name_models
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
@@ -90,6 +90,20 @@ def report_averaged_layers(output: SavedOutput) -> None:
     if layers == "all" or (isinstance(layers, list) and len(layers) > 1):
         name = name_model(provenance.model_label)
         log.info("%s: using the mean of its layers; `extract --layer` saves a single layer", name)
+
+
+def report_other_texts(outputs: Iterable[SavedOutput], action: str) -> None:
+    """Log how to choose the texts of other models, if there are any. `action` is what is done with the transcripts."""
+    labels = sorted({output.model_label for output in outputs if output.has_model_texts})
+    if labels:
+        hint = Hint("for the other saved texts, use {}", name_choices("feature", name_text_models(labels)))
+        log.info(Message("{} only the transcripts", action, hints=[hint]))
+
+
+def name_text_models(labels: Collection[str]) -> list[str]:
+    """Return a name that selects each label among these: its feature or, if labels share the feature, the label."""
+    features = [label.partition(" ")[0] for label in labels]
+    return [label if features.count(feature) > 1 else feature for label, feature in zip(labels, features, strict=True)]
 
 
 def describe_default_key(keys: Collection[str], key: str) -> list[str]:

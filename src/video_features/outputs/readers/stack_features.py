@@ -198,7 +198,7 @@ def _has_embeddings(features: Features[Any], key: str | None) -> bool:
         key = choose_vector_key(features)
     if key is not None and key in shapes:
         shapes = {key: shapes[key]}
-    return has_vector_shapes(shapes, features.record.get("settings"))
+    return has_vector_shapes(shapes, features.record.get("settings"), features.record.get("measures", ()))
 
 
 class _Stacker:

@@ -4,6 +4,7 @@ Each public module is one format, named after its file suffix, with a function `
 that needs an optional library names it and its extra in `REQUIRES`. `inputs/segment_tables.py` reads the files.
 """
 
+from ._cues import split_printable_lines
 from ._row import SEGMENT_COLUMNS, Header, SegmentRow, is_missing, parse_cell
 from ._table import (
     SegmentTable,
@@ -31,5 +32,6 @@ __all__ = [
     "protect_inputs",
     "render_segments",
     "save_segments",
+    "split_printable_lines",
     "write_segments",
 ]

@@ -36,10 +36,15 @@ def _to_cue(row: SegmentRow) -> Cue:
     if column is None or row.end_seconds is None:
         raise SettingsError(f"{row.path}: subtitles need an end time and a column `text` or `label`; use CSV")
     text = "" if row.columns[column] is None else str(row.columns[column])
-    lines = (UNPRINTABLE.sub(" ", line).strip() for line in text.splitlines())
     start_ms = max(0, round(1000 * (row.start_seconds or 0)))
     end_ms = max(start_ms + 1, round(1000 * row.end_seconds))
-    return Cue(start_ms, end_ms, "\n".join(line for line in lines if line))
+    return Cue(start_ms, end_ms, "\n".join(split_printable_lines(text)))
+
+
+def split_printable_lines(text: str) -> list[str]:
+    """Return the lines of a text that are not blank, with spaces in place of control characters."""
+    lines = (UNPRINTABLE.sub(" ", line).strip() for line in text.splitlines())
+    return [line for line in lines if line]
 
 
 def _format_time(milliseconds: int, decimal_mark: str) -> str:

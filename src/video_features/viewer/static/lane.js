@@ -37,7 +37,7 @@ class Lane {
   /** The axis includes 0, which is at the top for loudness. */
   drawMeasure(context, values, gaps, x) {
     const min = Math.min(0, ...values);
-    const max = Math.max(0, ...values);
+    const max = this.axis_max ?? Math.max(0, ...values);
     const measured = values.map((value, bin) => (gaps.has(bin) ? null : value));
     drawSteps(context, this.edges, measured, x, HEIGHTS.measure, max > min ? max : 0.01, "", min);
   }

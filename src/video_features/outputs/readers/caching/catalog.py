@@ -20,7 +20,7 @@ from ....storage.file_versions import FINE_TICK_NS, get_version, is_racy
 from ....storage.paths.locations import Location, absolute_path, display_location
 from .catalog_entry import CatalogEntry
 
-CATALOG_FORMAT = 2
+CATALOG_FORMAT = 3
 MIN_LOCAL_OUTPUTS = 200  # with fewer outputs, reading the sidecars is about as fast as reading a catalog
 
 
