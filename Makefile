@@ -130,10 +130,11 @@ resolve: | $(UV)
 
 # resolve/PYTHON/PLATFORM. The first command picks the versions that a user gets. With --only-binary, it would
 # fall back to an older release that has a wheel, where pip and uv start to compile the newest.
+# docopt, which num2words needs, has no wheel, but is one Python file.
 resolve/%: COMPILE = MACOSX_DEPLOYMENT_TARGET=$(OLDEST_MACOS) $(UV) pip compile --quiet --python-version $(*D) --python-platform $(*F)
 resolve/%:
 	versions=$$($(COMPILE) --all-extras --constraint constraints.txt pyproject.toml) \
-		&& echo "$$versions" | $(COMPILE) --no-deps --only-binary :all: - >/dev/null
+		&& echo "$$versions" | $(COMPILE) --no-deps --only-binary :all: --no-binary docopt - >/dev/null
 
 test-windows: smoke-windows
 	$(ONE_BLAS_THREAD) $(WINDOWS)/python -m pytest $(PARALLEL) $(QUICK)

@@ -9,7 +9,7 @@ from ..errors import SettingsError
 from ..models._library_folders import CONFIG_FILES, find_library_folder
 from ..models._transformers.checkpoint import WEIGHT_FILES
 from ..models.lookup import HUB_FEATURES
-from ..models.registry import family, names
+from ..models.registry import family, is_restorable
 from ..outputs.provenance import Provenance
 from ..results.selectors import name_model
 from ..results.vectors import SHOTS, SPEECH
@@ -25,7 +25,7 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
     Raises SettingsError if the model is not installed or such a checkpoint has changed, and WeightsError if it is
     missing.
     """
-    if provenance.feature not in names():
+    if not is_restorable(provenance.feature):
         raise SettingsError(
             f"the model {provenance.feature} is not installed, and reading an output folder never runs a model file",
             hints=["install it as a plug-in"],

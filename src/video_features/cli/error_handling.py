@@ -31,6 +31,7 @@ from ..errors import (
     redact_urls,
 )
 from ..messages import ALIASES, Message, either, shell_quote, to_message
+from ..model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
@@ -308,7 +309,8 @@ def _explain_setting_of_other_features(setting: str, option: str, feature: str, 
             "`video-features extract MODEL PATH…`"
         )
     explanation = explain_missing_setting(setting, feature, option)
-    if explanation is not None and get_group(setting) in (*SAMPLING_GROUPS, Group.SIZE):
+    has_own_reason = feature in VISION_LANGUAGE_FEATURES or get_group(setting) in (*SAMPLING_GROUPS, Group.SIZE)
+    if explanation is not None and has_own_reason:
         return explanation
     owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
     if not owners:

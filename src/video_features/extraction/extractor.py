@@ -30,7 +30,7 @@ from ..media.timeline.timestamps import FrameTimes
 from ..media.timeline.windows import AudioWindow
 from ..media.video_spec import Video
 from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
-from ..model_info.model_catalog import ENTRIES
+from ..model_info.model_catalog import ENTRIES, VISION_LANGUAGE_FEATURES
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, TrackedModel, WeightsMetadata, get_library_versions, get_recorded_settings
@@ -46,6 +46,7 @@ from ..settings.feature_settings import get_segmentation_settings, is_fast
 from ..settings.parsing import get_model_name, is_model_field
 from ..settings.sampling_choices import list_unused_settings
 from ..settings.views import read_raw, read_shared
+from ..settings.vision_language_settings import VisionLanguageSettings
 from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, choose_cached_source, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
@@ -698,6 +699,8 @@ def _list_chosen_settings(settings: FeatureSettings) -> list[str]:
 
 def has_built_in_models(extractor: Extractor) -> bool:
     """Return whether the feature is built in, as opposed to a user's model or a plug-in."""
+    if extractor.feature in VISION_LANGUAGE_FEATURES:
+        return isinstance(extractor.settings, VisionLanguageSettings)
     is_listed = any(entry.feature == extractor.feature for entry in ENTRIES)
     return is_listed and not any(stream.vf_model_slot.is_custom for stream in extractor.all_streams())
 

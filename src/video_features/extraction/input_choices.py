@@ -17,8 +17,9 @@ from ..settings.conflicts import check_conflicts
 from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
 from ..settings.shared import Group, is_set, list_settings
 from ..settings.views import read_shared
+from ..settings.vision_language_settings import VisionLanguageSettings
 from .preprocessing.image_transform import FrameAndAudioTransform, ImageTransform, with_interpolation
-from .stream import Stream, flatten_streams
+from .stream import Stream, flatten_streams, has_own_chain
 
 # The shape of a test frame. The size is unusual, so that every model that resizes has to resize it.
 NOISE_SHAPE = (131, 173, 3)
@@ -134,7 +135,7 @@ def check_input_choices(
         _refuse("sampling", feature, "its audio needs a fixed frame rate")
     check_conflicts(settings, has_clips=has_clips)
     _check_sampling_has_effect(feature, choices, has_clips=has_clips)
-    if choices.has_steps:
+    if choices.has_steps and not isinstance(settings, VisionLanguageSettings):  # whose chain follows the steps
         _check_steps(feature, choices, streams, has_frames=has_frames, has_audio=has_audio)
 
 
@@ -184,9 +185,8 @@ def _check_stream_has_steps(name: str, feature: str, stream: Stream, *, has_fram
         _refuse(name, feature, "its outputs are as large as the frames, and are not pooled")
     if has_frames and stream.steps is not None:
         _refuse(name, feature, Message("with this {pool}, it returns several time steps per clip"))
-    has_own_chain = type(stream).create_chain is not Stream.create_chain
     needs_neighbors = stream.get_margin() or (not has_frames and _has_windows([stream]))
-    if stream.join or stream.is_autoregressive or has_own_chain or needs_neighbors:
+    if stream.join or stream.is_autoregressive or has_own_chain(stream) or needs_neighbors:
         _refuse(name, feature, "it chooses its own time steps")
 
 

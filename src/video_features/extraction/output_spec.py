@@ -19,6 +19,7 @@ from ..results.vectors import SEGMENTING_FEATURES, SHOTS
 from ..settings import FeatureSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.views import read_raw, read_shared
+from ..settings.vision_language_settings import VisionLanguageSettings
 from .probing.device_check import FLOW_TOLERANCE, TOLERANCE
 from .probing.probe import get_probe
 from .sampling.base import Sampler
@@ -223,6 +224,8 @@ class StreamOutputSpec(OutputSpec):
             return SPLIT_AUDIO_SECONDS
         if self.audio is not None:
             return self.audio.size / self.audio.rate + ENCODER_DELAY_SECONDS
+        if isinstance(self.settings, VisionLanguageSettings):  # each frame takes seconds on a CPU
+            return 2 / source_fps
         num_frames = max(stream.frames_per_embedding for stream in self.streams)
         fps = read_raw(self.settings).extraction_fps or source_fps
         return (num_frames + 1) / fps

@@ -421,6 +421,11 @@ def _infer_normalization(stream: Stream) -> None:
         vars(stream)["is_normalized"] = _Inferred(True) if stream.postprocess is normalize_embeddings else False
 
 
+def has_own_chain(stream: Stream) -> bool:
+    """Return whether the stream's class overrides `create_chain`, so that its inputs are not batched."""
+    return type(stream).create_chain is not Stream.create_chain
+
+
 def list_outputs(streams: Iterable[Stream]) -> list[Stream]:
     """Return one stream per stored array. A stream with `vf_parts` is split into one stream per part."""
     outputs = []

@@ -139,6 +139,10 @@ TASKS = {
         Entry("wavlm", "hf_audio", "microsoft/wavlm-base", "768", 378, "unknown"),
         Entry("whisper", "hf_audio", "openai/whisper-base", "512", 290, "mit", fp16_models=WHISPER_FP16_MODELS),
     ),
+    "Captions, and yes/no questions": (
+        Entry("caption", "caption", "HuggingFaceTB/SmolVLM2-500M-Video-Instruct", "text", 2030, "apache-2.0"),
+        Entry("ask", "ask", "HuggingFaceTB/SmolVLM2-500M-Video-Instruct", "1 per question", 2030, "apache-2.0"),
+    ),
     "Joint audio-visual embeddings": (
         Entry("embeddinggemma", "embeddinggemma", "google/embeddinggemma-2", "768", 1490, "apache-2.0"),
         Entry("pe_av", "pe_av", "facebook/pe-av-base-16-frame", "1024", None, "apache-2.0"),
@@ -150,6 +154,8 @@ TASKS = {
     "Shot boundaries": (Entry("shots", "shots", "", "2", 31, "mit", fp16_models=("transnetv2",)),),
     "Motion, sharpness and other quality measures": (Entry("quality", "quality", "", "8", None, "no weights"),),
 }
+# Users' models had these names before the features were built in, and may keep them.
+VISION_LANGUAGE_FEATURES = ("caption", "ask")
 ENTRIES = [entry for entries in TASKS.values() for entry in entries]
 WELL_KNOWN = {entry.name: entry for entry in ENTRIES if entry.name not in (entry.feature, entry.model)}
 

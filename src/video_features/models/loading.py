@@ -52,6 +52,7 @@ from ..settings.shared import (
 )
 from ..settings.validation import check_declarations
 from ..settings.views import read_raw, read_shared
+from ..settings.vision_language_settings import VisionLanguageSettings
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
@@ -174,7 +175,7 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
     """Make the extractors of one run warn if the user's settings fill their inputs with repeated frames or silence."""
     presets = find_recipe(recipe).settings if recipe is not None and recipe in list_recipes() else {}
     for extractor in extractors:
-        if not extractor.streams:
+        if not extractor.streams or isinstance(extractor.settings, VisionLanguageSettings):  # these repeat no frames
             continue
         requested = extractor.requested_settings or extractor.settings
         recipe_fps = presets.get(f"{extractor.feature}.extraction_fps", presets.get("extraction_fps"))

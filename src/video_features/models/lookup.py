@@ -21,7 +21,7 @@ from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
 from ..messages import ALIASES, Hint, shell_quote, to_message
-from ..model_info.model_catalog import WELL_KNOWN, Entry
+from ..model_info.model_catalog import VISION_LANGUAGE_FEATURES, WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
 from ..settings import ClipSettings, FeatureSettings
 from ..settings.config_files import split_setting_name
@@ -184,7 +184,9 @@ def select(name: str, *, use_hub: bool = True) -> Selection:
         SettingsError: The name is neither a feature nor a supported model.
         WeightsError: The config of a Hub repository cannot be obtained.
     """
-    if isinstance(name, CustomFeature) or name in registry.names():
+    if isinstance(name, CustomFeature) or registry.is_restorable(name):
+        return Selection(name)
+    if name in VISION_LANGUAGE_FEATURES and not _is_checkpoint_folder(name):
         return Selection(name)
     check_not_a_model_file(name)
     if name and not _is_checkpoint_folder(name) and name not in list_names():
@@ -260,7 +262,8 @@ def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) ->
     """
     with log_and_ignore(VideoFeaturesError, log, "No other feature has %s", model):
         listed = registry.family(feature).list_models()
-        if model and model not in listed and feature != SPEECH:  # a Whisper checkpoint also belongs to hf_audio
+        # A Whisper checkpoint also belongs to hf_audio, and a chat model's config resembles an image encoder's.
+        if model and model not in listed and feature not in (SPEECH, *VISION_LANGUAGE_FEATURES):
             is_typo = feature not in HUB_FEATURES and bool(find_close_names(model, listed))
             intended = select(model, use_hub=is_unknown and not is_typo)
             # Video transformers are named like timm's image models, which cannot replace them.

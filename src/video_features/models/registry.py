@@ -24,7 +24,7 @@ from .._utils.printable import PrintableDict
 from .._utils.signals import signals_blocked
 from .._utils.text_tables import UNLIMITED_WIDTH, fit_paragraphs, format_table, get_terminal_columns
 from ..errors import SettingsError, missing_dependency_error, short_repr
-from ..model_info.model_catalog import ENTRIES, TASKS, Entry
+from ..model_info.model_catalog import ENTRIES, TASKS, VISION_LANGUAGE_FEATURES, Entry
 from ..settings import unknown_name_message
 from ._legacy_plugins import ModuleFamily
 from .custom.base import CustomFeature
@@ -54,6 +54,16 @@ def _modules() -> dict[str, str]:
 def names() -> list[str]:
     """Return the names of all features, sorted."""
     return sorted(_modules())
+
+
+def is_restorable(name: str) -> bool:
+    """Return whether saved outputs of this name belong to an installed family, which may be loaded to search them.
+
+    The built-in `caption` and `ask` have no embeddings, and a user's model may have their names.
+    """
+    if name in VISION_LANGUAGE_FEATURES:
+        return _modules()[name] != _builtin_modules()[name]  # a plug-in
+    return name in _modules()
 
 
 def summary(name: str) -> str:

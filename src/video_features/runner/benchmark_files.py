@@ -24,7 +24,7 @@ from ..extraction import Extractor
 from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
-from ..models.registry import names
+from ..models.registry import is_restorable
 from ..outputs.code_versions import get_linked_settings
 from ..outputs.edited_files import can_open
 from ..outputs.formats import Format, list_array_formats, pt
@@ -82,7 +82,7 @@ def _check_recipe_name(recipe: Recipe, run: RunSettings) -> None:
     """Raise SettingsError if the folder for the recipe's files would collide with another part of the output."""
     if not recipe.files:
         return
-    if recipe.name in (*names(), *recipe.features, CONFIGS_FOLDER) or recipe.name.startswith("."):
+    if is_restorable(recipe.name) or recipe.name in (*recipe.features, CONFIGS_FOLDER) or recipe.name.startswith("."):
         raise SettingsError(f"recipe {run.recipe}: OUTPUT/{recipe.name} is reserved for other files; rename the recipe")
 
 

@@ -12,6 +12,7 @@ from ..errors import escape_unprintable, pluralize
 from ..extraction import Extractor
 from ..extraction.color_notice import ColorNotice
 from ..extraction.filler_notice import is_mostly_padding
+from ..extraction.truncation_notice import describe_truncation
 from ..messages import Hint, Message, Setting, either, to_message
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import get_model_folder
@@ -63,6 +64,7 @@ class RunNotices:
             if one.code and not one.weights and not one.code.covers_weights
         }
         self._num_kept = 0
+        self._num_truncated = 0
         self._has_replaced = False
         self._writes_dataset = isinstance(context.sink, DatasetSink)
         self._num_renamed = 0
@@ -86,6 +88,7 @@ class RunNotices:
 
     def add_outcome(self, outcome: Outcome) -> None:
         self._tails.add(outcome)
+        self._num_truncated += outcome.num_truncated
         action = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
         if action is not None and action.displaced_path is not None and outcome.status == "done":
             if action.match is SourceMatch.OTHER_VIDEO:
@@ -108,6 +111,8 @@ class RunNotices:
             _warn_about_displaced_originals(self._displaced_originals)
         if not self._has_benchmark:
             self._tails.warn()
+        if self._num_truncated:
+            log.warning(describe_truncation(self._num_truncated))
         if is_alone:
             self._mixed_settings.finish()
             self._reencoded.finish()

@@ -15,17 +15,27 @@ from ..models.custom.base import CustomFeature
 from ..models.lookup import Selection, format_config_command, resolve_settings, select
 from ..models.registry import family, names, split
 from ..outputs.formats import normalize_format
+from ..results.vectors import SPEECH
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.column_map import ColumnMap
 from ..settings.config_files import split_setting_name
 from ..settings.conflicts import list_replaced
 from ..settings.feature_settings import AddedNormalize, keep_given_settings
-from ..settings.parsing import drop_empty_values, get_model_name, get_model_setting, get_setting_names, parse_settings
+from ..settings.parsing import (
+    drop_empty_values,
+    get_model_name,
+    get_model_setting,
+    get_setting_names,
+    parse_settings,
+    takes_questions,
+)
+from ..settings.questions import QUESTIONS, to_declared_name
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import is_recent, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.validation import list_choices
+from ..settings.vision_language_settings import VisionLanguageSettings
 from ..settings.visual_settings import has_clip_total
 
 if TYPE_CHECKING:
@@ -351,7 +361,7 @@ def check_setting_name(
     if not allowed:
         owner, setting = " and ".join(known), name
         allowed = [*(name for settings in known.values() for name in settings), *sorted(RUN_SETTING_NAMES), *also]
-    if known and setting not in allowed:
+    if known and setting not in allowed and to_declared_name(setting) not in allowed:
         message = unknown_setting_message(owner, setting, dict.fromkeys(allowed), {}, see=see)
         # Show the unknown key as the user wrote it. Suggested settings keep their canonical names, because some aliases
         # are not valid in a config file.
@@ -378,7 +388,10 @@ def _split_settings(
     # DEPENDENT_SETTINGS come last, because a feature's other settings decide whether they apply to it.
     for name in sorted(unprefixed, key=lambda name: name in DEPENDENT_SETTINGS):
         owners = _find_owners(name, classes, values_by_name, unprefixed)
-        _report_partial_use(name, unprefixed[name], owners, classes, values_by_name)
+        if name == "prompt":
+            _check_prompt_is_unambiguous(owners, classes)
+        if to_declared_name(name) == name:  # a question can only be meant for `ask`
+            _report_partial_use(name, unprefixed[name], owners, classes, values_by_name)
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
             values_by_name[feature].setdefault(name, unprefixed[name])
     parsed_by_name = {}
@@ -445,7 +458,20 @@ def _report_partial_use(
 
 
 def _list_features_with(name: str, classes: Mapping[str, type[Any]]) -> list[str]:
-    return [feature for feature, cls in classes.items() if name in get_setting_names(cls)]
+    is_question = to_declared_name(name) == QUESTIONS
+    return [
+        feature
+        for feature, cls in classes.items()
+        if name in get_setting_names(cls) or (is_question and takes_questions(cls))
+    ]
+
+
+def _check_prompt_is_unambiguous(owners: Sequence[str], classes: Mapping[str, type[Any]]) -> None:
+    """Raise SettingsError if one `prompt` would be both a request for a caption and Whisper's example of spelling."""
+    captions = [owner for owner in owners if issubclass(classes[owner], VisionLanguageSettings)]
+    if captions and SPEECH in owners:
+        hint = Hint("give {} or {}", Setting(f"{captions[0]}.prompt"), Setting(f"{SPEECH}.prompt"))
+        raise SettingsError(Message("{prompt} means different things to {} and {}", captions[0], SPEECH), hints=[hint])
 
 
 def _find_owners(

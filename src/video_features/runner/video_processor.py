@@ -20,6 +20,7 @@ from ..extraction.pipelines.compute_thread import ComputeThread, WaitCallback
 from ..extraction.pipelines.passes import DecodingPass, PassPlanner, SegmentedGroup
 from ..extraction.segments.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
+from ..extraction.truncation_notice import count_truncated
 from ..inputs.tasks import Task
 from ..media import MediaSource
 from ..media.audio.shared_pass import SharedPasses
@@ -440,6 +441,7 @@ class VideoInProgress:
         pipeline = self.pipelines[name]
         result = pipeline.finish()  # the features, or the error that stopped the pipeline
         if isinstance(result, Features):
+            num_truncated = count_truncated(result)
             try:
                 with timed("writing"):
                     written = self._context.sink.write(self.task.name, self._with_identity(result), self.staging[name])
@@ -449,6 +451,7 @@ class VideoInProgress:
                     extractor_name=name,
                     dropped_share=pipeline.dropped_share,
                     ignored_color_matrix=pipeline.ignored_color_matrix,
+                    num_truncated=num_truncated,
                 )
             except OutputError as error:
                 result = error

@@ -148,7 +148,10 @@ class Session(Protocol):
     """
 
     def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
-        """Run a method that maps a list of tensors to a list of tensors. Inputs are NumPy arrays or earlier outputs."""
+        """Run a method that maps a list of tensors to a list of tensors. Inputs are NumPy arrays or earlier outputs.
+
+        In PyTorch, an input may also be a mapping, which the method gets as it is.
+        """
 
     def zeros(self, shape: Sequence[int], like: Any) -> Any:
         """Allocate zeros with the dtype and the device of an output."""

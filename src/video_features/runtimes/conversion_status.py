@@ -6,12 +6,14 @@ restarts it without OpenVINO if it dies or hangs.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
 MAX_CONVERSION_SECONDS = 900.0  # after this time, a conversion is assumed to hang
+MIN_REPORT_SECONDS = 0.1  # a model may advance thousands of times per second
 
 
 @dataclass(frozen=True)
@@ -35,6 +37,7 @@ class PassAdvanced:
 ConversionEvent = ConversionStarted | ConversionEnded
 
 _listener: Callable[[ConversionEvent | PassAdvanced], object] | None = None
+_advanced_at = -math.inf
 _is_converting = False
 _is_openvino_disabled = False
 
@@ -63,8 +66,17 @@ def _report(event: ConversionEvent) -> None:
 
 
 def report_pass_advanced() -> None:
+    global _advanced_at
+    if time.monotonic() - _advanced_at < MIN_REPORT_SECONDS:
+        return
+    _advanced_at = time.monotonic()
     if _listener is not None:
         _listener(PassAdvanced())
+
+
+def get_last_advance() -> float:
+    """Return the `time.monotonic()` at which a model of this process has last advanced."""
+    return _advanced_at
 
 
 def is_converting() -> bool:

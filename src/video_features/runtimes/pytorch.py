@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cache, partial
 from typing import Any, TypeVar
@@ -196,7 +196,7 @@ class _TorchSession:
         self._start_copy = start_copy
 
     def call(self, method: str, inputs: Sequence[Any]) -> list[Any]:
-        batch = [leaf if isinstance(leaf, Tensor) else self._stack([leaf])[0] for leaf in inputs]
+        batch = [leaf if isinstance(leaf, Tensor | Mapping) else self._stack([leaf])[0] for leaf in inputs]
         return list(self._call_model(method, batch))
 
     def zeros(self, shape: Sequence[int], like: Any) -> Any:

@@ -21,6 +21,7 @@ from ..storage.paths.locations import Location, parse_location
 from .column_map import ColumnMap, parse_column_map
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .model_kwargs import ModelKwargs, parse_model_kwargs
+from .questions import QUESTIONS, Questions, add_questions, to_declared_name
 from .sampling_choices import check_given_settings, explain_missing_setting
 from .usual_names import PYTHON_ADVICE, unknown_setting_message
 from .validation import check_declarations, get_type_hints, literal_values, union_members
@@ -307,6 +308,11 @@ def get_setting_names(cls: type) -> list[str]:
     return names
 
 
+def takes_questions(cls: type) -> bool:
+    """Return whether a settings class has our `questions`, and not a user's own setting of that name."""
+    return Questions in union_members(get_type_hints(cls).get(QUESTIONS))
+
+
 def _parts(field: dataclasses.Field[Any]) -> tuple[str, ...]:
     return field.metadata.get("parts", ())
 
@@ -365,6 +371,9 @@ def parse_settings(
     }
     parsed: dict[str, Any] = {}
     for name, value in _flatten_parts(values, main_parts):
+        if takes_questions(cls) and to_declared_name(name) == QUESTIONS:
+            add_questions(parsed.setdefault(QUESTIONS, Questions()), name, value)
+            continue
         if name not in names:
             if issubclass(cls, VideoModelSettings) and name in UNSUPPORTED_SETTINGS:
                 cause = Message("{} does not apply to {}: a VideoModel's own code decides that", Setting(name), owner)

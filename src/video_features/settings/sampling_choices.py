@@ -8,11 +8,13 @@ from dataclasses import dataclass
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
+from ..model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from .conflicts import find_replacements
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
 from .shared import Group, get_group, is_shared
 from .views import read_shared
+from .vision_language_settings import VisionLanguageSettings, explain_removed_setting
 from .visual_settings import ClipSettings
 
 log = logging.getLogger(__name__)
@@ -20,6 +22,7 @@ log = logging.getLogger(__name__)
 _WHOLE_FRAME_FLOW = Message("it computes the flow of whole frames, whose size {side_size} sets")
 # {built-in visual feature: why it has no `resize` and `crop_size`}
 FIXED_SIZE_REASONS = {
+    **dict.fromkeys(VISION_LANGUAGE_FEATURES, Message("it takes whole frames, whose size {max_side} limits")),
     "embeddinggemma": Message("it takes whole frames, at the size that fills {image_tokens}"),
     "pwc": _WHOLE_FRAME_FLOW,
     "quality": "it measures whole frames",
@@ -40,6 +43,7 @@ class SamplingChoices:
     steps: int | None
     window: Length | None
     anchor: str
+    always_spreads: bool = False  # the model has no frame rate of its own, so a step's window is the step itself
 
     @classmethod
     def from_settings(cls, settings: FeatureSettings) -> SamplingChoices:
@@ -54,6 +58,7 @@ class SamplingChoices:
             steps=shared.steps,
             window=None if window is None else parse_length("window", window),
             anchor=shared.anchor,
+            always_spreads=isinstance(settings, VisionLanguageSettings),
         )
 
     @property
@@ -63,7 +68,7 @@ class SamplingChoices:
     @property
     def spreads_clips(self) -> bool:
         """Whether a clip's frames are spread evenly over a time window, instead of sampled at a frame rate."""
-        return self.window is not None or self.steps is not None
+        return self.always_spreads or self.window is not None or self.steps is not None
 
 
 def list_unused_settings(settings: FeatureSettings) -> list[str]:
@@ -98,7 +103,10 @@ def explain_missing_setting(name: str, feature: str, option: str | None = None) 
     """
     group = get_group(name)
     reason: str
-    if group is Group.SKIPPING:
+    removed = explain_removed_setting(name) if feature in VISION_LANGUAGE_FEATURES else None
+    if removed is not None:
+        reason = Message("does not apply to {}: {}", feature, removed)
+    elif group is Group.SKIPPING:
         reason = f"applies only to models that embed single frames, such as clip, and not to {feature}"
     elif group is Group.LAYERS:
         reason = f"applies only to models that compute embeddings, not to {feature}"

@@ -533,7 +533,8 @@ class ClipSettings(VisualSettings, OutputSettings):
         if is_set(self, "extraction_total") and has_default_rate:
             object.__setattr__(self, "extraction_fps", None)  # the total replaces the family's default rate
         super().__post_init__()
-        check_tail(self)  # a plug-in may redeclare `tail` as `str`
+        if self.__dataclass_fields__["tail"].metadata:  # a family may have removed it
+            check_tail(self)  # a plug-in may redeclare `tail` as `str`
 
 
 def has_clip_total(settings: Any) -> bool:

@@ -42,7 +42,7 @@ from ...media.source import ReadOptions, SourceWarnings
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, shell_quote, to_message
-from ...models.registry import family, names
+from ...models.registry import family, is_restorable
 from ...outputs.code_versions import find_differences
 from ...outputs.comparability import check_same_embedding_space
 from ...outputs.readers.feature_set import (
@@ -224,7 +224,7 @@ def _explain_unsupported_queries(root: Location, spaces: Sequence[SpaceItems], q
     models = ", ".join(_list_models(spaces))
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")
     with_vectors = [space.first for space in spaces if not _is_found_only_by_words(space.first, None)]
-    hints = [_suggest_model_file(saved) for saved in with_vectors if saved.output.feature not in names()]
+    hints = [_suggest_model_file(saved) for saved in with_vectors if not is_restorable(saved.output.feature)]
     if TextQuery in map(type, queries) and any(space.first.output.has_texts for space in spaces):
         hints.append(SAID_HINT)
     cause = f"{display_location(root)}: none of its models ({models}) can embed {needs}"
@@ -278,7 +278,7 @@ def _uses_embed_texts(saved: FeatureItem) -> bool:
 
 def explain_missing_model(saved: FeatureItem) -> Message | None:
     """Return what to pass, if an output's model is not installed."""
-    if saved.output.feature in names():
+    if is_restorable(saved.output.feature):
         return None
     cause = f"the model {saved.output.feature} is not installed, and reading an output folder never runs a model file"
     return to_message(cause, hints=[either(_suggest_model_file(saved), "install it as a plug-in")])

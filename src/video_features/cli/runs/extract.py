@@ -31,16 +31,24 @@ from ...runtimes.gpu_lock import try_locking_gpu
 from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
 from ...settings.model_kwargs import ModelKwargs
-from ...settings.parsing import drop_empty_values, get_ordered_fields, get_setting_names, is_model_field
+from ...settings.parsing import (
+    drop_empty_values,
+    get_ordered_fields,
+    get_setting_names,
+    is_model_field,
+    takes_questions,
+)
+from ...settings.questions import QUESTIONS
 from ...settings.shared import is_recent, is_shared
 from ...settings.validation import get_type_hints, list_choices, union_members
+from ...settings.vision_language_settings import VisionLanguageSettings
 from ...settings.visual_settings import has_small_footprint
 from ...storage.paths.member_paths import is_archive
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
 from ..hidden_aliases import AliasedOption
 from .config import CLI_DEFAULTS, CONFIG_OPTION, VIDEO_LIST_KEY, ParsedConfig, load_config_file, prepend_features
-from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption
+from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption, QuestionsOption
 from .run_job import report_dry_run, run_and_report
 
 log = logging.getLogger(__name__)
@@ -282,6 +290,10 @@ def _setting_options(
     complete = completion.get_setting_completer(field, choices, features)
     make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)
     names, aliases = _option_names(field.name, taken, is_model=is_model_field(field))
+    if field.name == QUESTIONS and takes_questions(cls):
+        listed = [f"--{QUESTIONS}.NAME"]
+        yield make_option(field.name, listed, names, option_class=QuestionsOption, help=help, hidden=hidden)
+        return
     takes_pairs = ModelKwargs in union_members(get_type_hints(cls)[field.name])
     option_class = KeyValueOption if takes_pairs else AliasedOption
     parts = field.metadata["parts"]
@@ -426,12 +438,17 @@ def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
     if run.workers is not None:
         run = dataclasses.replace(run, workers=max_processes)
     are_small = all(map(has_small_footprint, request.features.values()))
+    # One chat model may fill a GPU, and does not wait for its decoder.
+    has_chat_model = any(isinstance(settings, VisionLanguageSettings) for settings in request.features.values())
     gpus = []
     if run.device is None:
-        gpus = assign_gpu_processes(are_small=are_small)[:max_processes]
+        gpus = assign_gpu_processes(are_small=are_small)
+        if has_chat_model:
+            gpus = list(dict.fromkeys(gpus))
+        gpus = gpus[:max_processes]
     elif run.device in ("cuda", "gpu"):
         gpu = choose_device(run.device)
-        gpus = assign_gpu_processes(are_small=are_small, only=gpu)[:max_processes]
+        gpus = assign_gpu_processes(are_small=are_small, only=gpu)[: 1 if has_chat_model else max_processes]
         _report_idle_gpus(gpu)
         if len(gpus) > 1 and run.workers is None and not locks.enter_context(try_locking_gpu(gpu)):
             log.info("Using one worker, because another command already fills %s", gpu)

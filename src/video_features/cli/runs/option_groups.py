@@ -20,7 +20,7 @@ MODEL_GROUP = "Model"  # this group also gets all settings that `GROUPS` does no
 # {title: its options, in the order shown}. A `Group` stands for all of its settings that are not listed earlier.
 GROUPS: dict[str, list[str | Group]] = {
     COMMON_GROUP: [
-        "model_name finetuned_on extraction_fps output_path on_extraction device fast file_with_video_paths",
+        "model_name finetuned_on questions extraction_fps output_path on_extraction device fast file_with_video_paths",
         "recursive overwrite prune dry_run",
     ],
     MODEL_GROUP: [Group.WEIGHTS, Group.LAYERS, "normalize show_pred pred_texts"],
@@ -35,7 +35,7 @@ GROUPS: dict[str, list[str | Group]] = {
         Group.REGION,
         Group.SIZE,
         Group.PIXELS,
-        "side_size resize_to_smaller_edge preprocessing",
+        "max_side side_size resize_to_smaller_edge preprocessing",
     ],
     "Input": ["pattern video_root column_map precut source_fps config recipe"],
     "Output": [
@@ -72,6 +72,20 @@ class KeyValueOption(AliasedOption):
         self.callback = lambda context, option, words: " ".join(words) if words else None
 
 
+class QuestionsOption(AliasedOption):
+    """`--questions.NAME`, as help lists it. A `GroupedCommand` adds an option for each name in its arguments."""
+
+    def create_named_options(self, args: list[str]) -> list[click.Option]:
+        start = f"--{self.name}."
+        spellings = [word.partition("=")[0].replace("_", "-") for word in args if word.startswith(start)]
+        options = []
+        for spelling in dict.fromkeys(spellings):
+            option = click.Option([spelling, "value"], hidden=True)
+            option.name = spelling.removeprefix("--")
+            options.append(option)
+        return options
+
+
 class KeyValueCommand(click.Command):
     """A command in which a `KeyValueOption` takes all following NAME=VALUE words: `--model-kwargs a=1 b=2`."""
 
@@ -105,6 +119,8 @@ class GroupedCommand(KeyValueCommand):
             )
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        for option in [param for param in self.params if isinstance(param, QuestionsOption)]:
+            self.params += option.create_named_options(args)
         if not ctx.resilient_parsing:  # `RootGroup` cannot check a command that is built on demand
             warn_about_repeated_options(self, args, ctx)
         return super().parse_args(ctx, args)

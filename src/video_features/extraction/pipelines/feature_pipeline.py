@@ -48,6 +48,7 @@ from ..stream import (
     count_dropped_frames,
     count_embeddings,
     flatten_streams,
+    has_own_chain,
     list_outputs,
     split_outputs,
     suggest_total,
@@ -96,7 +97,7 @@ class FeaturePipeline(Pipeline):
         self._get_host = inference.get_host
         self._item_shapes = inference.item_shapes
         self._window_counter = inference.window_counter
-        self._has_model = any(stream.chain() for stream in streams)
+        self._has_batches = not all(map(has_own_chain, streams))
         self._source = source
         self._provenance = provenance
         self._name = name or provenance.feature  # for messages
@@ -182,7 +183,7 @@ class FeaturePipeline(Pipeline):
 
     @property
     def computed_share(self) -> float:
-        if self.error is not None or not self._has_model:
+        if self.error is not None or not self._has_batches:
             return 1.0
         return self._window_counter.computed_share
 
@@ -355,6 +356,8 @@ class FeaturePipeline(Pipeline):
         if stream.vf_integer_dtypes:
             floats = [array.ravel() for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
             checked = replace(embedding, value=np.concatenate([np.empty(0), *floats]))
+        if self._provenance.measures:  # NaN is a question without an answer
+            checked = replace(embedding, value=embedding.value[~np.isnan(embedding.value)])
         step_index = self._num_taken + len(self._spans[key])
         # A non-finite embedding is not stored. The check remembers it, and fails the video later.
         if self._checks[key].is_finite(step_index, checked):

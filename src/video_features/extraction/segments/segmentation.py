@@ -226,7 +226,7 @@ class MultiSegmentProcessor:
                     f"the frame size changes at {format_seconds(embedding.span.seconds)}, and all embeddings of {key} "
                     "need one size; split the video there"
                 )
-            if self._segmentation.texts is not None:
+            if self._segmentation.texts is not None and not self._streams[0].has_texts:
                 span = replace(embedding.span, text=self._segmentation.texts[active.segment])
                 embedding = replace(embedding, span=span)
             yield key, embedding

@@ -66,7 +66,8 @@ class SegmentPooler:
     def result(self, start: Fraction, end: Fraction) -> TimedEmbedding | None:
         if self._nearest is None:
             return None
-        span = EmbeddingSpan(start, end, self._nearest.span.padding, self._nearest.span.classes)
+        nearest = self._nearest.span
+        span = EmbeddingSpan(start, end, nearest.padding, nearest.classes, nearest.text)
         if not self._takes_mean:
             return TimedEmbedding(span, self._nearest.value)
         value = (self._sum / self._total_weight).astype(np.float32)

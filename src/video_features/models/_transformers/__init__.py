@@ -13,6 +13,7 @@ OWN_MODEL_HINT = (
     "to run it with your own code, pass a Python file to `video-features extract`, or a module to "
     '`video_features.load`: see "Add a model" in the manual'
 )
+CHAT_MODEL_HINT = "a chat model runs as the model of the features `caption` and `ask`"
 UNSUPPORTED_MODEL_HINTS = (
     "the repository's examples/any_encoder.py runs the video models of sentence-transformers, such as "
     "Qwen3-VL-Embedding",

@@ -444,6 +444,16 @@ class TransformersCheckpoint:
             weights_by_order=self.weights_by_order,
         )
 
+    def with_hashed_files(self, filenames: Sequence[str]) -> TransformersCheckpoint:
+        """Download those of these files that exist, and return the checkpoint with their contents in its digest."""
+        digest = hashlib.sha256(self.digest.encode())
+        for filename in filenames:
+            if not Path(self.name).expanduser().is_dir():
+                download_if_exists(split_revision(self.name)[0], filename, self.folder)
+            if is_file(self.folder / filename):
+                digest.update((self.folder / filename).read_bytes())
+        return replace(self, digest=digest.hexdigest())
+
     def fetch_tokenizer(self) -> Path:
         """Download the tokenizer into `folder` if needed, and return the folder."""
         hint = ""

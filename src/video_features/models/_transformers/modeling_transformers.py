@@ -127,20 +127,30 @@ class OptionalModules(NamedTuple):
         return [*self.heads, *self.unused]
 
 
-def load(path: Path, folder: Path, *, without: Sequence[str] = (), selection: OutputSelection | None = None) -> Any:
+def load(
+    path: Path,
+    folder: Path,
+    *,
+    without: Sequence[str] = (),
+    selection: OutputSelection | None = None,
+    dtype: torch.dtype = torch.float32,
+    needs_head: bool = False,
+) -> Any:
     """Load the weights at `path` into the model whose config is in `folder`.
 
-    Raises WeightsError unless all tensors match the model. Only an unused classifier may differ. `without` names the
-    configs of optional encoders to leave out, such as "audio_config". With `selection`, only the tensors that compute
-    this output of the visual or audio encoder must match.
+    Raises WeightsError unless all tensors match the model. Without `needs_head`, an unused classifier may differ.
+    `without` names the configs of optional encoders to leave out, such as "audio_config". With `selection`, only the
+    tensors that compute this output of the visual or audio encoder must match.
     """
     with _loading_lock, _silence_loading_report():
         config = load_component("AutoConfig", folder)
         for name in without:
             setattr(config, name, None)
         state = dict(remove_compile_wrappers(read_checkpoint(path)))
-        model, report = _load_state(config, state, path)
+        model, report = _load_state(config, state, path, dtype)
         optional = OptionalModules() if selection is None else _list_optional_modules(model, selection)
+        if needs_head:
+            optional = OptionalModules(heads=())
         matcher = None
         dropped: list[str] = []
         # If the keys do not match, retry without the prefix that a training script may have added. The keys cannot be
@@ -151,7 +161,7 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = (), selection: Ou
             if selected.keys() != state.keys():
                 del model
                 state = selected
-                model, report = _load_state(config, state, path)
+                model, report = _load_state(config, state, path, dtype)
     problems = _describe_report(report, config.model_type, optional.names)
     if problems:
         hints = matcher.suggest() if matcher else []
@@ -172,14 +182,14 @@ def load(path: Path, folder: Path, *, without: Sequence[str] = (), selection: Ou
     return model.eval()
 
 
-def _load_state(config: Any, state: StateDict, path: Path) -> tuple[Any, dict[str, Any]]:
+def _load_state(config: Any, state: StateDict, path: Path, dtype: torch.dtype) -> tuple[Any, dict[str, Any]]:
     """Return the model, and the library's report of the tensors that did not fit."""
     try:
         return get_model_class(config).from_pretrained(
             None,
             config=config,
             state_dict=dict(state),
-            dtype=torch.float32,
+            dtype=dtype,
             output_loading_info=True,
             ignore_mismatched_sizes=True,
         )

@@ -23,7 +23,7 @@ from ...extraction import RGB, ImageTransform
 from ...runtimes.fallbacks import Conversion, ConversionError, cacheable_conversion, report_fallback, unwrap_conversion
 from ...settings import ResizeSettings
 from .._library_transforms import PROBE_SIZES, build_image_transform
-from . import UNSUPPORTED_MODEL_HINTS, UnsupportedArchitectureError
+from . import CHAT_MODEL_HINT, UNSUPPORTED_MODEL_HINTS, UnsupportedArchitectureError
 
 LEVELS = 256  # the number of values that a uint8 pixel can have
 PIL_FILTERS = {0: "nearest", 1: "lanczos", 2: "bilinear", 3: "bicubic"}
@@ -50,7 +50,7 @@ def inspect_image_processor(processor: Any) -> dict[str, Any]:
         cause = (
             f"this architecture is not supported: its {type(processor).__name__} does not return one image per frame"
         )
-        raise UnsupportedArchitectureError(cause, hints=UNSUPPORTED_MODEL_HINTS) from error
+        raise UnsupportedArchitectureError(cause, hints=[CHAT_MODEL_HINT, *UNSUPPORTED_MODEL_HINTS]) from error
     return {"size": [height, width], "transform": describe_image_processor(processor)}
 
 

@@ -121,13 +121,13 @@ def _open_class(cls: type) -> str:
 def _check_name(name: object, model: str) -> None:
     """Raise SettingsError unless `name` is a valid and unused name for a user's model.
 
-    The name is used as a folder name and as an array's key. It must not be the name of a built-in model, because a
-    search would then embed its queries with that built-in model.
+    The name is used as a folder name and as an array's key. It must not be the name of an installed model with
+    which a search would then embed its queries.
     """
     from ...extraction.layers.selection import RESERVED_KEYS  # keeps --help fast
 
     if not isinstance(name, str) or not re.fullmatch(r"\w[\w-]*", name):
         found = f", got {short_repr(name)}" if name else ""
         raise SettingsError(f'{model} needs a `name` of letters, digits, _ and -, such as name = "my_model"{found}')
-    if name.casefold() in (*registry.names(), *WELL_KNOWN, *RESERVED_KEYS):
+    if registry.is_restorable(name.casefold()) or name.casefold() in (*WELL_KNOWN, *RESERVED_KEYS):
         raise SettingsError(f"{model}: the name {name} is taken", hints=[f'choose another, as in name = "my_{name}"'])

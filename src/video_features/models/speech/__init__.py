@@ -9,7 +9,6 @@ Any Whisper checkpoint in the format of transformers works, from the Hub or a lo
 
 from __future__ import annotations
 
-import hashlib
 import logging
 import re
 from collections.abc import Mapping, Sequence
@@ -27,7 +26,6 @@ from ...settings import AudioSettings, setting
 from ...settings.shared import Group, list_settings
 from ...storage.paths.locations import is_file
 from ...weights import LocalWeights, Weights
-from ...weights.hub_download import download_if_exists
 from ...weights.resolve import find_packaged_file
 from .. import hf_audio
 from .._transformers.checkpoint import VOCABULARY_FILES, TransformersCheckpoint, TransformersModel
@@ -154,7 +152,7 @@ class Speech(TransformersModel, AudioModel):
 
     def configure(self, settings: _Settings) -> _Settings:
         """Set up the transcriber from the checkpoint. Return the settings with `language` converted to its code."""
-        self.checkpoint = checkpoint = _add_text_files(self.checkpoint, self.vf_locate_weights(settings))
+        self.checkpoint = checkpoint = _add_text_files(self.checkpoint)
         name = checkpoint.display_name
         info = checkpoint.inspect(inspect_whisper)
         if not info["has_alignment_heads"]:
@@ -199,23 +197,16 @@ def _locate_vad_weights() -> Weights:
     return Weights(path=path, license="mit", paper=SILERO.url)
 
 
-def _add_text_files(checkpoint: TransformersCheckpoint, published: Weights) -> TransformersCheckpoint:
+def _add_text_files(checkpoint: TransformersCheckpoint) -> TransformersCheckpoint:
     """Fetch the tokenizer and the generation config, and return the checkpoint with both included in its digest."""
-    folder = checkpoint.folder
     architecture = checkpoint.inspect(get_architecture)
     if architecture != ARCHITECTURE:
         raise SettingsError(
             f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {Settings.model_name}"
         )
-    checkpoint.fetch_tokenizer()
-    if published.repository:
-        download_if_exists(published.repository, GENERATION_CONFIG, folder, is_optional=False)
-    vocabulary = next(folder / file for file in VOCABULARY_FILES if is_file(folder / file))
-    digest = hashlib.sha256(checkpoint.digest.encode())
-    for file in (vocabulary, folder / GENERATION_CONFIG):
-        if is_file(file):
-            digest.update(file.read_bytes())
-    return replace(checkpoint, digest=digest.hexdigest())
+    folder = checkpoint.fetch_tokenizer()
+    vocabulary = next(file for file in VOCABULARY_FILES if is_file(folder / file))
+    return checkpoint.with_hashed_files([vocabulary, GENERATION_CONFIG])
 
 
 def _encode_prompt(checkpoint: TransformersCheckpoint, prompt: str | None, vocabulary: Vocabulary) -> list[int]:

@@ -13,7 +13,7 @@ from ..._utils.signals import set_stop_condition
 from ...errors import VideoFeaturesError, escape_unprintable
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
-from ...runtimes.conversion_status import MAX_CONVERSION_SECONDS, is_converting
+from ...runtimes.conversion_status import MAX_CONVERSION_SECONDS, get_last_advance, is_converting
 from ...runtimes.devices import Device, describe_device
 from ..video_processor import VideoProcessor
 from .base import MAX_WAIT_SECONDS, Completed, Observer
@@ -115,7 +115,7 @@ class ThreadExecutor:
         elif self._was_converting:
             self._was_converting = False
             self._silent_since = time.monotonic()
-        if self._silent_since is None or time.monotonic() - self._silent_since <= limit:
+        if self._silent_since is None or time.monotonic() - max(self._silent_since, get_last_advance()) <= limit:
             return
         self._silent_since = None
         locations = escape_unprintable(", ".join(task.location for task in self._tasks))

@@ -71,7 +71,7 @@ def had_wrong_sizes(extractor: Extractor) -> bool:
     is_square = transform.crop[0] == transform.crop[1]
     if is_square and not settings.resized:
         return False
-    if extractor.feature not in registry.names():  # earlier releases ran only installed models
+    if not registry.is_restorable(extractor.feature):  # earlier releases ran only installed models
         return False
     family: Any = registry.family(extractor.feature)
     is_builtin = family.__module__.startswith(f"{registry.__package__}.")

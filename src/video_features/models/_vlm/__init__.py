@@ -1,0 +1,230 @@
+"""What `caption` and `ask` share: a family whose model is a chat model that takes images.
+
+frames → clip_chain → local_stream → chat_prompts → modeling_vlm → text or probabilities
+"""
+
+from __future__ import annotations
+
+import logging
+from abc import abstractmethod
+from collections.abc import Container, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from weakref import WeakValueDictionary
+
+import numpy as np
+from PIL import Image
+
+from ...errors import SettingsError, WeightsError, escape_unprintable
+from ...extraction import RGB, Extractor, Paper, Window
+from ...extraction.inference.model_host import ModelHost
+from ...extraction.truncation_notice import count_truncated, describe_truncation
+from ...messages import Hint, Message
+from ...outputs.provenance import Provenance
+from ...results import Features
+from ...runtimes.base import Placement
+from ...runtimes.devices import Device, is_allocation_failure
+from ...settings.vision_language_settings import DEFAULT_MODEL, VisionLanguageSettings
+from ...weights import Weights
+from .._transformers.checkpoint import TOKENIZER_FILES, TransformersCheckpoint, TransformersModel
+from .base import ChatStream, Clip, StepResult
+from .local_stream import LocalStream, suggest_half_precision
+
+if TYPE_CHECKING:
+    from torch import nn
+
+log = logging.getLogger(__name__)
+
+SMOLVLM = Paper(
+    key="marafioti2025smolvlm",
+    title="SmolVLM: Redefining small and efficient multimodal models",
+    authors="Marafioti, Andrés and Zohar, Orr and Farré, Miquel and Noyan, Merve and others",
+    year=2025,
+    url="https://arxiv.org/abs/2504.05299",
+)
+COLORS_NOTE = "The model's makers and its servers read videos as FFmpeg does"
+# Examples. Any other chat model with images works too.
+CHECKPOINTS = {
+    DEFAULT_MODEL: Weights(
+        revision="4cde9d208e19519c36917aa170fffc7e381aa0ad",
+        sha256="b9bfd456c9472c0acd5719d6e514c4b859891af205ee1a736552fd3497b8b0c3",
+        size_bytes=2_029_990_624,
+        license="apache-2.0",
+        paper=SMOLVLM.url,
+    ),
+    "HuggingFaceTB/SmolVLM2-256M-Video-Instruct": Weights(
+        revision="9cda5c165b28c68a52e9bb542d2b89f0f6963709",
+        sha256="dcc8f4c00d30d70bb3028a1bfc373e1b1972e25919f8788183cae4ae72431ce2",
+        size_bytes=1_025_998_224,
+        license="apache-2.0",
+        paper=SMOLVLM.url,
+    ),
+}
+# Like the tokenizer, these files change the answers.
+CHAT_FILES = ("chat_template.jinja", "chat_template.json", "generation_config.json")
+
+# The loaded models of this process, so that `caption` and `ask` share one copy.
+_loaded_hosts: WeakValueDictionary[tuple[object, ...], ModelHost] = WeakValueDictionary()
+
+
+@dataclass(kw_only=True, repr=False)
+class VisionLanguageExtractor(Extractor):
+    """An extractor whose only stream is a `ChatStream`. `measures` names the columns of its array."""
+
+    measures: tuple[str, ...] = field(default=(), repr=False)
+
+    def extract(self, *arguments: Any, **keywords: Any) -> Features:
+        features = super().extract(*arguments, **keywords)
+        num_truncated = count_truncated(features)
+        if not num_truncated:
+            return features
+        warning = describe_truncation(num_truncated)
+        log.warning(Message("{}: {}", escape_unprintable(features.name), warning))
+        return features.with_warnings([*features.warnings, str(warning)])
+
+    def provenance(self, *arguments: Any, **keywords: Any) -> Provenance:
+        provenance = super().provenance(*arguments, **keywords)
+        settings = dict(provenance.settings)
+        if len(self.measures) > 1:  # mappings are compared without their order, but the columns must line up
+            settings["column_order"] = ",".join(self.measures)
+        return replace(provenance, settings=settings, measures=self.measures)
+
+    def placement(self, device: Device) -> Placement:
+        """Use plain PyTorch: `generate` can be neither converted nor captured."""
+        settings = replace(self.settings, runtime="torch")
+        return Extractor.placement(self.changed(settings=settings), device)
+
+    def _find_device_fault(self, device: Device) -> str | None:
+        if self.settings.precision != "fp32":  # the comparison's tolerance is for fp32
+            log.info("%s on %s is not compared with the CPU in %s", self.name, device, self.settings.precision)
+            return None
+        return super()._find_device_fault(device)
+
+    def _load_models(self, device: Device) -> Extractor:
+        (stream,) = self.streams
+        placement = self.placement(device)
+        host = self.vf_get_host(stream)
+        key = (host.local_weights.sha256, stream.configuration, host.load_options, placement)
+        loaded = _loaded_hosts.get(key)
+        if loaded is not None:
+            loaded.lend(stream, placement)
+        try:
+            super()._load_models(device)
+        except Exception as error:
+            if is_allocation_failure(error):
+                suggest_half_precision(error, placement.precision)
+            raise
+        _loaded_hosts[key] = self.vf_get_host(stream)
+        return self
+
+
+class VisionLanguageModel(TransformersModel):
+    """A family that prompts a chat model about the frames of each time step.
+
+    Attributes:
+        has_texts: Whether `compute` returns a text.
+    """
+
+    weights = CHECKPOINTS
+    settings: VisionLanguageSettings
+    has_texts = False
+
+    @abstractmethod
+    def list_prompts(self, settings: Any) -> Sequence[str]:
+        """Return the texts that the model gets."""
+
+    @abstractmethod
+    def list_measures(self) -> tuple[str, ...]:
+        """Return the name of each value that `compute` returns."""
+
+    @abstractmethod
+    def compute(self, stream: ChatStream, clip: Clip) -> StepResult:
+        """Prompt the model about one time step."""
+
+    @classmethod
+    def published_weights(cls, model_name: str) -> Weights:
+        weights = super().published_weights(model_name)
+        if not weights.repository:
+            return weights
+        if weights.revision != CHECKPOINTS.get(weights.repository, weights).revision:  # the user's own @REVISION
+            weights = replace(weights, sha256="")
+        return replace(weights, companions=(*weights.companions, *CHAT_FILES))
+
+    @classmethod
+    def vf_warn_about_defaults(cls, settings: VisionLanguageSettings, given: Container[str]) -> None:
+        if settings.runtime not in ("auto", "torch"):
+            log.warning(Message("{} runs in plain PyTorch, despite {runtime}", cls.name, runtime=settings.runtime))
+        if settings.batch_size not in (None, 1):
+            log.warning(Message("{} runs one clip at a time, despite {batch_size}", cls.name))
+
+    def configure(self, settings: VisionLanguageSettings) -> VisionLanguageSettings:
+        self.checkpoint.inspect(_check_architecture)  # before any further download
+        self.checkpoint.fetch_tokenizer()
+        self.checkpoint = self.checkpoint.with_hashed_files([*TOKENIZER_FILES, *CHAT_FILES])
+        self.chat_facts = self.checkpoint.inspect(_inspect_chat)
+        for prompt in self.list_prompts(settings):
+            token = next((token for token in self.chat_facts["control_tokens"] if token in prompt), None)
+            if token is not None:
+                cause = f"{self.name}: {self.checkpoint.name} would read {token} in the prompt as a control token"
+                raise SettingsError(cause, hints=["remove it; the frames are added before the text"])
+        return settings
+
+    def create_extractor(self) -> Extractor:
+        measures = self.list_measures()
+        stream = LocalStream(
+            key=self.name,
+            model=self.model_name,
+            weights=self.checkpoint.weights,
+            configuration=self.checkpoint.digest,
+            build_model=self.build_model,
+            embedding_shape=(len(measures),),
+            preprocess=partial(shrink, max_side=self.settings.max_side),
+            window=Window(self.settings.stack_size, self.settings.stack_size),
+            has_texts=self.has_texts,
+            compute=self.compute,
+        )
+        return VisionLanguageExtractor(feature=self.name, settings=self.settings, streams=[stream], measures=measures)
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        from .modeling_vlm import ChatModel
+
+        return ChatModel(checkpoint, self.checkpoint.folder, self.settings.precision)
+
+
+def shrink(rgb: RGB, max_side: int) -> RGB:
+    """Return a frame whose longer side is at most `max_side`, with the same aspect ratio."""
+    height, width, _ = rgb.shape
+    scale = max_side / max(height, width)
+    if scale >= 1:
+        return rgb
+    size = max(1, round(width * scale)), max(1, round(height * scale))
+    return np.asarray(Image.fromarray(rgb).resize(size, Image.Resampling.BICUBIC))
+
+
+def _check_architecture(checkpoint: TransformersCheckpoint) -> bool:
+    from transformers import MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING
+
+    config = checkpoint.load_config()
+    if type(config) not in MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING:
+        raise SettingsError(
+            f"{checkpoint.name} has the model type {config.model_type}, which does not write text about images",
+            hints=[Hint("give a chat model that takes images, such as {model_name}", model_name=DEFAULT_MODEL)],
+        )
+    return True
+
+
+def _inspect_chat(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
+    from .chat_prompts import ChatPrompter
+
+    prompter = ChatPrompter(checkpoint.folder)
+    if not prompter.accepts("image"):
+        raise WeightsError(
+            f"{checkpoint.name} has no chat template that takes images",
+            hints=[f"choose an instruction-tuned model, or add its {CHAT_FILES[0]} to the folder"],
+        )
+    return {
+        "control_tokens": prompter.list_control_tokens(),
+        "spells_answers": all(prompter.find_word_tokens(word) for word in ("yes", "no")),
+    }

@@ -1,0 +1,99 @@
+"""`ChatStream`: what `caption` and `ask` need from a vision-language model, wherever it runs."""
+
+from __future__ import annotations
+
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from ...extraction import Stream
+from ...extraction.stream import Chain
+from ...runtimes.base import Array
+
+if TYPE_CHECKING:
+    from PIL import Image
+
+T = TypeVar("T")
+
+THOUGHTS_START, THOUGHTS_END = "<think>", "</think>"
+
+
+@dataclass(frozen=True)
+class Clip:
+    """The distinct frames of one time step's window.
+
+    Attributes:
+        frames: The results of `ChatStream.prepare_frame`.
+        seconds: The presentation time of each frame, from the start of the window.
+        duration: The length of the window in seconds.
+        canceled: Set once nobody waits for the answer any more.
+    """
+
+    frames: Sequence[Any]
+    seconds: Sequence[float]
+    duration: float
+    canceled: threading.Event = field(default_factory=threading.Event)
+
+
+class Reply(NamedTuple):
+    text: str
+    is_truncated: bool  # it has reached the limit on its tokens
+
+
+class YesOrNo(NamedTuple):
+    """The probabilities that the next token is a spelling of yes, or of no."""
+
+    yes: float
+    no: float
+
+
+class StepResult(NamedTuple):
+    values: Array  # one per measure
+    text: str = ""
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class ChatStream(Stream, ABC):
+    """A stream that sends the frames of each time step to a chat model.
+
+    Attributes:
+        compute: The feature's own part: it prompts this stream about a clip, and returns the step's result.
+    """
+
+    compute: Callable[[ChatStream, Clip], StepResult]
+
+    def create_chain(self, sampler: Any) -> Chain:
+        from .clip_chain import ClipChain  # which imports this module
+
+        return ClipChain(self, sampler)
+
+    @abstractmethod
+    def prepare_frame(self, image: Image.Image) -> Any:
+        """Return a frame in the form in which it waits for the model."""
+
+    @abstractmethod
+    def submit(self, work: Callable[[], T]) -> Future[T]:
+        """Start the work on a clip in the background. Blocks while the model has enough clips."""
+
+    @abstractmethod
+    def generate_text(self, clip: Clip, prompt: str, max_tokens: int) -> Reply:
+        """Return the model's greedy reply."""
+
+    @abstractmethod
+    def score_answers(self, clip: Clip, prompts: Sequence[str]) -> list[YesOrNo]:
+        """Return how the model would begin its reply to each prompt."""
+
+
+def format_frame_time(seconds: float) -> str:
+    """Return the text that precedes a frame that is sent as an image."""
+    return f"Frame at {seconds:.2f} s:"
+
+
+def remove_thoughts(text: str) -> str:
+    """Return the answer in a model's reply. The opening tag of its thoughts may be part of the prompt."""
+    after_thoughts = text.rpartition(THOUGHTS_END)[2].strip()
+    has_only_thoughts = after_thoughts.startswith(THOUGHTS_START)
+    return "" if has_only_thoughts else after_thoughts

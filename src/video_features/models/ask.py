@@ -1,0 +1,89 @@
+"""Yes/no questions to a vision-language model, with one probability per question.
+
+ask   float32 (N, questions): the probability of yes. `Features.measures` has the columns by name
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from ..errors import SettingsError
+from ..extraction import ModelCard
+from ..extraction.flow_notices import warn_once
+from ..messages import Message, Setting
+from ..settings import setting
+from ..settings.questions import QUESTION_HINT, Questions
+from ..settings.vision_language_settings import VisionLanguageSettings
+from ._vlm import COLORS_NOTE, SMOLVLM, VisionLanguageModel
+from ._vlm.base import ChatStream, Clip, StepResult, YesOrNo
+
+CARD = ModelCard(
+    embedding="One video, segment or time step, with the probability of yes for each question.",
+    papers=(SMOLVLM,),
+    shapes_are_known=False,
+    colours={"tagged": COLORS_NOTE},
+)
+INSTRUCTION = " Answer yes or no."
+MIN_ANSWER_SHARE = 0.5  # of the next token's probability; for a yes/no question, it is usually above 0.95
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settings(VisionLanguageSettings):
+    questions: Questions | None = setting(
+        None,
+        "A yes/no question, and the name of its column. Give one for each question.",
+        metavar="TEXT",
+        changes_model=False,
+    )
+
+
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
+class Ask(VisionLanguageModel):
+    name = "ask"
+    card = CARD
+    Settings = Settings
+    settings: _Settings
+
+    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+        if not settings.questions:
+            raise SettingsError(f"{self.name} needs a question", hints=[QUESTION_HINT])
+        self.questions = settings.questions
+        super().__init__(settings, predict=predict)
+
+    def configure(self, settings: VisionLanguageSettings) -> VisionLanguageSettings:
+        settings = super().configure(settings)
+        if not self.chat_facts["spells_answers"]:
+            raise SettingsError(f"{self.name}: {self.checkpoint.name} has no single tokens for yes and no")
+        return settings
+
+    def list_prompts(self, settings: _Settings) -> Sequence[str]:
+        return [question + INSTRUCTION for question in self.questions.values()]
+
+    def list_measures(self) -> tuple[str, ...]:
+        return tuple(self.questions)
+
+    def compute(self, stream: ChatStream, clip: Clip) -> StepResult:
+        answers = stream.score_answers(clip, self.list_prompts(self.settings))
+        values = [_to_probability(stream, name, answer) for name, answer in zip(self.questions, answers, strict=True)]
+        return StepResult(np.array(values, np.float32))
+
+
+def _to_probability(stream: ChatStream, name: str, answer: YesOrNo) -> float:
+    """Return yes / (yes + no), and warn if the model would rather reply something else."""
+    share = answer.yes + answer.no
+    question = Setting(f"questions.{name}")
+    hints = ['ask something that starts like "Is there" or "Does"']
+    if share == 0:
+        cause = Message("{}: neither yes nor no is among the likely replies, so the value is NaN", question)
+        warn_once(stream, f"no answer to {name}", Message("{}", cause, hints=hints))
+        return math.nan
+    if share < MIN_ANSWER_SHARE:
+        cause = Message("{} seems to be no yes/no question: the two have {:.0%} of the probability", question, share)
+        warn_once(stream, f"other answers to {name}", Message("{}", cause, hints=hints))
+    return answer.yes / share

@@ -1,0 +1,69 @@
+"""Captions from a vision-language model, one per video, segment or time step.
+
+caption   float32 (N, 1): 1 if the caption has reached `max_tokens`, else 0. The captions are in `Features.texts`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from ..extraction import ModelCard
+from ..extraction.flow_notices import warn_once
+from ..messages import Hint, Message
+from ..results.vectors import CAPTION, TRUNCATED_MEASURE
+from ..settings import Bounds, setting
+from ..settings.vision_language_settings import VisionLanguageSettings
+from ._vlm import COLORS_NOTE, SMOLVLM, VisionLanguageModel
+from ._vlm.base import ChatStream, Clip, StepResult
+
+CARD = ModelCard(
+    embedding="One video, segment or time step, with its caption, and whether that was cut off.",
+    papers=(SMOLVLM,),
+    shapes_are_known=False,
+    step_shape=(1,),
+    colours={"tagged": COLORS_NOTE},
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settings(VisionLanguageSettings):
+    prompt: str = setting(
+        "Describe this video in one or two factual sentences.",
+        "What to ask the model about the frames, as plain text.",
+        metavar="TEXT",
+        changes_model=False,
+    )
+    max_tokens: int = setting(
+        200,
+        "The longest caption, in tokens. A caption that is cut off is marked in the output.",
+        metavar="N",
+        changes_model=False,
+        bounds=Bounds(1, 100_000, "that is a whole book"),
+    )
+
+
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+
+class Caption(VisionLanguageModel):
+    name = CAPTION
+    card = CARD
+    Settings = Settings
+    settings: _Settings
+    has_texts = True
+
+    def list_prompts(self, settings: _Settings) -> Sequence[str]:
+        return [settings.prompt]
+
+    def list_measures(self) -> tuple[str, ...]:
+        return (TRUNCATED_MEASURE,)
+
+    def compute(self, stream: ChatStream, clip: Clip) -> StepResult:
+        reply = stream.generate_text(clip, self.settings.prompt, self.settings.max_tokens)
+        if not reply.text and not reply.is_truncated:
+            hint = Hint("try another {prompt} or {model_name}")
+            warn_once(stream, "empty caption", Message("{}: a caption is empty", self.name, hints=[hint]))
+        return StepResult(np.array([reply.is_truncated], np.float32), reply.text)
