@@ -16,7 +16,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from ._compat.aliases import LegacyModuleFinder
-from .errors import MediaError, OutputError, SettingsError, VideoFeaturesError, WeightsError
+from .errors import MediaError, OutputError, ServerError, SettingsError, VideoFeaturesError, WeightsError
 
 if TYPE_CHECKING:
     from .api import (
@@ -89,6 +89,7 @@ __all__ = [
     "Score",
     "SegmentRow",
     "SegmentTable",
+    "ServerError",
     "SettingsError",
     "StackedFeatures",
     "Status",

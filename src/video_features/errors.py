@@ -96,6 +96,10 @@ class WeightsError(VideoFeaturesError):
     """Weights are missing, damaged, or do not match the model."""
 
 
+class ServerError(VideoFeaturesError):
+    """A model's server cannot be used, whichever video it is asked about. This stops a run."""
+
+
 class OutputError(VideoFeaturesError):
     """Outputs cannot be read or written, or existing outputs were computed with different settings."""
 

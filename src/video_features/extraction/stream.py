@@ -106,6 +106,7 @@ class ModelSlot:
         clip_positions: The frames of a full clip that the model takes, unless it takes all. In a shorter clip, the
             last frame fills the positions beyond the end.
         needs_full_audio: Whether short audio is unusual for a model whose own preprocessing pads it.
+        max_pending_steps: For a model on a server, how many time steps must be able to wait for it to stay busy.
     """
 
     host: object = None
@@ -117,6 +118,7 @@ class ModelSlot:
     estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None = None
     clip_positions: Sequence[int] = ()
     needs_full_audio: bool = False
+    max_pending_steps: int = 0
 
 
 class _Inferred(int):

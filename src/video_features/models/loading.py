@@ -52,7 +52,7 @@ from ..settings.shared import (
 )
 from ..settings.validation import check_declarations
 from ..settings.views import read_raw, read_shared
-from ..settings.vision_language_settings import VisionLanguageSettings
+from ..settings.vision_language_settings import VisionLanguageSettings, count_requests
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
@@ -168,6 +168,11 @@ def build_run_extractors(
         is_dry_run=is_dry_run,
     )
     watch_for_filler(extractors, run.recipe)
+    for extractor in extractors:
+        if count_requests(extractor.settings):
+            from ._vlm import limit_silence  # other features need none of its imports
+
+            limit_silence(extractor, run.stall_limit_seconds)
     return extractors
 
 
@@ -450,7 +455,8 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
         raise SettingsError(
             Message("load writes no files, so it cannot write a preview: use extract with preview and {output_path}")
         )
-    device = choose_device(run.device)
+    needs_no_device = count_requests(extractor.settings) and extractor.segmenter is None
+    device = choose_device(run.device or ("cpu" if needs_no_device else None))
     if extractor.segmenter is not None:
         extractor.segmenter.load_on(device)
     return extractor.load_on(device)

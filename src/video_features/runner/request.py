@@ -35,7 +35,7 @@ from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import is_recent, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.validation import list_choices
-from ..settings.vision_language_settings import VisionLanguageSettings
+from ..settings.vision_language_settings import SERVER, VisionLanguageSettings, count_requests
 from ..settings.visual_settings import has_clip_total
 
 if TYPE_CHECKING:
@@ -206,6 +206,13 @@ class Request:
         features = add_segmenting_features(self.features, self.run.output_path, self.feature_by_name)
         return replace(self, features=features)
 
+    def without_unused_gpu(self) -> Request:
+        """Choose the CPU if a server runs all models. Looking for a GPU would import PyTorch."""
+        run = self.run
+        if run.device is None and run.devices is None and all(map(count_requests, self.features.values())):
+            return replace(self, run=replace(run, device="cpu"))
+        return self
+
     @property
     def uses_columns(self) -> bool:
         """Whether any model may read extra columns of the table that lists the videos."""
@@ -277,11 +284,21 @@ def _apply_recipe(
     valid_names = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
     for key in recipe_settings:
         check_setting_name(key, valid_names, f"recipe {settings['recipe']}", see=format_config_command(selections))
+    _check_recipe_names_no_server(recipe, recipe_settings, features)
     settings = resolve_settings(selections, settings, recipe_settings)
     prefixes = [*names(), *selections]
     settings_classes = [family(feature).Settings for feature in features.values()]
     recipe_settings = _drop_replaced(recipe_settings, settings, prefixes, settings_classes)
     return merge_settings(recipe_settings, settings, prefixes)
+
+
+def _check_recipe_names_no_server(recipe: Recipe, settings: Mapping[str, Any], features: Mapping[str, str]) -> None:
+    """Recipes are shared, so they must not decide where a user's frames go. `features` maps its names to features."""
+    for name, feature in features.items():
+        has_server = any(settings.get(key) is not None for key in (SERVER, f"{name}.{SERVER}"))
+        if has_server and issubclass(family(feature).Settings, VisionLanguageSettings):
+            hint = Hint("remove it from the recipe, and give {server} yourself")
+            raise SettingsError(f"recipe {recipe.name}: a recipe cannot name a server", hints=[hint])
 
 
 def _drop_replaced(

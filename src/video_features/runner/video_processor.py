@@ -41,6 +41,7 @@ from ..runtimes.model_runner import describe_runtime
 from ..runtimes.thread_pools import set_num_cores
 from ..runtimes.timing import timed
 from ..settings import FeatureSettings, RunSettings
+from ..settings.vision_language_settings import count_requests
 from ..weights import LocalWeights
 from .request import SettingOrigins
 from .resume.update_decision import UpdateDecider
@@ -50,6 +51,7 @@ log = logging.getLogger(__name__)
 
 # The maximum number of decoded videos whose last model inputs may wait for a batch to fill up.
 MAX_WAITING_VIDEOS = 64
+VIDEOS_PER_REQUEST = 4
 ProgressCallback = Callable[[float, float | None], object]  # finished seconds, and the duration if it is known
 
 
@@ -105,7 +107,9 @@ class WorkerConfig:
             return 2  # the previous video finishes while the next is decoded
         # A batch holds windows of at most `batch_size` videos.
         sizes = [settings.batch_size or LARGEST_DEFAULT_BATCH for settings in self.by_feature.values()]
-        return 1 + min(max(sizes), MAX_WAITING_VIDEOS)
+        # Videos end in order, so a slow reply from a server holds up the finished videos behind it.
+        num_requests = max(map(count_requests, self.by_feature.values()))
+        return 1 + max(min(max(sizes), MAX_WAITING_VIDEOS), VIDEOS_PER_REQUEST * num_requests)
 
     def build(self, device: str | None = None) -> list[Extractor]:
         """Build the extractors, which still need `load_on`. Test passes use `device`, or the run's first device."""

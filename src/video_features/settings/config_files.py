@@ -21,6 +21,7 @@ from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
 from .shared import is_recent, is_shared
 from .validation import list_choices
+from .vision_language_settings import SERVER, VisionLanguageSettings
 
 FEATURE_KEY = "feature"
 YAML_SUFFIXES = (".yaml", ".yml")
@@ -180,6 +181,8 @@ def _to_inline_yaml(value: Any) -> str:
 
     if isinstance(value, CheckpointDefault):
         value = float(value)
+    elif isinstance(value, str):
+        value = str(value)  # PyYAML rejects a subclass
     return yaml.safe_dump(value, default_flow_style=True, width=float("inf")).removesuffix("...\n").strip()
 
 
@@ -233,6 +236,8 @@ def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
     value = getattr(settings, field.name)
     if field.name == "weights":
         return value is not None
+    if field.name == SERVER and isinstance(settings, VisionLanguageSettings):  # an output folder names no server
+        return False
     if field.name == "salvage" and is_shared(settings, field.name):  # a retry with it is the same run
         return False
     if is_recent(settings, field.name) and not field.metadata["is_recorded_by_default"]:

@@ -110,7 +110,7 @@ class RunSettings:
     )
     stall_limit_seconds: float = setting(
         600.0,
-        Message("With {isolate}: timeout for the next frame of a video."),
+        Message("With {isolate}: timeout for the next frame of a video. Also limits the silence of a model's server."),
         metavar="SECONDS",
         bounds=TIMEOUT_BOUNDS,
     )

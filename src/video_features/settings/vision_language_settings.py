@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
+from urllib.parse import urlsplit
 
-from ..messages import Message
+from ..errors import SettingsError, redact_location
+from ..messages import Hint, Message
 from .feature_settings import Precision, processing_setting, setting
 from .shared import Group, list_settings
 from .validation import Bounds
 from .visual_settings import ClipSettings, VisualSettings
 
 DEFAULT_MODEL = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
+DEFAULT_REQUESTS = 8  # in flight to a server
+SERVER = "server"
 # The settings that choose frames in other ways than by spreading `stack_size` frames over a time step.
 RATE_SETTINGS = ("extraction_fps", "extraction_total", "frame_step", "step_size", "tail")
 PROCESSOR_SETTINGS = ("channel_order", "mean", "std", "interpolation")  # the model's own processor decides these
 EMBEDDING_SETTINGS = (*list_settings(Group.LAYERS), "normalize", "dtype", "per")
+
+
+class _DefaultName(str):
+    """Marks the default model. With a server, it is not the same as that name given by the user."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -23,9 +32,19 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
     """Settings of the features that send each time step's frames to a chat model."""
 
     model_name: str = setting(
-        DEFAULT_MODEL,
-        "A chat model that takes images: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",
+        _DefaultName(DEFAULT_MODEL),
+        Message(
+            "A chat model that takes images: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder. With "
+            "{server}, the name of a served model, which may be omitted if there is only one."
+        ),
         metavar="NAME|DIR",
+    )
+    server: str | None = setting(
+        None,
+        "Send the frames to this server instead of loading a model, such as http://localhost:8000/v1. It must speak "
+        "OpenAI's chat protocol, as vLLM, llama-server and Ollama do. A key is read from VIDEO_FEATURES_API_KEY.",
+        metavar="URL",
+        changes_values=False,
     )
     stack_size: int = setting(
         8,
@@ -42,7 +61,11 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
     )
     batch_size: int | None = setting(
         None,
-        "Has no effect: the model takes one clip at a time.",
+        Message(
+            "With {server}: the number of requests in flight from each worker. A local model takes one clip at a "
+            "time.  [default: {}]",
+            DEFAULT_REQUESTS,
+        ),
         metavar="N",
         changes_values=False,
     )
@@ -60,7 +83,38 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
     def __post_init__(self) -> None:
         if self.every is None and self.steps is None:
             object.__setattr__(self, "steps", 1)
+        if isinstance(self.model_name, _DefaultName):
+            object.__setattr__(self, "model_name", "" if self.server else DEFAULT_MODEL)
         super().__post_init__()
+        if self.server is not None:
+            _check_address(self.server)
+            object.__setattr__(self, SERVER, _Address(self.server))
+
+
+class _Address(str):
+    """A server's URL, whose `repr` hides any password."""
+
+    def __repr__(self) -> str:
+        return repr(redact_location(str(self)))
+
+
+def _check_address(address: str) -> None:
+    """Raise SettingsError unless an address is an HTTP URL. The error omits the address, which may have a password."""
+    with suppress(ValueError):  # such as a port that is no number
+        url = urlsplit(address)
+        is_plain = address.isascii() and address.isprintable() and " " not in address
+        has_stray_login = "@" in url.path + url.query + url.fragment  # a password with an unescaped / or ?
+        if url.scheme in ("http", "https") and url.hostname and url.port != 0 and is_plain and not has_stray_login:
+            return
+    hint = Hint("for example, {server}", server="http://localhost:8000/v1")
+    raise SettingsError(Message("{server} must be an HTTP URL, with % escapes for special characters"), hints=[hint])
+
+
+def count_requests(settings: object) -> int:
+    """Return how many requests a feature keeps in flight to a server, or 0 if it uses none."""
+    if isinstance(settings, VisionLanguageSettings) and settings.server is not None:
+        return settings.batch_size or DEFAULT_REQUESTS
+    return 0
 
 
 def explain_removed_setting(name: str) -> str | None:

@@ -41,7 +41,7 @@ from ...settings.parsing import (
 from ...settings.questions import QUESTIONS
 from ...settings.shared import is_recent, is_shared
 from ...settings.validation import get_type_hints, list_choices, union_members
-from ...settings.vision_language_settings import VisionLanguageSettings
+from ...settings.vision_language_settings import VisionLanguageSettings, count_requests
 from ...settings.visual_settings import has_small_footprint
 from ...storage.paths.member_paths import is_archive
 from .. import completion
@@ -430,6 +430,8 @@ def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
         return run
     if run.on_extraction == "print":  # printed features are unlabeled, and only a single process keeps them in order
         return run
+    if run.workers is None and any(map(count_requests, request.features.values())):
+        return run  # each process would have `batch_size` requests in flight
     # Start no more processes than there are videos, because CPU cores are divided among all processes. The number of
     # videos is known only if all inputs are files, since a folder may hold many videos.
     max_processes = run.workers or sys.maxsize

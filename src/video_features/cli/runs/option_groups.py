@@ -20,8 +20,8 @@ MODEL_GROUP = "Model"  # this group also gets all settings that `GROUPS` does no
 # {title: its options, in the order shown}. A `Group` stands for all of its settings that are not listed earlier.
 GROUPS: dict[str, list[str | Group]] = {
     COMMON_GROUP: [
-        "model_name finetuned_on questions extraction_fps output_path on_extraction device fast file_with_video_paths",
-        "recursive overwrite prune dry_run",
+        "model_name finetuned_on server questions extraction_fps output_path on_extraction device fast",
+        "file_with_video_paths recursive overwrite prune dry_run",
     ],
     MODEL_GROUP: [Group.WEIGHTS, Group.LAYERS, "normalize show_pred pred_texts"],
     "Sampling and preprocessing": [

@@ -129,6 +129,7 @@ class MultiSegmentProcessor:
 
     def __init__(self, streams: Sequence[Stream], segmentation: Segmentation, inference: Inference) -> None:
         self._streams, self._segmentation, self._inference = streams, segmentation, inference
+        self._max_pending = max(MAX_PENDING_SEGMENTS, streams[0].vf_model_slot.max_pending_steps)
         self._num_started = 0
         self._latest = Segment()  # the last segment that has started
         self._active: deque[_ActiveSegment] = deque()
@@ -158,7 +159,7 @@ class MultiSegmentProcessor:
         while self._active and self._active[0].has_ended:
             # Wait for an ended segment's embeddings only if too many segments have piled up.
             if not self._active[0].processor.is_ready:
-                if len(self._active) <= MAX_PENDING_SEGMENTS:
+                if len(self._active) <= self._max_pending:
                     break
                 self._inference.batcher.flush_all()
             yield from self._finish_first()

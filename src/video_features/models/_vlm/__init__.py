@@ -1,11 +1,13 @@
 """What `caption` and `ask` share: a family whose model is a chat model that takes images.
 
-frames → clip_chain → local_stream → chat_prompts → modeling_vlm → text or probabilities
+frames → clip_chain ─┬→ local_stream  → chat_prompts → modeling_vlm
+                     └→ served_stream → request_pool → chat_client
 """
 
 from __future__ import annotations
 
 import logging
+import sys
 from abc import abstractmethod
 from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
@@ -17,20 +19,23 @@ from weakref import WeakValueDictionary
 import numpy as np
 from PIL import Image
 
-from ...errors import SettingsError, WeightsError, escape_unprintable
+from ...errors import ServerError, SettingsError, WeightsError, escape_unprintable, short_repr
 from ...extraction import RGB, Extractor, Paper, Window
 from ...extraction.inference.model_host import ModelHost
 from ...extraction.truncation_notice import count_truncated, describe_truncation
-from ...messages import Hint, Message
+from ...messages import Hint, Message, Setting
 from ...outputs.provenance import Provenance
 from ...results import Features
 from ...runtimes.base import Placement
 from ...runtimes.devices import Device, is_allocation_failure
-from ...settings.vision_language_settings import DEFAULT_MODEL, VisionLanguageSettings
+from ...settings.vision_language_settings import DEFAULT_MODEL, VisionLanguageSettings, count_requests
 from ...weights import Weights
 from .._transformers.checkpoint import TOKENIZER_FILES, TransformersCheckpoint, TransformersModel
+from ..base import ModelFamily
 from .base import ChatStream, Clip, StepResult
+from .chat_client import ChatClient
 from .local_stream import LocalStream, suggest_half_precision
+from .served_stream import ServedStream
 
 if TYPE_CHECKING:
     from torch import nn
@@ -64,6 +69,10 @@ CHECKPOINTS = {
 }
 # Like the tokenizer, these files change the answers.
 CHAT_FILES = ("chat_template.jinja", "chat_template.json", "generation_config.json")
+
+STEPS_PER_REQUEST = 4  # segments end in order, so a slow reply holds up the finished segments behind it
+LOCAL_SETTINGS = ("precision", "tf32", "runtime", "weights_key")
+SERVED = "served"  # the `configuration` of outputs from a server, which therefore never match a local model's
 
 # The loaded models of this process, so that `caption` and `ask` share one copy.
 _loaded_hosts: WeakValueDictionary[tuple[object, ...], ModelHost] = WeakValueDictionary()
@@ -104,6 +113,8 @@ class VisionLanguageExtractor(Extractor):
 
     def _load_models(self, device: Device) -> Extractor:
         (stream,) = self.streams
+        if isinstance(stream, ServedStream):
+            return super()._load_models(device)
         placement = self.placement(device)
         host = self.vf_get_host(stream)
         key = (host.local_weights.sha256, stream.configuration, host.load_options, placement)
@@ -131,6 +142,19 @@ class VisionLanguageModel(TransformersModel):
     settings: VisionLanguageSettings
     has_texts = False
 
+    def __init__(self, settings: VisionLanguageSettings, *, predict: bool = False) -> None:
+        self.client = None if settings.server is None else ChatClient(settings.server)
+        if self.client is None:
+            super().__init__(settings, predict=predict)
+            return
+        if settings.weights is not None:
+            raise SettingsError(Message("{server} has its own weights"), hints=[Hint("remove {weights}")])
+        name = self.client.select_model(settings.model_name)
+        _check_folder_name(name, self.client.address)
+        # The server chooses its own precision, so the outputs record none of ours.
+        served = replace(settings, model_name=name, precision="fp32", tf32=False, weights_key=None)
+        ModelFamily.__init__(self, served, predict=predict)
+
     @abstractmethod
     def list_prompts(self, settings: Any) -> Sequence[str]:
         """Return the texts that the model gets."""
@@ -154,6 +178,11 @@ class VisionLanguageModel(TransformersModel):
 
     @classmethod
     def vf_warn_about_defaults(cls, settings: VisionLanguageSettings, given: Container[str]) -> None:
+        if settings.server is not None:
+            for name in LOCAL_SETTINGS:
+                if getattr(settings, name) != getattr(VisionLanguageSettings, name):
+                    log.warning(Message("{} does not apply to {}, which runs on {server}", Setting(name), cls.name))
+            return
         if settings.runtime not in ("auto", "torch"):
             log.warning(Message("{} runs in plain PyTorch, despite {runtime}", cls.name, runtime=settings.runtime))
         if settings.batch_size not in (None, 1):
@@ -173,24 +202,46 @@ class VisionLanguageModel(TransformersModel):
 
     def create_extractor(self) -> Extractor:
         measures = self.list_measures()
-        stream = LocalStream(
-            key=self.name,
-            model=self.model_name,
-            weights=self.checkpoint.weights,
-            configuration=self.checkpoint.digest,
-            build_model=self.build_model,
-            embedding_shape=(len(measures),),
-            preprocess=partial(shrink, max_side=self.settings.max_side),
-            window=Window(self.settings.stack_size, self.settings.stack_size),
-            has_texts=self.has_texts,
-            compute=self.compute,
-        )
+        fields: dict[str, Any] = {
+            "key": self.name,
+            "model": self.model_name,
+            "build_model": self.build_model,
+            "embedding_shape": (len(measures),),
+            "preprocess": partial(shrink, max_side=self.settings.max_side),
+            "window": Window(self.settings.stack_size, self.settings.stack_size),
+            "has_texts": self.has_texts,
+            "compute": self.compute,
+        }
+        stream: ChatStream
+        if self.client is None:
+            stream = LocalStream(**fields, weights=self.checkpoint.weights, configuration=self.checkpoint.digest)
+        else:
+            size = count_requests(self.settings)
+            stream = ServedStream(
+                **fields, weights=Weights(), configuration=SERVED, client=self.client, max_requests=size
+            )
+            stream.vf_model_slot.max_pending_steps = STEPS_PER_REQUEST * size
         return VisionLanguageExtractor(feature=self.name, settings=self.settings, streams=[stream], measures=measures)
 
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_vlm import ChatModel
 
         return ChatModel(checkpoint, self.checkpoint.folder, self.settings.precision)
+
+
+def limit_silence(extractor: Extractor, seconds: float) -> None:
+    """Set how long an extractor with a server waits while none of its requests is answered."""
+    for stream in extractor.streams:
+        if isinstance(stream, ServedStream):
+            stream.client.max_silence_seconds = seconds
+
+
+def _check_folder_name(model_name: str, address: str) -> None:
+    """Raise ServerError if a served model's name, which becomes a folder's, could lead out of the output folder."""
+    has_windows_separator = sys.platform == "win32" and "\\" in model_name
+    if not model_name.strip(". ") or not model_name.isprintable() or has_windows_separator:
+        cause = f"{address}: the outputs cannot be saved under its model's name, {short_repr(model_name)}"
+        raise ServerError(cause, hints=["give the model a plain name, as with the --alias of llama-server"])
 
 
 def shrink(rgb: RGB, max_side: int) -> RGB:

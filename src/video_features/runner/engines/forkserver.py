@@ -23,7 +23,8 @@ from ...storage.caches.disk_cache import cache_folder
 
 PACKAGE = __name__.partition(".")[0]
 KEY_VALUE = re.compile(r"\w[\w.-]*=")
-FEATURE_WITHOUT_MODEL = "quality"
+# Features that may need no runtime: quality has no model, and the others may use a server.
+FEATURES_WITHOUT_RUNTIME = {"quality", "caption", "ask"}
 
 
 def get_start_method() -> str:
@@ -54,7 +55,7 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
     uses_openvino = not is_first_run and can_use_openvino and (on_cpu or not may_have_gpu())
     runtime = "runtimes.openvino" if uses_openvino else "runner.engines.preload_pytorch"
     modules = [f"{PACKAGE}.runner.engines.worker_loop"]
-    if set(features) != {FEATURE_WITHOUT_MODEL}:
+    if not features or not set(features) <= FEATURES_WITHOUT_RUNTIME:
         modules.append(f"{PACKAGE}.{runtime}")
     multiprocessing.set_forkserver_preload(modules)
     # Start the resource tracker before blocking signals, because starting the tracker unblocks them.
@@ -74,7 +75,7 @@ def prestart_forkserver(args: Sequence[str]) -> None:
     if words[0] == "extract":
         words = words[1:]
         values = _read_options(words)
-        feature = FEATURE_WITHOUT_MODEL if FEATURE_WITHOUT_MODEL in words else ""
+        feature = next((word for word in words if set(word.split(",")) <= FEATURES_WITHOUT_RUNTIME), "")
     elif all(KEY_VALUE.match(word) for word in words):
         values = _read_key_values(words)
         feature = values.get("feature_type", "")
@@ -84,7 +85,7 @@ def prestart_forkserver(args: Sequence[str]) -> None:
     if may_have_videos and _may_use_workers(values):
         devices = re.findall(r"[\w:]+", values.get("devices") or values.get("device", ""))
         with suppress(OSError):  # reported later, when the run starts its workers
-            start_forkserver(on_cpu=set(devices) == {"cpu"}, features=[feature])
+            start_forkserver(on_cpu=set(devices) == {"cpu"}, features=feature.split(","))
 
 
 def _read_options(words: Sequence[str]) -> dict[str, str]:

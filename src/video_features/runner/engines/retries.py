@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from ...errors import MediaError, VideoFeaturesError, strip_location
+from ...errors import MediaError, ServerError, VideoFeaturesError, strip_location
 from ...inputs.tasks import Task
 from ...messages import to_message
 from ...results import Outcome
@@ -24,7 +24,7 @@ MAX_WORKERS_PER_VIDEO = 8  # on a large cluster, a bad video must not visit ever
 
 
 def may_be_workers_fault(outcome: Outcome) -> bool:
-    return outcome.fault in ("storage", "model")
+    return outcome.fault in ("storage", "model") and outcome.error != ServerError.__name__
 
 
 def may_lack_resources(outcome: Outcome) -> bool:

@@ -104,7 +104,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
     The cheap checks come first. A failure leaves no new folders behind. With `checks_paths`, MediaError is raised
     before any download if none of the input paths exists.
     """
-    request, folders = resolve_folders(request.with_segmenting_features())
+    request, folders = resolve_folders(request.with_segmenting_features().without_unused_gpu())
     run = request.run
     features = list(dict.fromkeys(map(request.get_feature, request.features)))
     config = WorkerConfig(request.features, run, feature_by_name=request.feature_by_name, origins=request.origins)

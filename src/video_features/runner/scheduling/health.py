@@ -1,4 +1,4 @@
-"""Stops a run whose model or machine is broken, instead of letting it fail every video.
+"""Stops a run whose model, server or machine is broken, instead of letting it fail every video.
 
 Within a run, `engines/retries.py` moves videos away from a faulty worker. This module judges the run as a whole.
 """
@@ -9,7 +9,7 @@ import logging
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 
-from ...errors import MediaError, UnexpectedError, VideoFeaturesError, escape_unprintable
+from ...errors import MediaError, ServerError, UnexpectedError, VideoFeaturesError, escape_unprintable
 from ...inputs.tasks import Task
 from ...messages import Message
 from ...outputs.provenance import Provenance
@@ -53,7 +53,9 @@ class RunHealth:
             if outcome.status == "done" and not outcome.reason:  # an output with a reason was copied, not computed
                 self._has_run.add(name)
                 self._failed.pop(name, None)
-            if outcome.fault == "model" and name not in self._has_run:
+            if outcome.error == ServerError.__name__:
+                self._stop_error = ServerError(describe_cause(outcome))
+            elif outcome.fault == "model" and name not in self._has_run:
                 if outcome.error == MediaError.__name__:  # the model ran, but its result was invalid, such as NaN
                     self._add_rejected_start(outcome)
                 else:

@@ -1,1 +1,1 @@
-"""Proxies, TLS certificates and retries, shared by remote videos, weight downloads and Hub uploads."""
+"""Proxies, TLS certificates and retries, shared by remote videos, weight downloads, Hub uploads and model servers."""
