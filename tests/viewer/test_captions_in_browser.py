@@ -30,10 +30,13 @@ def check_captions(page: Any) -> None:
         assert page.locator("img[src=x]").count() == 0
 
 
-def test_caption_follows_the_playhead_and_stays_text(open_page: Any, tmp_path: Path) -> None:
+def test_caption_follows_the_playhead_and_stays_text(tmp_path: Path, open_page: Any) -> None:
+    """`tmp_path` comes first, so that the exported files outlive the page."""
     video = write_video(tmp_path / "a.mp4", np.zeros((100, 32, 32, 3), np.uint8))
     write_captions(tmp_path / "run", video, RANGES, ["A dog.", MARKUP, "The end."])
     write_answers(tmp_path / "run", video, RANGES, {"cartoon": [0.25, np.nan, 1]})
     with serving(tmp_path / "run") as other:
-        check_captions(open_page(f"{other}#/videos/a.mp4"))
-    check_captions(open_page(export_viewer(tmp_path / "run", tmp_path / "page").as_uri()))
+        check_captions(page := open_page(f"{other}#/videos/a.mp4"))
+        page.close()
+    exported = export_viewer(tmp_path / "run", tmp_path / "page")
+    check_captions(open_page(f"{exported.as_uri()}#/videos/a.mp4"))

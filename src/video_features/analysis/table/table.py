@@ -76,7 +76,7 @@ def table(
     Each row has its duration (`seconds`) and the `width`, `height`, `fps` and `source_seconds` of its video. Depending
     on what was extracted, it also has the measures of `quality`, the top `prediction` and its `probability`, the
     `transcript`, `duplicate_group` and `is_duplicate`. Each question of `ask` is a column. So are the texts of
-    `caption` or of your own model, under the feature's name. A row per time step also has the step's saved `text`, if
+    `caption` or of your own model, under the feature's name. A row per time step ends with the step's saved `text`, if
     its feature has texts. Unknown values are None.
 
     Args:

@@ -31,6 +31,7 @@ from .columns import (
     QualityColumns,
     SimilarityColumns,
     SourceColumns,
+    TextColumn,
     TranscriptColumn,
     find_measure_columns,
     find_model_text_columns,
@@ -79,6 +80,7 @@ class TableBuilder:
             self._groups += find_text_column(run, self._rows_label, self._get_computed_types())
         self._groups += find_model_text_columns(run, feature, [*self._get_computed_types(), *user_columns])
         self._groups += find_measure_columns(run, feature, self._get_computed_types())
+        self._groups.sort(key=lambda group: isinstance(group, TextColumn))  # a time step's `text` ends its row
         computed_types = self._get_computed_types()
         # Rename the user's columns whose names collide with a computed column.
         self._user_column_names = _rename_taken(user_columns, list(computed_types))

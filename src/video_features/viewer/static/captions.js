@@ -11,7 +11,7 @@ class Captions {
   constructor(videoSeconds) {
     this.videoSeconds = videoSeconds || Infinity;
     this.text = h("div", { class: "captions", tabindex: "0", role: "region", "aria-label": "Caption" });
-    this.element = h("div", { hidden: true }, h("h2", {}, "Caption"), this.text);
+    this.element = h("div", { hidden: true }, h("div", { class: "heading" }, h("h2", {}, "Caption")), this.text);
   }
 
   /** Load the texts among a video's features. */
