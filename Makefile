@@ -32,6 +32,7 @@ ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conver
 ACTIONLINT := .venv-actionlint
 POSTGRES := .venv-postgres
 WORKFLOWS := .venv-workflows
+SERVERS := .venv-servers
 # The oldest systems that docs/reference/platforms.md names, and each supported Python.
 PLATFORMS := x86_64-manylinux_2_28 aarch64-manylinux_2_35 x86_64-pc-windows-msvc aarch64-apple-darwin
 OLDEST_MACOS := 14.0
@@ -56,7 +57,7 @@ export GLIBC_TUNABLES := glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_
 export PATH := $(PATH):$(CURDIR)/$(BIN)
 
 .PHONY: demo test test-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
-.PHONY: debian-packages smoke-newest smoke-pyav test-nfs test-images smoke-image lint-workflows doctor test-published docs dist clean
+.PHONY: debian-packages smoke-newest smoke-pyav test-nfs test-servers test-images smoke-image lint-workflows doctor test-published docs dist clean
 
 demo: $(DEMO)
 	$(BIN)/video-features demo
@@ -92,6 +93,10 @@ test-offline: $(READY)
 
 test-nfs: $(READY)
 	scripts/nfs.sh env PYTHONPATH=$(CURDIR)/tests $(CURDIR)/$(BIN)/python -m support.stress.nfs_resume
+
+# Real llama-server and Ollama, which must not reach the internet.
+test-servers: $(SERVERS)/.ready
+	MODEL_SERVERS=$(CURDIR)/$(SERVERS) scripts/loopback_only.sh $(BIN)/pytest $(JUNIT) tests/models/test_real_servers.py
 
 # What a new user gets today. `doctor` fails if a model falls back from OpenVINO.
 test-newest: | $(UV)
@@ -207,6 +212,10 @@ $(ARM)/.ready: pyproject.toml constraints.txt scripts/arm.sh | $(UV)
 	scripts/arm.sh $(ARM) demo
 	touch $@
 
+$(SERVERS)/.ready: scripts/model_servers.sh | $(READY)
+	scripts/model_servers.sh $(BIN)/python $(SERVERS)
+	touch $@
+
 $(ACTIONLINT):
 	micromamba create --yes --quiet --channel conda-forge --prefix $(CURDIR)/$@ actionlint shellcheck
 
@@ -219,4 +228,4 @@ $(WORKFLOWS):
 	$@/bin/python -m pip install --quiet snakemake dvc || { rm -rf $@; false; }
 
 clean:
-	rm -rf $(VENV) $(NEWEST) $(LOWEST) $(WINDOWS) $(ARM) $(ACTIONLINT) $(POSTGRES) $(WORKFLOWS) build dist site
+	rm -rf $(VENV) $(NEWEST) $(LOWEST) $(WINDOWS) $(ARM) $(ACTIONLINT) $(POSTGRES) $(WORKFLOWS) $(SERVERS) build dist site

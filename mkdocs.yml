@@ -57,6 +57,7 @@ nav:
           - reference/sampling.md
           - reference/layers.md
           - reference/speech.md
+          - reference/captions.md
       - Your own code:
           - reference/model-api.md
           - reference/model-changes.md

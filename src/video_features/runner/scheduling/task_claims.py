@@ -12,6 +12,7 @@ from ...errors import pluralize
 from ...inputs.tasks import ArchiveTasks, Task, flatten_tasks
 from ...media.video_spec import Video
 from ...messages import Hint, Message
+from ...settings.vision_language_settings import count_requests
 from ...storage.atomic_write import short_hash
 from ...storage.locks.claims import Claim, ClaimManager
 from ...storage.locks.leases import Wait
@@ -45,8 +46,9 @@ class TaskClaims:
         self._manager = manager  # None if this run does not coordinate with other jobs
         self._context = context
         self._log = outcome_log
-        # How many videos may be claimed before the first video is done.
-        self._limit: float = MAX_FIRST_CLAIMS * len(context.run.device_names)
+        # How many videos may be claimed before the first video is done. A server needs one for each request.
+        num_requests = [count_requests(extractor.settings) for extractor in context.extractors]
+        self._limit: float = max([MAX_FIRST_CLAIMS, *num_requests]) * len(context.run.device_names)
         self._held: dict[str, Claim] = {}  # by task name
         # The tasks that other processes have claimed, each with the paths of its claim files.
         self._held_elsewhere: dict[Task, list[Path]] = {}

@@ -1,0 +1,568 @@
+"""`caption` and `ask` with `server`, against a mock that has the faults of real servers."""
+
+from __future__ import annotations
+
+import base64
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from fractions import Fraction
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from support.media.media_files import gray_frames, write_video
+from support.mocks.chat_server import send_error, send_json, serving_chats
+from support.mocks.servers import Clock, serving, set_proxies
+from support.running import check_line, extract_all
+from support.waiting import wait_until
+from support.warning_lists import assert_warnings, get_warnings
+from video_features import ServerError, SettingsError, extract, iter_features, load, load_features, plan
+from video_features.models._vlm import chat_client
+
+DARK = {"dark": "Is it dark?"}
+COMMAND = [sys.executable, "-m", "video_features", "extract"]
+
+
+@pytest.fixture(autouse=True)
+def video(tmp_path, monkeypatch):
+    """a.mkv has the frames 0 to 19, at 10 fps."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("VIDEO_FEATURES_API_KEY", raising=False)
+    write_video(Path("a.mkv"), gray_frames(20), fps=Fraction(10))
+
+
+@pytest.fixture
+def server():
+    with serving_chats() as server:
+        yield server
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """Make the pauses between retries take no real time."""
+    clock = Clock(monkeypatch)
+    monkeypatch.setattr(chat_client, "time", clock)
+    return clock
+
+
+def write_stills(count):
+    """Write videos whose only frame has their number."""
+    Path("clips").mkdir()
+    for number, frame in enumerate(gray_frames(count)):
+        write_video(Path(f"clips/{number:02}.mkv"), [frame], fps=Fraction(10))
+
+
+def caption(server, videos="a.mkv", output="out", **settings):
+    return extract_all(videos, "caption", output, server=server.address, **{"stack_size": 2, **settings})
+
+
+def list_saved():
+    return sorted(path.name.partition("_")[0] for path in Path("out").glob("[a-z]*/*/*.json"))
+
+
+def test_message_has_each_frame_after_its_time_and_then_the_prompt(server, caplog):
+    (outcome,) = caption(server, every="1s", prompt="What is {here}?", max_tokens=7)
+
+    assert outcome.features.texts == ["2 7", "12 17"]
+    assert outcome.features.start_seconds.tolist() == [0, 1]
+    for chat in server.questions:
+        texts = [part.get("text") for part in chat.parts]
+        assert texts == ["Frame at 0.20 s:", None, "Frame at 0.70 s:", None, "What is {here}?"]
+        assert {key: value for key, value in chat.body.items() if key != "messages"} == {
+            "model": "mock",
+            "temperature": 0,
+            "max_tokens": 7,
+            "reasoning_effort": "none",
+            "chat_template_kwargs": {"enable_thinking": False},
+        }
+    assert_warnings(get_warnings(caplog))
+
+
+def test_frames_keep_their_colors_and_are_shrunk(server):
+    frames = np.zeros((1, 100, 200, 3), np.uint8)
+    frames[..., 0] = 250
+
+    load("caption", server=server.address, max_side=64).extract(frames, source_fps=1)
+
+    (frame,) = server.questions[0].frames
+    assert frame.size == (64, 32)
+    assert np.allclose(np.mean(frame, axis=(0, 1)), [250, 0, 0], atol=3)
+
+
+def test_probability_sums_the_spellings_among_the_top_tokens(server):
+    (outcome,) = extract_all("a.mkv", "ask", server=server.address, questions=DARK)
+
+    assert outcome.features.measures["dark"] == pytest.approx([(0.5 + 0.1) / (0.5 + 0.1 + 0.2)])
+    (chat,) = server.questions
+    assert chat.prompt == "Is it dark? Answer yes or no."
+    assert (chat.body["logprobs"], chat.body["top_logprobs"], chat.body["max_tokens"]) == (True, 20, 1)
+
+
+def test_question_without_yes_or_no_is_nan_and_counts_as_done(server, caplog):
+    server.top_tokens = {"The": 0.9, "Not": 0.1}
+
+    statuses = [
+        outcome.status
+        for _ in range(2)
+        for outcome in extract_all("a.mkv", "ask", server=server.address, questions=DARK, verify=True)
+    ]
+
+    assert statuses == ["done", "skipped"]
+    assert np.isnan(load_features("out", video="a.mkv").measures["dark"]).all()
+    assert_warnings(get_warnings(caplog), "the value is NaN")
+
+
+@pytest.mark.parametrize("refuses", [False, True])
+def test_ask_stops_without_log_probabilities(server, refuses):
+    server.edit = lambda completion: completion["choices"][0].pop("logprobs")
+    if refuses:
+        server.intercept = lambda chat, request: send_error(request, 400, "top_logprobs is not supported")
+    with pytest.raises(ServerError, match="returns no log probabilities"):
+        extract_all("a.mkv", "ask", server=server.address, questions=DARK)
+    assert not list_saved()
+
+
+def test_other_questions_follow_the_first_before_the_next_clip(server):
+    questions = {name: f"{name}?" for name in "abc"}
+
+    extract_all("a.mkv", "ask", server=server.address, questions=questions, steps=2, stack_size=1, batch_size=1)
+
+    asked = [(chat.frame_numbers[0], chat.prompt[0]) for chat in server.questions]
+    assert asked == [(5, "a"), (5, "b"), (5, "c"), (15, "a"), (15, "b"), (15, "c")]
+
+
+def test_other_questions_wait_for_the_first_answer(server):
+    seen_during_first = []
+
+    def wait_for_others(chat, request):
+        if chat.number == 1:
+            time.sleep(0.1)
+            seen_during_first.append(len(server.chats))
+
+    server.intercept = wait_for_others
+    extract_all("a.mkv", "ask", server=server.address, questions={name: f"{name}?" for name in "abc"})
+    assert seen_during_first == [1]
+
+
+@pytest.mark.parametrize("layout", ["videos", "steps", "segments", "two features"])
+def test_batch_size_is_the_number_of_requests_in_flight(server, layout):
+    """The mock answers only once 10 requests wait, which is more than a video's usual 8 pending segments."""
+    write_stills(20)
+    Path("segments.csv").write_text("path,start_seconds,end_seconds\n")
+    with Path("segments.csv").open("a") as file:
+        file.writelines(f"a.mkv,{number / 10},{(number + 1) / 10}\n" for number in range(20))
+    is_full = threading.Event()
+    waiting = []
+    most_waiting = []
+    timeouts = []
+
+    def hold(chat, request):
+        with server.lock:
+            waiting.append(chat)
+            most_waiting.append(len(waiting))
+            if len(waiting) == 10:
+                threading.Timer(0.05, is_full.set).start()  # an eleventh request would arrive meanwhile
+        if not is_full.wait(60):
+            timeouts.append(chat)
+        with server.lock:
+            waiting.remove(chat)
+
+    server.intercept = hold
+    videos, features, settings = {
+        "videos": ("clips", "caption", {}),
+        "steps": ("a.mkv", "caption", {"every": "1f"}),
+        "segments": ("a.mkv", "caption", {"segments": "segments.csv"}),
+        "two features": ("clips", "caption,ask", {"questions": DARK}),
+    }[layout]
+
+    outcomes = extract_all(videos, features, server=server.address, batch_size=10, **settings)
+
+    assert max(most_waiting) == 10 and not timeouts
+    assert [text for outcome in outcomes for text in outcome.features.texts or ()] == list(map(str, range(20)))
+
+
+def test_decoding_waits_for_the_server(server):
+    num_read = 0
+    read_at_first_answer = []
+
+    def generate_frames():
+        nonlocal num_read
+        for _ in range(200):
+            num_read += 1
+            yield np.full((32, 32, 3), 16, np.uint8)
+
+    def pause(chat, request):
+        if chat.number == 1:
+            time.sleep(0.2)
+            read_at_first_answer.append(num_read)
+
+    server.intercept = pause
+    extractor = load("caption", server=server.address, every="1f", batch_size=1)
+    pieces = extractor.iter_extract(generate_frames(), source_fps=10)
+    assert next(pieces).texts[0] == "0"
+    pieces.close()
+    assert read_at_first_answer[0] < 20
+
+
+def test_address_is_no_setting_of_the_outputs_but_the_model_is(server):
+    caption(server)
+    with serving_chats() as same, serving_chats(models=["org/other:7b"]) as other:
+        assert [outcome.status for outcome in caption(same) + caption(other)] == ["skipped", "done"]
+        assert not same.chats
+
+    assert sorted(path.name for path in Path("out/caption").iterdir()) == ["mock", "org_other_7b"]
+    assert load_features("out/caption/mock", video="a.mkv").record["weights"] == {}
+
+
+def test_choice_of_the_served_model(server):
+    server.models = ["smol:latest", "qwen:4b"]
+    default = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
+
+    (outcome,) = caption(server, model="smol")
+
+    assert outcome.features.model_name == server.chats[0].body["model"] == "smol:latest"
+    with pytest.raises(SettingsError, match=r'several models; it lists smol:latest, qwen:4b.*model="smol:latest"'):
+        caption(server)
+    server.models = ["smol:latest"]
+    for name in ("qwen", default):
+        with pytest.raises(SettingsError, match=f"has no model named {name}"):
+            caption(server, model=name)
+
+
+@pytest.mark.parametrize(("models", "cause"), [([], "lists no model"), ([".."], "cannot be saved"), ([5], "no list")])
+def test_unusable_list_of_models(server, models, cause):
+    server.models = models
+    with pytest.raises(ServerError, match=cause):
+        caption(server)
+    assert not Path("out").exists()
+
+
+def test_dry_run_sends_no_frames(server):
+    (planned,) = plan("a.mkv", "ask", server=server.address, questions=DARK, every="0.5s")
+    assert planned.shapes == {"ask": {"ask": (4, 1)}}
+    assert not server.chats
+
+
+def test_dropped_frames_stop_the_run_at_the_first_clip_that_is_too_long(server):
+    """The stills fit, so their check must not count for the video that follows."""
+    write_stills(3)
+    server.max_frames = 5
+    with pytest.raises(ServerError, match=r"drops frames.*OLLAMA_CONTEXT_LENGTH.*stack_size"):
+        caption(server, ["clips", "a.mkv"], stack_size=8, batch_size=1)
+    assert list_saved() == ["00", "01", "02"]
+    assert [len(chat.frames) for chat in server.chats if chat.is_check] == [0, 7]
+
+
+def test_larger_frames_are_checked_again(server):
+    write_video(Path("b.mkv"), gray_frames(20, 96, 128), fps=Fraction(10))
+    write_video(Path("c.mkv"), gray_frames(21), fps=Fraction(10))
+    extractor = load("caption", server=server.address, stack_size=2)
+    for name in "abc":
+        extractor.extract(f"{name}.mkv")
+    assert [chat.frames[0].size for chat in server.chats if chat.is_check] == [(64, 48), (128, 96)]
+
+
+def test_server_without_usage_gets_one_warning(server, caplog):
+    server.edit = lambda completion: completion.pop("usage")
+    (outcome,) = caption(server, steps=2)
+    assert outcome.features.texts == ["2 7", "12 17"]
+    assert_warnings(get_warnings(caplog), "unchecked whether it drops frames")
+
+
+def test_caption_that_is_cut_off_is_marked_and_thoughts_are_removed(server, caplog):
+    def edit(completion):
+        choice = completion["choices"][0]
+        choice["finish_reason"] = "length" if choice["message"]["content"] == "2 7" else "stop"
+        choice["message"]["content"] = f"Hmm.</think>\n\n{choice['message']['content']}\n"
+
+    server.edit = edit
+    (outcome,) = caption(server, steps=2)
+    assert outcome.features.texts == ["2 7", "12 17"]
+    assert outcome.features.measures["caption_truncated"].tolist() == [1, 0]
+    assert_warnings(get_warnings(caplog), "1 caption is cut off")
+
+
+@pytest.mark.parametrize(
+    ("field", "status", "message"),
+    [
+        ("reasoning_effort", 400, "{'loc': ('body', 'reasoning_effort'), 'msg': \"Input should be 'low'\"}"),
+        ("reasoning_effort", 422, "Unexpected fields in the request"),
+        ("chat_template_kwargs", 400, "Unrecognized request argument supplied: chat_template_kwargs"),
+    ],
+)
+def test_refused_way_to_stop_thinking_is_left_out(server, field, status, message):
+    server.intercept = lambda chat, request: field in chat.body and send_error(request, status, message)
+    (outcome,) = caption(server)
+    assert outcome.features.texts == ["5 15"]
+    assert server.chats[-1].body.keys() & {"reasoning_effort", "chat_template_kwargs"} == (
+        {"reasoning_effort", "chat_template_kwargs"} - {field}
+    )
+
+
+def abort(request):
+    return send_json(request, {"choices": [{"message": {"content": "5"}, "finish_reason": "abort"}]})
+
+
+def cut_short(request):
+    request._start(200, {"Content-Length": 100})
+    request.wfile.write(b'{"choices"')
+    return True
+
+
+TRANSIENT_FAULTS = {
+    "429": lambda request: send_error(request, 429, "slow down"),
+    "503": lambda request: send_error(request, 503, "loading"),
+    "hang-up": lambda request: True,
+    "cut short": cut_short,
+    "abort": abort,
+}
+
+
+@pytest.mark.parametrize("fault", TRANSIENT_FAULTS)
+def test_transient_fault_is_retried(server, clock, fault):
+    server.intercept = lambda chat, request: chat.number <= 2 and TRANSIENT_FAULTS[fault](request)
+    (outcome,) = caption(server)
+    assert outcome.features.texts == ["5 15"]
+    assert len(server.questions) == 3
+
+
+def test_retry_after_is_honored(server, clock):
+    server.intercept = lambda chat, request: chat.number == 1 and send_error(request, 429, "later", Retry_After=40)
+    (outcome,) = caption(server)
+    assert outcome.status == "done"
+    assert 40 <= clock.waited <= 48.1
+
+
+def test_server_that_asks_for_a_long_wait_stops_the_run(server, clock):
+    server.intercept = lambda chat, request: send_error(request, 429, "quota", Retry_After=3600)
+    with pytest.raises(ServerError, match="quota, and asks to wait another 3600 s"):
+        caption(server)
+    assert len(server.chats) == 1
+
+
+def test_two_minutes_of_failures_stop_the_run_which_then_resumes(server, clock):
+    write_stills(12)
+    server.intercept = lambda chat, request: chat.frame_numbers > [1] and send_error(request, 500, "the engine is dead")
+    statuses = []
+    with pytest.raises(ServerError, match=r"has failed for 120 s \(500 Internal Server Error: the engine is dead"):
+        for outcome in extract("clips", "caption", output="out", server=server.address, batch_size=1):
+            statuses.append(outcome.status)
+    assert statuses[:2] == ["done", "done"] and statuses.count("failed") == 1
+    assert clock.waited >= 120
+
+    server.intercept = lambda chat, request: None
+    assert [outcome.status for outcome in caption(server, "clips", stack_size=8)] == ["skipped"] * 2 + ["done"] * 10
+
+
+def test_clip_on_which_the_server_keeps_failing_fails_alone(server, clock):
+    write_stills(3)
+    server.intercept = lambda chat, request: chat.frame_numbers == [1] and send_error(request, 500, "cannot decode")
+    outcomes = caption(server, "clips", batch_size=1)
+    assert [outcome.status for outcome in outcomes] == ["done", "failed", "done"]
+    assert "keeps failing on these frames (500 Internal Server Error: cannot decode)" in outcomes[1].reason
+
+
+def test_server_that_restarts_with_another_model_stops_the_run(server, clock):
+    def restart(chat, request):
+        server.models = ["other"]
+        return chat.number == 1
+
+    server.intercept = restart
+    with pytest.raises(ServerError, match="no longer serves mock"):
+        caption(server)
+    assert not list_saved()
+
+
+def test_silent_server_stops_the_run(server):
+    has_ended = threading.Event()
+    server.intercept = lambda chat, request: has_ended.wait(60)
+    with pytest.raises(ServerError, match=r"has answered no request for 0.3 s.*stall_limit_seconds"):
+        caption(server, stall_limit_seconds=0.3)
+    has_ended.set()
+
+
+def reply_with(**choice):
+    return lambda request: send_json(request, {"choices": [{"finish_reason": "stop", **choice}]})
+
+
+def send_bytes(body):
+    return lambda request: request.send(200, body) or True
+
+
+CONTEXT_ERROR = "the request exceeds the available context size"
+FAULTS_OF_ONE_VIDEO = {
+    "context": (lambda request: send_error(request, 400, CONTEXT_ERROR), f"{CONTEXT_ERROR}; lower stack_size"),
+    "refusal": (reply_with(message={"content": None, "refusal": "No\x1b[2J"}), "refuses to answer (No\\x1b[2J)"),
+    "filter": (reply_with(message={"content": "A"}, finish_reason="content_filter"), "(content_filter)"),
+    "empty": (reply_with(message={"content": " \n"}), "the answer is empty (finish_reason 'stop')"),
+    "thoughts": (reply_with(message={"content": "<think>So"}, finish_reason="length"), "raise max_tokens"),
+    "no choices": (lambda request: send_json(request, {"choices": []}), "no chat completion"),
+    "no text": (reply_with(message={"content": 5}), "no chat completion"),
+    "html": (send_bytes(b"<html>Log in</html>"), "not JSON (<html>Log in</html>)"),
+    "nested": (send_bytes(b"[" * 200_000), "not JSON"),
+    "huge": (send_bytes(b" " * 17_000_000), "exceeds 16 MB"),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS_OF_ONE_VIDEO)
+def test_bad_reply_fails_only_its_video(server, fault):
+    write_stills(2)
+    send, reason = FAULTS_OF_ONE_VIDEO[fault]
+    server.intercept = lambda chat, request: chat.frame_numbers == [0] and send(request)
+
+    failed, done = caption(server, "clips")
+
+    assert (failed.status, failed.fault, done.features.texts) == ("failed", "video", ["1"])
+    assert reason in failed.reason
+
+
+def test_wrong_address_stops_the_run_at_once(server):
+    with socket.create_server(("127.0.0.1", 0)) as closed:
+        port = closed.getsockname()[1]
+    with pytest.raises(ServerError, match=f"127.0.0.1:{port}/v1 cannot be reached"):
+        load("caption", server=f"http://127.0.0.1:{port}/v1")
+    with pytest.raises(ServerError, match="404 Not Found: Not Found; the path in server is usually /v1"):
+        load("caption", server=server.address.removesuffix("/v1"))
+
+
+@pytest.mark.parametrize("address", ["localhost:8000", "ftp://me:secret@host/v1", "http://me:secret/x@host/v1"])
+def test_invalid_address_is_not_repeated(address):
+    output = check_line(f"extract caption a.mkv --server {address}", exit_code=2)
+    assert "--server must be an HTTP URL" in output
+    assert "secret" not in output
+
+
+def read_everything():
+    return b"".join(path.read_bytes() for path in Path("out").rglob("*") if path.is_file()).decode(errors="replace")
+
+
+def test_only_our_key_is_sent_and_never_shown(server, monkeypatch):
+    write_stills(12)
+    monkeypatch.setenv("OPENAI_API_KEY", "for-another-service")
+    caption(server)
+    assert "Authorization" not in server.chats[0].headers
+
+    monkeypatch.setenv("VIDEO_FEATURES_API_KEY", "made-up-key\n")
+    server.intercept = lambda chat, request: send_error(request, 401, f"Invalid: {chat.headers['Authorization']}")
+    output = check_line(f"extract caption clips --server {server.address} --stack-size 2 -o out --verbose", exit_code=1)
+
+    assert server.chats[-1].headers["Authorization"] == "Bearer made-up-key"
+    assert "401 Unauthorized: Invalid: Bearer …; set VIDEO_FEATURES_API_KEY" in output
+    assert "made-up-key" not in output + read_everything()
+    assert read_everything().count('"failed"') == 1
+
+
+def test_password_and_address_are_not_saved_or_shown(server):
+    address = server.address.replace("://", "://me:s%40cr3t@")
+    output = check_line(f"extract caption a.mkv --server {address} -o out --verbose")
+
+    assert server.chats[0].headers["Authorization"] == f"Basic {base64.b64encode(b'me:s@cr3t').decode()}"
+    extractor = load("caption", server=address)
+    assert "cr3t" not in output + read_everything() + repr(extractor) + repr(extractor.settings)
+    assert "127.0.0.1" not in read_everything()
+
+
+def test_frames_go_through_no_redirect_and_no_proxy(server, monkeypatch):
+    with serving(lambda request: request.send(200)) as (other, requests):
+        set_proxies(monkeypatch, http_proxy=other, all_proxy=other)
+        server.intercept = lambda chat, request: send_json(request, {}, 307, Location=other)
+        with pytest.raises(ServerError, match="redirects are not followed"):
+            caption(server)
+    assert server.chats and not requests
+
+
+@pytest.mark.parametrize("line", ["server: ADDRESS", "caption: {server: ADDRESS}"])
+def test_config_may_name_a_server_but_a_recipe_may_not(server, line):
+    Path("shared.yaml").write_text(f"feature: caption\n{line.replace('ADDRESS', server.address)}\n")
+
+    assert "a recipe cannot name a server" in check_line("extract --recipe shared.yaml a.mkv -o out", exit_code=2)
+    assert not server.chats
+    check_line("extract --config shared.yaml a.mkv -o out")
+    assert list_saved() == ["a"]
+
+
+def test_settings_of_a_local_model_are_not_ignored_silently(server, caplog):
+    (outcome,) = caption(server, precision="bf16")
+    assert outcome.features.record["settings"]["precision"] == "fp32"
+    assert_warnings(get_warnings(caplog), "precision does not apply to caption")
+    with pytest.raises(SettingsError, match="server has its own weights"):
+        caption(server, weights="a.mkv")
+
+
+def start_command(server, *arguments, **options):
+    line = [*COMMAND, "caption", "clips", "--server", server.address, "-o", "out", *arguments]
+    return subprocess.Popen(line, stderr=subprocess.PIPE, text=True, **options)
+
+
+@pytest.mark.slow
+def test_no_process_imports_a_model_library(server):
+    write_stills(2)
+    environment = {**os.environ, "PYTHONPROFILEIMPORTTIME": "1"}
+    with start_command(server, env=environment) as process:
+        lines = process.communicate()[1].splitlines()
+
+    imported = {line.rpartition("|")[2].strip() for line in lines}
+    assert process.returncode == 0 and list_saved() == ["00", "01"]
+    assert "video_features.models._vlm.clip_chain" in imported  # so the workers' imports are listed too
+    assert not imported & {"torch", "transformers", "huggingface_hub"}
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform == "win32", reason="needs signals")
+@pytest.mark.parametrize("isolation", ["--isolate", "--no-isolate"])
+def test_ctrl_c_does_not_wait_for_the_server(server, isolation):
+    write_stills(3)
+    has_ended = threading.Event()
+    server.intercept = lambda chat, request: has_ended.wait(300)
+    with start_command(server, isolation) as process:
+        wait_until(lambda: len(server.chats) == 3)
+        process.send_signal(signal.SIGINT)
+        process.communicate(timeout=100)
+    has_ended.set()
+    assert process.returncode == 130
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform == "win32", reason="needs process groups")
+def test_killed_run_resumes_without_asking_again(server):
+    write_stills(12)
+    is_killed = threading.Event()
+    server.intercept = lambda chat, request: chat.frame_numbers > [4] and is_killed.wait(300)
+    with start_command(server, "--batch-size", "2", start_new_session=True) as process:
+        wait_until(lambda: len(list_saved()) == 5)
+        os.killpg(process.pid, signal.SIGKILL)
+    is_killed.set()
+
+    with serving_chats() as other, start_command(other) as process:
+        process.communicate()
+
+    assert sorted(chat.frame_numbers[0] for chat in other.questions) == list(range(5, 12))
+    assert sorted(int(features.texts[0]) for features in iter_features("out")) == list(range(12))
+
+
+@pytest.mark.slow
+def test_two_commands_divide_the_videos(server):
+    write_stills(30)
+    keys = set()
+
+    def wait_for_both(chat, request):
+        keys.add(chat.headers["Authorization"])
+        wait_until(lambda: len(keys) == 2)
+
+    server.intercept = wait_for_both
+    environments = [{**os.environ, "VIDEO_FEATURES_API_KEY": key} for key in ("first", "second")]
+    processes = [start_command(server, "--batch-size", "2", env=environment) for environment in environments]
+    for process in processes:
+        process.communicate()
+
+    assert [process.returncode for process in processes] == [0, 0]
+    assert sorted(chat.frame_numbers[0] for chat in server.questions) == list(range(30))
+    assert {features.name: features.texts for features in iter_features("out")} == {
+        f"{number:02}": [str(number)] for number in range(30)
+    }
