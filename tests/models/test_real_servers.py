@@ -59,13 +59,13 @@ def llama_server() -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def ollama(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Ollama with a context of 256 tokens, which holds one frame and not two."""
+    """Ollama with a context that holds one frame and not two, as it reserves 768 tokens for each."""
     port, program = find_free_port(), str(FOLDER / "ollama/bin/ollama")
     environment = {
         "HOME": str(tmp_path_factory.mktemp("ollama")),
         "OLLAMA_HOST": f"127.0.0.1:{port}",
         "OLLAMA_NO_CLOUD": "1",
-        "OLLAMA_CONTEXT_LENGTH": "256",
+        "OLLAMA_CONTEXT_LENGTH": "1024",
     }
     with running([program, "serve"], port, **environment) as address:
         subprocess.run([program, "create", "smol"], cwd=FOLDER, env=os.environ | environment, check=True)

@@ -221,7 +221,7 @@ class DryRun:
 
     def __init__(self, request: Request) -> None:
         request.check_list_file()
-        request, self._folders = resolve_folders(request.with_segmenting_features())
+        request, self._folders = resolve_folders(request.with_segmenting_features().without_unused_gpu())
         self._run = request.run
         self._extractors, self._weights_errors = _build_extractors(request)
         check_distinct_folders(request, self._extractors)
