@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 import numpy as np
 import numpy.typing as npt
 
+from ._utils.data_frames import COLUMN_HINT, DataFrame, is_data_frame, reject_data_frame
 from ._utils.hints import find_keyword_spellings, names_keywords_as_written, names_unsupported_libraries
 from .analysis.classification.classification import Classification, Evaluation
 from .analysis.classification.classify import classify
@@ -33,7 +34,7 @@ from .extraction import Extractor
 from .extraction.color_notice import ColorNotice
 from .inputs.open_video import open_video
 from .inputs.segment_tables import read_segment_table
-from .inputs.video_lists import read_list
+from .inputs.video_lists import iter_list, read_list
 from .inputs.videos import VideoInputs, unpack_column
 from .media.video_reader import VideoReader
 from .media.video_spec import Video
@@ -65,7 +66,7 @@ from .runner.notices import has_default_colors, warn_about_stride_gaps, warn_abo
 from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
-from .settings.parsing import get_setting_names
+from .settings.parsing import coerce, get_setting_names
 from .settings.recipes import find_recipe
 from .settings.views import read_raw
 from .storage.write_guard import WriteGuard
@@ -141,7 +142,7 @@ DEFAULT: Any = _Default()
 @names_keywords_as_written
 @names_unsupported_libraries
 def extract(
-    paths: VideoInputs,
+    paths: VideoInputs | DataFrame,
     features: Model | Extractor | Sequence[Model | Extractor] | None = None,
     *,
     model: str = DEFAULT,
@@ -202,6 +203,8 @@ def extract(
             are named `array`, or for a list of arrays `array_0`, `array_1` and so on; pass `{name: source}` to
             choose the names. Also tar, ZIP and Parquet files, their members (`shard.tar/a.mp4`), `.npy` files of
             frames, and videos in memory: bytes, a binary file, a cell of `datasets`, or torchcodec's `VideoDecoder`.
+            A pandas or Polars DataFrame or an Arrow table is a list of videos or segments. It is read by `read_list`,
+            and also takes the keywords `video_root` and `precut`.
         features: A feature or a model, or several as a list or a comma-separated string, such as "siglip,dinov2". They
             usually share one decoding pass. May be omitted with a `recipe`. For your own model, see `load`.
             An extractor from `load` keeps its settings and its device; a keyword that would change them is an error.
@@ -245,7 +248,7 @@ def extract(
         dtype: The data type of stored floats. `Features.embeddings` is float32, but a model's integers stay integers.
         recursive: Whether to process all videos in each input folder and its subfolders.
         source_fps: The frame rate of image folders, arrays, and raw streams that declare none, such as MJPEG.
-        column_map: The columns of the table `segments`, if they cannot be guessed. See `read_list`.
+        column_map: The columns of a DataFrame or of the table `segments`, if they cannot be guessed. See `read_list`.
         output: The folder or URL to save to. By default, nothing is saved.
         format: The output format. By default, "numpy". Plug-ins may add formats.
         overwrite: Whether to replace outputs that were computed with other settings or from another video.
@@ -500,7 +503,7 @@ def load(
 @names_keywords_as_written
 @names_unsupported_libraries
 def plan(
-    paths: VideoInputs,
+    paths: VideoInputs | DataFrame,
     features: Model | Extractor | Sequence[Model | Extractor] | None = None,
     *,
     model: str = DEFAULT,
@@ -660,6 +663,7 @@ def embed_text(
         ```
     """
     _check_not_swapped(feature, texts)
+    reject_data_frame("texts", texts, COLUMN_HINT)
     texts = list(texts) if isinstance(texts, Iterable) and not isinstance(texts, str) else [texts]
     if not texts or not all(isinstance(text, str) and text.strip() for text in texts):
         raise SettingsError("texts must be one or more non-empty strings")
@@ -717,7 +721,7 @@ def _embed_for_saved_output(
     return embeddings
 
 
-def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInputs = ()) -> Request:
+def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInputs | DataFrame = ()) -> Request:
     """Build a `Request` from the API's arguments. `models` holds names, custom models or loaded extractors."""
     features = None
     loaded: dict[str, LoadedExtractor] = {}
@@ -731,9 +735,36 @@ def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInp
     if features and loaded:
         # The run inherits the `device`, `show_pred` and `recipe` with which the extractors were loaded.
         keywords = add_run_settings(keywords, loaded, has_other_features=len(features) > len(loaded))
-    request = Request.from_settings(features, _rename_to_settings(keywords, features), unpack_column(paths), loaded)
+    settings = _rename_to_settings(keywords, features)
+    if is_data_frame(paths):
+        return _create_table_request(paths, features, settings, loaded)
+    request = Request.from_settings(features, settings, unpack_column(paths), loaded)
     request, _ = request.share_column_map()
     return request
+
+
+def _create_table_request(
+    frame: DataFrame,
+    features: str | Sequence[str] | None,
+    settings: dict[str, Any],
+    loaded: Mapping[str, LoadedExtractor],
+) -> Request:
+    """Build a `Request` for the rows of a DataFrame, which takes the same settings as `--from-list`."""
+    list_settings = {}
+    for name in ("video_root", "precut"):
+        if name in settings and not _has_setting(features, name):  # a plug-in's own setting takes precedence
+            list_settings[name] = settings.pop(name)
+    request = Request.from_settings(features, settings, loaded=loaded)
+    request, column_map = request.share_column_map(num_lists=1)
+    videos = iter_list(
+        frame,
+        list_settings.get("video_root"),
+        request.run.source_fps,
+        precut=coerce(Setting("precut"), list_settings.get("precut"), bool | None),
+        uses_columns=request.uses_columns,
+        column_map=column_map,
+    )
+    return replace(request, videos=list(videos), is_from_data_frame=True)
 
 
 def _check_not_swapped(feature: object, texts: object) -> None:

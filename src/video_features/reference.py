@@ -23,6 +23,7 @@ from typing import Any, ClassVar
 import numpy as np
 import yaml
 
+from ._utils.data_frames import COLUMN_HINT, reject_data_frame
 from ._utils.log_once import log_once
 from ._utils.logs import log_and_ignore
 from .api import Extractor, Features, load, open_video
@@ -133,9 +134,9 @@ def form_list_from_user_input(
         file_with_video_paths: A text file with one path per line. It takes precedence over `video_paths`.
         to_shuffle: Whether to shuffle the list, so that several jobs rarely extract the same video at once.
     """
+    paths = _read_video_paths(video_paths, file_with_video_paths)
     if file_with_video_paths and video_paths is not None:
         log.warning("video_paths is ignored, because file_with_video_paths is set")
-    paths = _read_video_paths(video_paths, file_with_video_paths)
     for path in paths:
         if not is_remote(str(path)) and not os.path.exists(path):  # noqa: PTH110  # `Path.exists` may raise
             log.warning("%s: no such file", path)
@@ -145,6 +146,8 @@ def form_list_from_user_input(
 
 
 def _read_video_paths(video_paths: PathLike | Iterable[PathLike] | None, file: PathLike | None) -> list[PathLike]:
+    reject_data_frame("video_paths", video_paths, f"{COLUMN_HINT}, or save that column for file_with_video_paths")
+    reject_data_frame("file_with_video_paths", file, "save its paths as a text file, with one path per line")
     if file:
         lines = read_text_file(str(file), str(file)).split("\n")
         return [line for line in lines if line.strip()]

@@ -85,7 +85,7 @@ def cut(
     are skipped, and a source that fails does not stop the others.
 
     Args:
-        table: The path or URL of a table, a `SegmentTable`, or rows such as the hits of `search`.
+        table: The path or URL of a table, a DataFrame, a `SegmentTable`, or rows such as the hits of `search`.
         output: The local output folder.
         copy: Copy the streams without re-encoding. Clips are widened to keyframes; see `Clip.widened_seconds`.
         fps: The frame rate of the clips. By default, all frames are kept with their original timing.
@@ -109,7 +109,7 @@ def cut(
             this folder.
         precut: Whether each file is already trimmed to its row's time range, and should be read in full. By default,
             this is detected from the files' durations.
-        column_map: The columns of the table's file, if they cannot be guessed. See `read_list`.
+        column_map: The columns of the table's file or DataFrame, if they cannot be guessed. See `read_list`.
         progress: Show a progress bar on standard error.
 
     Returns:

@@ -9,9 +9,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from .._utils.data_frames import is_data_frame
 from ..errors import SettingsError, short_repr
 from ..inputs.segment_tables import read_segment_table
 from ..inputs.tables.cells import has_media_suffix
+from ..inputs.tables.data_frame_rows import TableSource
 from ..inputs.tables.path_resolution import VideoRoot
 from ..inputs.tables.root_listing import find_longest_tail
 from ..messages import Hint, Message
@@ -21,7 +23,7 @@ from ..storage.paths.locations import display_location
 log = logging.getLogger(__name__)
 
 PathLike = str | os.PathLike[str]
-TableInput = PathLike | SegmentRow | Iterable[SegmentRow]
+TableInput = TableSource | SegmentRow | Iterable[SegmentRow]
 
 
 def read_rows(
@@ -38,6 +40,8 @@ def read_rows(
     root = None if video_root is None else VideoRoot(os.fspath(video_root))
     if isinstance(table, str | os.PathLike):
         rows = _read_file(os.fspath(table), source_fps, video_root, precut, column_map)
+    elif is_data_frame(table):
+        rows = read_segment_table(table, source_fps, video_root, precut=precut, column_map=column_map)
     elif column_map:
         raise SettingsError(Message("{column_map} needs a table in a file"))
     else:

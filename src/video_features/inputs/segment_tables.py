@@ -39,6 +39,7 @@ from ..storage.paths.locations import absolute_path, canonical_location, display
 from ..storage.paths.member_paths import get_holding_file
 from .tables.cells import TableRow, TextCell, cell_text, path_exists
 from .tables.columns import PATH_ROLES, column_role
+from .tables.data_frame_rows import TableSource
 from .tables.label_files import video_stems
 from .tables.path_resolution import decode_cp1252
 from .tables.precut import PrecutDetector, Verdict, get_duration, may_be_precut
@@ -52,7 +53,7 @@ ZERO_PADDED = re.compile(r"\s*0\d+\s*")
 
 @names_unsupported_libraries
 def read_segment_table(
-    file: str | os.PathLike[str],
+    file: TableSource,
     source_fps: float | None = None,
     video_root: str | os.PathLike[str] | None = None,
     *,
@@ -67,7 +68,7 @@ def read_segment_table(
     stay text.
 
     Args:
-        file: The path or URL of the table, or `-` for standard input.
+        file: The path or URL of the table, `-` for standard input, or a DataFrame, as for `read_list`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
         video_root: The folder or URL that contains the videos, or a pattern such as `videos/{youtube_id}.mp4`.
         allow_names: Accept the names or IDs of videos as paths, even if there are no such files.

@@ -18,6 +18,7 @@ from itertools import chain, groupby, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from .._utils.data_frames import is_data_frame
 from .._utils.hints import names_unsupported_libraries
 from .._utils.log_once import log_once
 from ..errors import (
@@ -68,11 +69,12 @@ from .tables.columns import (
     is_label_table,
     unpack_ranges,
 )
+from .tables.data_frame_rows import TableSource, name_table, read_data_frame_rows
 from .tables.label_files import video_stems
 from .tables.lerobot import EpisodeCells, EpisodeSelector, convert_episodes, read_episode_tables, to_absolute_location
 from .tables.limits import check_path_length
 from .tables.nested_ranges import NestedRanges, find_nested_column, match_nested_case, suggest_ranges
-from .tables.parquet_videos import read_embedded_rows
+from .tables.parquet_videos import read_embedded_rows, reject_embedded_files
 from .tables.path_resolution import (
     FRAME_GLOB,
     VideoRoot,
@@ -130,7 +132,7 @@ class ListedVideos(list[Video]):
 
 @names_unsupported_libraries
 def read_list(
-    file: str | os.PathLike[str],
+    file: TableSource,
     video_root: str | os.PathLike[str] | None = None,
     source_fps: float | None = None,
     *,
@@ -145,7 +147,8 @@ def read_list(
     at the level INFO.
 
     Args:
-        file: The path or URL of the list or of a LeRobot dataset's folder, or `-` for standard input.
+        file: The path or URL of the list or of a LeRobot dataset's folder, or `-` for standard input. A pandas or
+            Polars DataFrame or an Arrow table is read as its Parquet file in the working directory would be.
         video_root: The folder or URL that contains the videos, or a pattern with column names, such as
             `videos/{youtube_id}.mp4`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
@@ -164,7 +167,7 @@ def read_list(
 
 
 def iter_list(
-    file: str | os.PathLike[str],
+    file: TableSource,
     video_root: str | os.PathLike[str] | None = None,
     source_fps: float | None = None,
     *,
@@ -180,12 +183,12 @@ def iter_list(
     unknown. If it is False, the columns are dropped. `pattern` selects among the videos of a LeRobot dataset, so that
     the other videos are not opened. With `is_streamed`, the columns are logged at the first row, without a count.
     """
-    name = os.fspath(file)
+    name = name_table(file)
     if not name.strip():
         raise SettingsError(Message("{file_with_video_paths}: {}", EMPTY_PATH_MESSAGE))
     where = "standard input" if name == "-" else display_location(name)
     reader = _ListReader(
-        name,
+        file,
         video_root,
         source_fps,
         precut=precut,
@@ -229,7 +232,7 @@ def check_distinct_rows(videos: Iterable[Video]) -> Iterator[Video]:
 
 
 def iter_annotated_videos(
-    file: str | os.PathLike[str],
+    file: TableSource,
     video_root: str | os.PathLike[str] | None,
     source_fps: float | None,
     allow_names: bool,
@@ -243,11 +246,11 @@ def iter_annotated_videos(
     Columns keep their names, except that `True Label` becomes `true_label` if `named_columns` has only that spelling.
     `used_columns` are logged along with the columns of the videos and times.
     """
-    name = os.fspath(file)
+    name = name_table(file)
     if not name.strip():
         raise SettingsError(f"the segment table: {EMPTY_PATH_MESSAGE}")
     reader = _ListReader(
-        name,
+        file,
         video_root,
         source_fps,
         allow_names=allow_names,
@@ -308,6 +311,12 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
 def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry]:
     """Open a list and yield its entries. Any problem becomes a SettingsError whose message starts with `where`."""
     try:
+        if reader.frame is not None:
+            frame_rows = read_data_frame_rows(reader.frame)
+            if "path" not in reader.column_map:
+                frame_rows = reject_embedded_files(frame_rows, has_root=reader.has_root)
+            yield from reader.iter_entries(frame_rows)
+            return
         if reader.dataset is not None:
             yield from reader.iter_entries(read_episode_tables(reader.dataset))
             return
@@ -368,7 +377,7 @@ class _ListReader:
 
     def __init__(
         self,
-        file: str,
+        source: TableSource,
         video_root: str | os.PathLike[str] | None,
         source_fps: float | None,
         *,
@@ -382,8 +391,10 @@ class _ListReader:
         pattern: str | None = None,
         warn: Callable[[str], None] = log.warning,
     ) -> None:
-        self._file = file
-        self.dataset = to_absolute_location(file) if file != "-" and is_dataset(file) else None  # LeRobot's folder
+        self._file = file = name_table(source)
+        self.frame = source if is_data_frame(source) else None
+        may_be_folder = self.frame is None and file != "-"
+        self.dataset = to_absolute_location(file) if may_be_folder and is_dataset(file) else None  # LeRobot's folder
         self._episode_selector = None if self.dataset is None else EpisodeSelector(pattern)
         self.column_map = parse_column_map(column_map)
         self._uses_columns = uses_columns
@@ -634,6 +645,9 @@ class _ListReader:
                 return stems[-1]
             if self._root is not None and self._root.is_video:
                 return self._root.text
+            if self.frame is not None:  # it has no file name to find the video by
+                hint = Hint("if all rows describe one video, give it as {video_root}")
+                raise ColumnError(Message("found no column that names videos", hints=[hint]), PATH_KEYS)
             folder = str(Path(self._file).expanduser().parent) if self._root is None else self._root.text
             if video := find_video_by_stem(stems, folder):
                 return video

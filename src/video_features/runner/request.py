@@ -71,6 +71,7 @@ class Request:
         override_layers: The names of the settings that override the recipe, and of those that override the config.
         may_add_workers: Whether the run may start more workers on its GPUs, instead of only suggesting them.
         clone_settings: The feature settings that come from the config file in a clone of v-iashin/video_features.
+        is_from_data_frame: Whether `videos` are the rows of a DataFrame, whose outputs are named as for a `list_file`.
     """
 
     features: dict[str, FeatureSettings]
@@ -84,6 +85,7 @@ class Request:
     override_layers: tuple[frozenset[str], ...] = field(default=(), compare=False)
     may_add_workers: bool = field(default=False, compare=False)
     clone_settings: frozenset[str] = field(default=frozenset(), compare=False)
+    is_from_data_frame: bool = False
 
     @classmethod
     def from_settings(

@@ -14,6 +14,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, TypeVar
 
+from .._utils.data_frames import COLUMN_HINT, SAVE_HINT, reject_data_frame
 from .._utils.option_names import BOOLEANS
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting, join_messages
@@ -64,6 +65,8 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
         target_type: Any = Location  # a local path or a URL
     else:
         target_type = next(allowed for allowed in allowed_types if allowed is not type(None))
+    if target_type in STRING_TYPES:  # the other types cannot be converted from a DataFrame
+        reject_data_frame(name, value, COLUMN_HINT if target_type == tuple[str, ...] else SAVE_HINT)
     if _means_none(value, target_type):
         if type(None) in allowed_types:
             return None

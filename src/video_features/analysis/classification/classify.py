@@ -118,7 +118,7 @@ def classify(
     Args:
         folder: The output folder or URL of `extract`.
         labels: A segment table with a `label` column, where a row without times labels a whole video. You can also pass
-            a folder with one subfolder of videos per class, or a list of tables and folders.
+            a DataFrame, a folder with one subfolder of videos per class, or a list of tables and folders.
         test_labels: The labels to hold out and evaluate on, in any form that `labels` takes.
         split_column: A column that marks each row as `train`, `test` or `val`, in any letter case, or as `training`,
             `testing` or `validation`. `test` is evaluated, or else `val`. Other rows are ignored, with a warning.
@@ -149,7 +149,7 @@ def classify(
         video_root: The folder of the videos, for a table that has video IDs in place of paths. See `read_list`.
         precut: Whether each video file is already cut to its row's time range, so that the whole file is used. By
             default, this is detected from the files' durations.
-        column_map: The columns of the files in `labels`, if they cannot be guessed. See `read_list`.
+        column_map: The columns of the files or DataFrames in `labels`, if they cannot be guessed. See `read_list`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
         output: Path or URL of a table to save the predictions in, as `SegmentTable.save` does.
         figure: Path or URL of a PNG, SVG or PDF file for the confusion matrix and the ranking.

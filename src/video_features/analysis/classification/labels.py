@@ -12,10 +12,12 @@ from functools import partial
 from pathlib import PurePath
 from typing import cast
 
+from ..._utils.data_frames import is_data_frame
 from ...errors import SettingsError, pluralize
 from ...inputs.segment_tables import build_segment_table, is_missing_cell
 from ...inputs.tables.cells import cell_text
 from ...inputs.tables.column_mapping import format_columns
+from ...inputs.tables.data_frame_rows import TableSource, name_table
 from ...inputs.video_lists import iter_annotated_videos
 from ...media.timeline.segments import is_empty_range
 from ...messages import Hint, Message, Setting, either, to_message
@@ -36,7 +38,7 @@ from .label_set import (
 )
 from .path_pattern import PathPattern, has_name
 
-LabelSource = str | os.PathLike[str] | SegmentTable
+LabelSource = TableSource | SegmentTable
 
 # Other spellings in a split column. As the names of folders, `training` and `testing` are classes.
 SPLIT_SYNONYMS = {"training": TRAIN_SPLIT, "testing": "test", "valid": "val", "validation": "val"}
@@ -114,11 +116,13 @@ def _read_source(
     """Return the rows of one table or folder of classes. `columns` and `required` are {setting: column}."""
     if isinstance(source, SegmentTable):
         return _read_table(labels, source, "labels", columns, required)
-    if not isinstance(source, str | os.PathLike):
-        raise SettingsError(f"labels must be a file, a folder or a SegmentTable, got {type(source).__name__}")
-    if os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
-        _check_only_labels_required(required)
-        return read_class_folders(labels, parse_location(source), required.get("label_column", "label"))
+    if isinstance(source, str | os.PathLike):
+        if os.fspath(source).endswith("/") or os.path.isdir(parse_location(source)):  # noqa: PTH112  # or a URL
+            _check_only_labels_required(required)
+            return read_class_folders(labels, parse_location(source), required.get("label_column", "label"))
+    elif not is_data_frame(source):
+        found = type(source).__name__
+        raise SettingsError(f"labels must be a file, a folder, a DataFrame or a SegmentTable, got {found}")
     if column_map.excludes("label") and required.get("label_column") == "label":
         raise SettingsError(
             Message("{column_map} says that no column holds labels"),
@@ -136,7 +140,7 @@ def _read_source(
         used_columns={noun: [column] for noun, column in nouns if column},
     )
     table = build_segment_table(list(entries), column_map)
-    return _read_table(labels, table, display_location(os.fspath(source)), columns, required)
+    return _read_table(labels, table, _name_source(source), columns, required)
 
 
 def _mark_held_out(
@@ -171,7 +175,7 @@ def list_sources(sources: LabelSource | Sequence[LabelSource] | None) -> list[La
 
 
 def _name_source(source: LabelSource) -> str:
-    return "a table" if isinstance(source, SegmentTable) else display_location(os.fspath(source))
+    return "a table" if isinstance(source, SegmentTable) else display_location(name_table(source))
 
 
 def _check_only_labels_required(required: Mapping[str, str]) -> None:

@@ -13,6 +13,7 @@ from typing import Literal
 
 import numpy as np
 
+from ..._utils.data_frames import COLUMN_HINT, reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
@@ -103,6 +104,7 @@ def find_duplicates(
             )
         guard = WriteGuard(folder_inputs(folder), folder_inputs(against))
         report_folder = open_report_folder(output, format, guard)
+    reject_data_frame("prefer", prefer, COLUMN_HINT)
     folders = [prefer] if isinstance(prefer, str | PathLike) else list(prefer)
     if folders and against is not None:
         raise SettingsError(

@@ -11,6 +11,7 @@ from os import PathLike, fspath
 
 import numpy as np
 
+from ..._utils.data_frames import reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, pluralize
@@ -95,6 +96,7 @@ def compare(
     """
     metric_classes = _parse_metrics(metrics or ())
     _check_arguments(ddof, sample_rows, output)
+    reject_data_frame("texts", texts, "save it as a CSV file, and pass the file's path")
     guard = WriteGuard(reference, generated, texts, folder_inputs(reference), folder_inputs(generated))
     guard.check(output)
 

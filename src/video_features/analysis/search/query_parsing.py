@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 from PIL import Image
 
+from ..._utils.data_frames import reject_data_frame
 from ..._utils.log_once import log_once
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import parse_names, type_columns
@@ -74,6 +75,7 @@ def parse_queries(**arguments: Any) -> list[Query]:
     for name, argument in arguments.items():
         if argument is None:
             continue
+        reject_data_frame(name, argument, "pass one of its columns as a list, or save it as a file for `queries`")
         is_image_array = getattr(argument, "ndim", 0) == 3
         is_single = isinstance(argument, str | bytes) or not isinstance(argument, Iterable) or is_image_array
         values = [argument] if is_single else argument
@@ -84,6 +86,7 @@ def parse_queries(**arguments: Any) -> list[Query]:
 
 def read_queries(file: str | PathLike[str]) -> list[Query]:
     """Read one text per line, or a table with one of the `FILE_KEYS` in each row."""
+    reject_data_frame("queries", file)
     name = fspath(file)
     queries = []
     rows = list(_iter_rows(name))

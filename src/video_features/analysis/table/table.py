@@ -7,10 +7,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Literal, NamedTuple, get_args
 
+from ..._utils.data_frames import COLUMN_HINT, is_data_frame, reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import build_segment_table
+from ...inputs.tables.data_frame_rows import TableSource
 from ...inputs.video_lists import iter_annotated_videos
 from ...messages import Hint, Message, Setting
 from ...outputs.readers.guard_inputs import folder_inputs
@@ -57,7 +59,7 @@ def table(
     folder: PathLike,
     *,
     per: Per | None = None,
-    segments: PathLike | Iterable[SegmentRow] | None = None,
+    segments: TableSource | Iterable[SegmentRow] | None = None,
     where: str | None = None,
     text: str | Sequence[str] = (),
     feature: FeatureInput | None = None,
@@ -81,7 +83,7 @@ def table(
     Args:
         folder: Path or URL of an output folder.
         per: What each row of the table describes. By default, a video, or a segment if `segments` is given.
-        segments: A segment table or its file. Its rows keep their order and their columns.
+        segments: A segment table, its file or a DataFrame. Its rows keep their order and their columns.
         where: An SQL condition on the columns, in SQLite's dialect. Only matching rows are kept.
         text: One or more texts. The columns `similarity`, `similarity_2` and so on have the mean cosine similarity of
             the row's embeddings to each of them.
@@ -89,11 +91,11 @@ def table(
             By default, `quality` provides the time steps. For `text`, pass your own model as in `search`.
         duplicates: The table of pairs from `find_duplicates`. By default, the table in `folder/duplicates`.
         output: Path or URL of a file to save the rows in, in the format of its suffix.
-        source_fps: The frame rate, if the file `segments` has frame numbers and no `fps` column.
-        video_root: The folder or URL that the paths in the file `segments` are relative to.
+        source_fps: The frame rate, if the file or DataFrame `segments` has frame numbers and no `fps` column.
+        video_root: The folder or URL that the paths in the file or DataFrame `segments` are relative to.
         precut: Whether each video file is already cut to its row's time range, so that the whole file is used. By
             default, this is detected from the files' durations.
-        column_map: The columns of the file `segments`, if they cannot be guessed. See `read_list`.
+        column_map: The columns of the file or DataFrame `segments`, if they cannot be guessed. See `read_list`.
         progress: Show a progress bar on a terminal.
 
     Returns:
@@ -126,7 +128,7 @@ def open_table(
     folder: PathLike,
     *,
     per: str | None = None,
-    segments: PathLike | Iterable[SegmentRow] | None = None,
+    segments: TableSource | Iterable[SegmentRow] | None = None,
     where: str | None = None,
     text: str | Sequence[str] = (),
     feature: FeatureInput | None = None,
@@ -139,6 +141,8 @@ def open_table(
     progress: bool = False,
 ) -> Iterator[OpenTable]:
     """Like `table`, but in bounded memory: the rows stay in temporary files until the block ends."""
+    reject_data_frame("duplicates", duplicates)
+    reject_data_frame("text", text, COLUMN_HINT)
     # The guard keeps `output` from overwriting an input, including the folder's own table of duplicate pairs.
     default_pairs = list_pairs_files(parse_location(folder))
     guard = WriteGuard(folder_inputs(folder), segments, duplicates, *default_pairs)
@@ -147,10 +151,7 @@ def open_table(
         guard.check(output)
     texts = [text] if isinstance(text, str) else list(text)
     _check_arguments(folder, per, segments, texts, where)
-    if not isinstance(segments, str | os.PathLike):
-        reason = Message("without a file as {segments}")
-        warn_about_unused(reason, source_fps=source_fps, video_root=video_root, precut=precut)
-    if isinstance(segments, str | os.PathLike):
+    if isinstance(segments, str | os.PathLike) or is_data_frame(segments):
         named = list_names(where or "")
         entries = iter_annotated_videos(
             segments,
@@ -162,10 +163,16 @@ def open_table(
             named_columns=named,
         )
         segments = build_segment_table(list(entries), column_map)
-    elif column_map:
-        raise SettingsError(Message("{column_map} needs a file as {segments}"))
-    elif segments is not None and not isinstance(segments, SegmentTable):
-        segments = SegmentTable(segments)
+    else:
+        reason = Message("without a file as {segments}")
+        warn_about_unused(reason, source_fps=source_fps, video_root=video_root, precut=precut)
+        if column_map:
+            raise SettingsError(Message("{column_map} needs a file as {segments}"))
+        if segments is not None and not isinstance(segments, SegmentTable):
+            given_rows = list(segments)
+            if any(map(is_data_frame, given_rows)):
+                raise SettingsError(Message("{segments} takes one DataFrame"), hints=["concatenate them"])
+            segments = SegmentTable(given_rows)
     pairs_file = None if duplicates is None else os.fspath(duplicates)
     selector, query_model = open_query_model(feature, folder)
     run = SavedRun(load_index(folder), selector, where)
@@ -183,7 +190,7 @@ def _check_arguments(
     check_not_empty(Setting("folder"), os.fspath(folder))
     if per not in (None, *get_args(Per)):
         raise SettingsError(unknown_name_message("per", per, get_args(Per)))
-    if segments == SHOTS:  # valid for `extract`, and therefore a likely mistake here
+    if isinstance(segments, str) and segments == SHOTS:  # valid for `extract`, and therefore a likely mistake here
         raise SettingsError(
             Message("{segments} takes a table"), hints=[Hint("for one row per shot, use {per}", per="shot")]
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Iterator, Mapping
+from datetime import timedelta
 from decimal import Decimal
 from fractions import Fraction
 from typing import Any, NamedTuple
@@ -114,6 +115,8 @@ def parse_cell_seconds(
         ValueError, ArithmeticError: The cell is not a time or a number.
         SettingsError: The cell is ambiguous, or needs `fps`.
     """
+    if isinstance(cell, timedelta):  # it has its own unit
+        return Decimal(cell // timedelta(microseconds=1)) / 1_000_000
     if isinstance(cell, bool) or not isinstance(cell, (int, float, str)):
         raise ValueError
     text = str(cell).strip()

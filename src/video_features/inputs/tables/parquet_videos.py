@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import Any
 
-from ...errors import MediaError
+from ...errors import MediaError, SettingsError
 from ...media.archives.archive import Archive, open_archive
 from ...media.archives.base import translate_damage
 from ...media.archives.parquet import MEDIA_KINDS, find_media_columns, list_declared_columns, list_file_columns
-from ...media.file_kinds import AUDIO_SUFFIXES
+from ...media.file_kinds import AUDIO_SUFFIXES, VIDEO_SIGNATURE, classify_file
 from ...messages import Hint, Message
 from ...storage.paths.locations import display_location, is_remote, parse_location
 from ..scanning.archive_scan import get_member_location, warn_skipped_columns
@@ -21,6 +21,7 @@ from .columns import column_role
 log = logging.getLogger(__name__)
 
 SAMPLE_ROWS = 20
+PATH_COLUMN_ROLES = ("file", "video")
 
 
 def read_embedded_rows(file: str, *, has_root: bool) -> Iterator[TableRow] | None:
@@ -47,14 +48,46 @@ def read_embedded_rows(file: str, *, has_root: bool) -> Iterator[TableRow] | Non
     return _iter_rows(archive, table, archive.file.location if has_root else location, has_root)
 
 
+def reject_embedded_files(rows: Iterator[TableRow], *, has_root: bool) -> Iterator[TableRow]:
+    """Return a DataFrame's rows. Raises SettingsError if they hold the videos, which get paths only within a file."""
+    sample = list(islice(rows, SAMPLE_ROWS))
+    cells = [(name, cell) for row in sample for name, cell in row.cells.items()]
+    column = next((name for name, cell in cells if _is_media_file(name, cell)), None)
+    texts = [cell for name, cell in cells if isinstance(cell, str) and column_role(name) in PATH_COLUMN_ROLES]
+    if column is not None and not _has_any_video(_drop_audio_paths(texts), has_root):
+        raise SettingsError(
+            f"the column {column!r} holds files instead of paths",
+            hints=["save it as a Parquet file, and pass the file's path"],
+        )
+    return chain(sample, rows)
+
+
+def _is_media_file(column: str, cell: object) -> bool:
+    """Return whether a cell is a video or an audio file, as bytes or as the `{bytes, path}` of `datasets`."""
+    if isinstance(cell, dict) and cell.keys() == {"bytes", "path"}:
+        if any(kind in column.lower() for kind in MEDIA_KINDS):
+            return True
+        cell = cell["bytes"]
+    if not isinstance(cell, bytes):
+        return False
+    return classify_file(f"a.{column}") in MEDIA_KINDS or VIDEO_SIGNATURE.match(cell) is not None
+
+
+def _drop_audio_paths(paths: Sequence[str]) -> list[str]:
+    return [path for path in paths if not display_location(path).lower().endswith(AUDIO_SUFFIXES)]
+
+
+def _has_any_video(paths: Sequence[str], has_root: bool) -> bool:
+    """With a `video_root` (`has_root`), the paths are assumed to exist under that root."""
+    return any(has_root or is_remote(path) or path_exists(path) for path in paths)
+
+
 def _lists_other_videos(table: Any, file: str, has_root: bool) -> bool:
     """Return whether the table refers to external videos by path, and has no Hugging Face `Video` column."""
     if list_declared_columns(table.schema_arrow, "video") or not table.metadata.num_rows:
         return False
-    cells = _sample_path_cells(table)
-    paths = [cell for cell in cells if not display_location(cell).lower().endswith(AUDIO_SUFFIXES)]
-    # With a `video_root` (`has_root`), the paths are assumed to exist under that root.
-    if any(has_root or is_remote(path) or path_exists(path) for path in paths):
+    paths = _drop_audio_paths(_sample_path_cells(table))
+    if _has_any_video(paths, has_root):
         return True
     # The listed videos were not found, so the embedded audio is read instead.
     if paths and has_media_suffix(paths[0]) and "video" not in find_media_columns(table).values():
@@ -66,7 +99,7 @@ def _lists_other_videos(table: Any, file: str, has_root: bool) -> bool:
 
 def _sample_path_cells(table: Any) -> list[str]:
     """Return the strings in the first rows of columns such as `path` and `video`."""
-    names = [name for name in table.schema_arrow.names if column_role(name) in ("file", "video")]
+    names = [name for name in table.schema_arrow.names if column_role(name) in PATH_COLUMN_ROLES]
     names = [name for name in names if name not in list_file_columns(table.schema_arrow)]
     if not names:
         return []

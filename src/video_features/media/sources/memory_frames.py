@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from functools import cached_property
@@ -12,10 +13,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from ...errors import MediaError
+from ..._utils.data_frames import is_data_frame
+from ...errors import MediaError, SettingsError
 from .memory_sources import MemoryVideo, convert_memory_video
 
 CHANNEL_COUNTS = (1, 3, 4)  # a 3D array whose last axis has such a size is one image, not a stack of gray frames
+FOREIGN_FLOAT = re.compile("bfloat16|float8")  # in the name of a dtype of PyTorch or JAX
 
 
 class FrameIterator(MemoryVideo):
@@ -74,7 +77,13 @@ def as_source(value: Any) -> Any:
 
     Raises:
         MediaError: The frames of a list differ in size, or an image has more than 8 bits per channel.
+        SettingsError: The value is a DataFrame.
     """
+    if is_data_frame(value):
+        raise SettingsError(
+            "expected one video, found a DataFrame",
+            hints=["for the videos in its rows, pass the DataFrame alone to video_features.extract or read_list"],
+        )
     value = convert_memory_video(value)
     if isinstance(value, Iterator):
         # Peek at the first item: the iterator may yield paths instead of frames.
@@ -124,20 +133,30 @@ def _is_pil_image(value: object) -> bool:
 
 
 def _is_frame(value: object) -> bool:
-    return _is_pil_image(value) or (hasattr(value, "__array__") and getattr(value, "ndim", 0) in (2, 3))
+    if _is_pil_image(value):
+        return True
+    return hasattr(value, "__array__") and getattr(value, "ndim", 0) in (2, 3) and not is_data_frame(value)
 
 
 def _to_array(value: Any) -> npt.NDArray[Any]:
     """Convert a tensor on any device, or a PIL image, to a NumPy array."""
-    if isinstance(value, np.ndarray):
-        return value
     if not _is_pil_image(value):
-        return np.asarray(value.detach().cpu() if hasattr(value, "detach") else value)
+        return _tensor_to_array(value)
     if value.mode.startswith(("I", "F")):  # Pillow would clip the values
         raise MediaError(f"expected a PIL image with 8 bits per channel, found mode {value.mode}: convert it first")
     from PIL import ImageOps
 
     return np.asarray(ImageOps.exif_transpose(value).convert("RGB"))  # upright, as an image file would be
+
+
+def _tensor_to_array(value: Any) -> npt.NDArray[Any]:
+    """Convert a tensor or an array. The floats that NumPy lacks, such as bfloat16, become float16."""
+    if hasattr(value, "detach"):
+        value = value.detach().cpu()
+    has_foreign_floats = FOREIGN_FLOAT.search(str(getattr(value, "dtype", ""))) is not None
+    if has_foreign_floats:
+        value = value.half() if hasattr(value, "half") else np.asarray(value).astype(np.float16)
+    return value if isinstance(value, np.ndarray) else np.asarray(value)
 
 
 def check_frame_array(rgb: npt.NDArray[Any], name: str) -> None:

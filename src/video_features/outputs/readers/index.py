@@ -13,6 +13,7 @@ from operator import attrgetter
 from os import PathLike, fspath
 from pathlib import Path
 
+from ..._utils.data_frames import COLUMN_HINT, reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
@@ -202,6 +203,7 @@ class OutputIndex:
 
     def match_all(self, names: Iterable[str]) -> dict[str, Match]:
         """Like `match`, for many names at once, such as the path column of a table. Logs at most one warning."""
+        reject_data_frame("names", names, COLUMN_HINT)
         matches = self._match_all(list(names))
         _warn_about_namesakes(matches)
         return matches
@@ -220,6 +222,7 @@ class OutputIndex:
         Logs one warning if paths match only by their last components, as `/old/a.mp4` matches `/new/a.mp4`. Raises
         SettingsError for an ambiguous path.
         """
+        reject_data_frame("paths", paths, COLUMN_HINT)
         videos_by_path: dict[str, list[SavedVideo]] = {}
         partial_matches: dict[str, str] = {}  # {video's path: the table's path that shares only its end}
         for path, match in self.match_all(paths).items():

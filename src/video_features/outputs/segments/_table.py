@@ -17,6 +17,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, overload
 
 from ..._utils.csv_parser import load_csv_parser
+from ..._utils.data_frames import reject_data_frame
 from ..._utils.logs import log_and_ignore
 from ..._utils.text_tables import ELLIPSIS, format_full_table, format_html_table, shorten_rows
 from ...errors import SettingsError, missing_extra_message, pluralize
@@ -57,6 +58,7 @@ class SegmentTable(Sequence[Row]):
     _inputs: tuple[object, ...] = ()
 
     def __init__(self, rows: Iterable[Row] = (), columns: Iterable[str] = ()) -> None:
+        reject_data_frame("rows", rows, "pass it to read_segment_table instead")
         self._rows = list(rows)
         self.columns = tuple(dict.fromkeys(chain(columns, *(row.columns for row in self._rows))))
 

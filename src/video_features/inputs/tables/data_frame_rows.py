@@ -1,0 +1,133 @@
+"""Reads a DataFrame as the rows that its Parquet file would have, with no other library than the DataFrame's own."""
+
+from __future__ import annotations
+
+import datetime
+import os
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
+from typing import Any
+
+import numpy as np
+
+from ..._utils.data_frames import SAVE_HINT, DataFrame, is_data_frame
+from ...errors import SettingsError
+from .cells import TableRow
+from .limits import check_column_count
+
+TableSource = str | os.PathLike[str] | DataFrame
+
+DATA_FRAME_NAME = "DataFrame"  # stands for the file's name in messages
+
+
+def name_table(source: TableSource) -> str:
+    """Return the path or URL of a table's file. A DataFrame is named like a file in the working directory."""
+    return DATA_FRAME_NAME if is_data_frame(source) else os.fspath(source)
+
+
+def read_data_frame_rows(frame: Any) -> Iterator[TableRow]:
+    """Yield the rows with plain Python values. Raises SettingsError for an unknown library or a repeated column."""
+    if _is_instance(frame, "polars", "LazyFrame"):
+        frame = frame.collect()
+    if _is_instance(frame, "pandas", "DataFrame"):
+        names, series = _list_pandas_columns(frame)
+        columns = [_convert_pandas_column(column) for column in series]
+    elif _is_instance(frame, "polars", "DataFrame"):
+        names = frame.columns
+        columns = [_convert_polars_column(column) for column in frame.get_columns()]
+    elif _is_instance(frame, "pyarrow", "Table") or _is_instance(frame, "pyarrow", "RecordBatch"):
+        names = frame.schema.names
+        columns = [column.to_pylist() for column in frame.columns]
+    else:
+        found = f"{type(frame).__module__.partition('.')[0]}'s {type(frame).__name__}"
+        raise SettingsError(f"expected a table of pandas, Polars or Arrow, found {found}", hints=[SAVE_HINT])
+    check_column_count(names)
+    for name, count in Counter(names).items():
+        if count > 1:
+            raise SettingsError(f"two columns are called {name!r}", hints=["rename or remove one"])
+    for number, cells in enumerate(zip(*columns, strict=True), 1):
+        yield TableRow(f"row {number}", dict(zip(names, cells, strict=True)))
+
+
+def _is_instance(value: object, library: str, class_name: str) -> bool:
+    return isinstance(value, getattr(sys.modules.get(library), class_name, ()))
+
+
+def _list_pandas_columns(frame: Any) -> tuple[list[str], list[Any]]:
+    """Return the names and the columns that `to_parquet` writes. These include the index, unless it is a range."""
+    names = [_name_column(label) for label in frame.columns]
+    columns = [column for _, column in frame.items()]  # not a dict
+    for number in range(frame.index.nlevels):
+        level = frame.index.get_level_values(number)
+        if _is_instance(level, "pandas", "RangeIndex"):
+            continue
+        has_own_name = level.name is not None and _name_column(level.name) not in names
+        names.append(_name_column(level.name) if has_own_name else f"__index_level_{number}__")
+        columns.append(level)
+    return names, columns
+
+
+def _name_column(label: object) -> str:
+    if isinstance(label, tuple):  # columns with several levels
+        return str(tuple(map(_name_column, label)))
+    return label.decode() if isinstance(label, bytes) else str(label)
+
+
+def _convert_pandas_column(column: Any) -> list[Any]:
+    return _unify_types([_to_plain_value(cell) for cell in column.tolist()])
+
+
+def _convert_polars_column(column: Any) -> list[Any]:
+    cells: list[Any] = column.to_list()
+    return list(map(_to_plain_value, cells)) if _is_instance(column.dtype, "polars", "Object") else cells
+
+
+def _to_plain_value(cell: Any) -> Any:
+    """Convert a cell as a round trip through Parquet does. NaN, `NA` and `NaT` become None, and paths strings."""
+    if cell is None or type(cell) in (str, int, bool):
+        return cell
+    if isinstance(cell, float):
+        return None if cell != cell else float(cell)  # only NaN differs from itself
+    if isinstance(cell, os.PathLike):
+        return os.fspath(cell)
+    if isinstance(cell, dict):
+        return {key: _to_plain_value(value) for key, value in cell.items()}
+    if isinstance(cell, list | tuple | set):
+        return list(map(_to_plain_value, cell))
+    if type(cell).__module__.partition(".")[0] == "pandas":
+        return _convert_pandas_value(cell)
+    if isinstance(cell, np.ndarray | np.generic):
+        if cell.dtype.kind in "mM" and np.datetime_data(cell.dtype)[0] == "ns":  # `tolist` would give integers
+            cell = cell.astype(f"{cell.dtype.kind}8[us]")
+        if cell.dtype.kind in "biuf" and not np.isnan(cell).any():  # a fast path for embeddings
+            return cell.tolist()
+    return _to_plain_value(cell.tolist()) if hasattr(cell, "tolist") else cell
+
+
+def _convert_pandas_value(cell: Any) -> Any:
+    pandas = sys.modules["pandas"]
+    if cell is pandas.NA or cell is pandas.NaT:
+        return None
+    if isinstance(cell, datetime.datetime | datetime.timedelta):
+        timed: Any = cell
+        if getattr(cell, "unit", "ns") == "ns":  # Python's own types have no nanoseconds
+            return cell
+        return timed.to_pydatetime() if isinstance(cell, datetime.datetime) else timed.to_pytimedelta()
+    return _to_plain_value(cell.tolist()) if hasattr(cell, "tolist") else str(cell)  # such as a bin of `pandas.cut`
+
+
+def _unify_types(cells: Sequence[Any]) -> list[Any]:
+    """Give a column one type at each depth: integers among floats become floats, and all dicts get the same keys."""
+    types = set(map(type, cells)) - {type(None)}
+    if types == {int, float}:
+        return [None if cell is None else float(cell) for cell in cells]
+    if types == {list}:
+        items = iter(_unify_types(list(chain.from_iterable(filter(None, cells)))))
+        return [None if cell is None else list(islice(items, len(cell))) for cell in cells]
+    if types == {dict}:
+        keys = dict.fromkeys(chain.from_iterable(filter(None, cells)))
+        fields = {key: _unify_types([(cell or {}).get(key) for cell in cells]) for key in keys}
+        return [None if cell is None else {key: fields[key][row] for key in keys} for row, cell in enumerate(cells)]
+    return list(cells)
