@@ -1,7 +1,8 @@
 """The warning that the user's settings fill much of a model's input with repeated frames or silence.
 
 Padding at the ends of a video does not count, nor does a video that is shorter than its only clip, nor do the repeats
-of a default frame rate. A second warning is about time steps that are closer together than the sampled frames.
+of a default frame rate. A second warning is about time steps that are closer together than the sampled frames, and
+a third about windows that give a speech encoder too little context.
 """
 
 from __future__ import annotations
@@ -16,15 +17,21 @@ from ..errors import escape_unprintable, pluralize
 from ..media.timeline.frame_rates import RATE_TOLERANCE, as_fraction
 from ..media.timeline.windows import AudioWindow
 from ..messages import AnyHint, Hint, Message, Setting, either, join_messages
+from ..settings import FeatureSettings
 from ..settings.lengths import Length
 from ..settings.sampling_choices import SamplingChoices
+from ..settings.shared import is_set, is_shared
 from .flow_notices import REPEATED_FRAMES, warn_once
 from .sampling.base import Sampler
+from .sampling.timeline import StepGrid
 from .sampling.visual_sampler import VisualSampler
 from .stream import ModelSlot, Stream, flatten_streams
 
 MAX_FILLER_SHARE = Fraction(1, 4)
-DENSE_STEPS = "dense steps"  # a topic of `warn_once`
+MIN_CONTEXT_SECONDS = 1  # for a speech encoder
+# Topics of `warn_once`:
+DENSE_STEPS = "dense steps"
+SHORT_WINDOW = "short window"
 
 _notices: WeakKeyDictionary[ModelSlot, FillerNotice] = WeakKeyDictionary()
 
@@ -42,6 +49,7 @@ class FillerNotice:
         has_chosen_frame_step: Likewise for `frame_step`.
         audio: The input of an audio model.
         audio_rate: The sample rate of an audio-visual model.
+        continuous: The setting to suggest for short windows, or None if it does not apply or is already on.
     """
 
     name: str
@@ -52,10 +60,16 @@ class FillerNotice:
     has_chosen_frame_step: bool
     audio: AudioWindow | None
     audio_rate: int | None
+    continuous: Setting | None = None
 
     def attach(self, stream: Stream) -> None:
         """Make `warn_if_mostly_filler` check the extractor whose first stream this is."""
         _notices[stream.vf_model_slot] = self
+
+    def get_window_seconds(self, grid: StepGrid) -> Fraction:
+        choices = self.choices
+        length = choices.window or choices.every or Length((grid.end - grid.start) / (choices.steps or 1))
+        return length.amount / grid.timeline.fps if length.in_frames else length.amount
 
     def describe_silence(self, stream: Stream, sampler: Sampler) -> Message | None:
         """Return the warning if the window of a time step is much shorter than an audio model's input."""
@@ -65,9 +79,7 @@ class FillerNotice:
         is_padded = audio.pads_with_silence and audio.tail != "shift"  # with "shift", the model takes any length
         if not is_padded and not stream.vf_model_slot.needs_full_audio:
             return None
-        choices = self.choices
-        length = choices.window or choices.every or Length((grid.end - grid.start) / (choices.steps or 1))
-        seconds = length.amount / grid.timeline.fps if length.in_frames else length.amount
+        seconds = self.get_window_seconds(grid)
         if not seconds or seconds >= (1 - MAX_FILLER_SHARE) * audio.seconds:
             return None
         filler = "silence" if is_padded else "repeated audio or silence"
@@ -181,6 +193,25 @@ def is_mostly_padding(stream: Stream) -> bool:
     return len(distinct) < (1 - MAX_FILLER_SHARE) * len(positions)
 
 
+def lacks_context(settings: FeatureSettings, streams: Sequence[Stream]) -> bool:
+    """Return whether a speech encoder gets the window of each time step alone, which `continuous` would change."""
+    if not is_shared(settings, "continuous") or is_set(settings, "continuous"):
+        return False
+    return SamplingChoices.from_settings(settings).has_steps and any(stream.steps is not None for stream in streams)
+
+
+def warn_about_short_window(stream: Stream, seconds: Fraction, *, is_saved: bool = False) -> None:
+    """Warn once if a speech encoder gets windows of this length alone, and they are too short."""
+    notice = _notices.get(stream.vf_model_slot)
+    if notice is None or notice.continuous is None or not 0 < seconds < MIN_CONTEXT_SECONDS:
+        return
+    hints = [Hint("to encode the whole recording and average its states in each window, give {}", notice.continuous)]
+    if is_saved:
+        hints.append(Hint("add {overwrite} to replace the saved outputs", overwrite=True))
+    cause = f"each window of {float(seconds):.3g} s is encoded alone, without the speech around it"
+    warn_once(stream, SHORT_WINDOW, Message("{}: {}", notice.name, cause, hints=hints))
+
+
 def warn_if_mostly_filler(streams: Sequence[Stream], sampler: Sampler, location: str) -> None:
     """Check the sampler of one video or segment, if the extractor of these streams has a `FillerNotice`."""
     notice = _notices.get(streams[0].vf_model_slot) if streams else None
@@ -192,6 +223,8 @@ def warn_if_mostly_filler(streams: Sequence[Stream], sampler: Sampler, location:
             warn_once(streams[0], DENSE_STEPS, dense_steps)
         problem = notice.describe_repeats(streams[-1], sampler)  # I3D's last stream takes flow
     else:
+        if sampler.step_grid is not None:
+            warn_about_short_window(streams[0], notice.get_window_seconds(sampler.step_grid))
         problem = notice.describe_silence(streams[0], sampler)
     if problem is not None:
         video = escape_unprintable(location)

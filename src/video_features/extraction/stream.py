@@ -106,6 +106,7 @@ class ModelSlot:
         clip_positions: The frames of a full clip that the model takes, unless it takes all. In a shorter clip, the
             last frame fills the positions beyond the end.
         needs_full_audio: Whether short audio is unusual for a model whose own preprocessing pads it.
+        silence_embedding: With `continuous`, the embedding of the steps without audio, once it has been computed.
     """
 
     host: object = None
@@ -117,6 +118,7 @@ class ModelSlot:
     estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None = None
     clip_positions: Sequence[int] = ()
     needs_full_audio: bool = False
+    silence_embedding: Array | None = None
 
 
 class _Inferred(int):

@@ -23,7 +23,9 @@ from ..extraction.layers.selection import ModelStructure, OutputSelection, Token
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
 from ..messages import Hint, Message
-from ..settings import AudioSettings, Bounds, setting, unknown_name_message
+from ..settings import Bounds, setting, unknown_name_message
+from ..settings.feature_settings import SpeechEncoderSettings
+from ..settings.views import read_shared
 from ..weights import Weights
 from ._transformers import OWN_MODEL_HINT
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
@@ -118,7 +120,7 @@ AST_FRAME = Window(KALDI_FRAME, KALDI_HOP)  # one spectrogram frame, in samples
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings):
+class Settings(SpeechEncoderSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as laion/clap-htsat-unfused, or a "
@@ -192,6 +194,15 @@ class HfAudio(TransformersModel, AudioModel):
                     "{hop_seconds} and {tail} are for CLAP and AST, and {} outputs every time step", name, tail="all"
                 ),
                 hints=["leave them out"],
+            )
+        if read_shared(settings).continuous and not has_steps:
+            raise SettingsError(
+                Message(
+                    "{continuous} applies only to models with a state every 20 ms, such as wav2vec 2.0, and {} returns "
+                    "one embedding per window",
+                    name,
+                ),
+                hints=["remove it, or in a run with several features, prefix it with the speech encoder's name"],
             )
         self.dimension = info["width"]
         # Models with time steps can return their hidden layers. `_selection` holds the requested layers and pooling.

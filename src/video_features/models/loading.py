@@ -20,7 +20,7 @@ from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
 from ..extraction.color_notice import ColorNotice
 from ..extraction.extractor import Extractor, Loader, has_local_weights
-from ..extraction.filler_notice import FillerNotice
+from ..extraction.filler_notice import FillerNotice, lacks_context
 from ..extraction.layers.selected_streams import select_outputs
 from ..extraction.normalization import apply_normalization
 from ..extraction.probing.shape_inference import infer_shapes
@@ -37,7 +37,7 @@ from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import ColumnMap, parse_column_map
 from ..settings.feature_settings import AddedNormalize, get_segmentation_settings
-from ..settings.parsing import drop_empty_values, get_model_name, parse_settings
+from ..settings.parsing import drop_empty_values, get_model_name, get_setting_names, parse_settings
 from ..settings.recipes import find_recipe, list_recipes
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.sampling_choices import SamplingChoices
@@ -77,6 +77,7 @@ PICKLED_ONLY_IF_SET = (
     "crop_size",
     "crop_rounding",
     "salvage",
+    "continuous",
 )
 
 
@@ -182,6 +183,10 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
         is_default = fps == getattr(type(requested), "extraction_fps", None)
         recipe_step = presets.get(f"{extractor.feature}.frame_step", presets.get("frame_step"))
         preset_step = int(recipe_step) if recipe_step else getattr(type(requested), "frame_step", None)
+        others = [other for other in extractors if not lacks_context(other.settings, other.streams)]
+        # Without a prefix, `continuous` would also go to CLAP, or to a user's model with its own setting of that name.
+        is_contested = any("continuous" in get_setting_names(type(other.settings)) for other in others)
+        continuous = Setting(f"{extractor.name}.continuous" if is_contested else "continuous", True)
         FillerNotice(
             name=extractor.name,
             prefix=f"{extractor.name}." if len(extractors) > 1 else "",
@@ -191,6 +196,7 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
             has_chosen_frame_step=read_shared(requested).frame_step not in (None, preset_step),
             audio=extractor.audio,
             audio_rate=extractor.audio_rate,
+            continuous=continuous if lacks_context(extractor.settings, extractor.streams) else None,
         ).attach(extractor.streams[0])
 
 

@@ -32,6 +32,7 @@ from .request import Request
 from .resume.conflicts import SourceMatch
 from .resume.mixed_settings import MixedSettingsNotice
 from .resume.reencoded_outputs import ReencodedOutputsNotice
+from .resume.short_windows import ShortWindowsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
 from .resume.update_decision import Action, Decision, Verb
 from .run_context import RunContext
@@ -57,6 +58,7 @@ class RunNotices:
         self._mixed_settings = MixedSettingsNotice(context)
         self._reencoded = ReencodedOutputsNotice(context)
         self._unverified = UnverifiedOutputsNotice(context, request.recipe)
+        self._short_windows = ShortWindowsNotice(context)
         self._without_checkpoint = {
             name
             for name, one in context.provenance.items()
@@ -86,6 +88,7 @@ class RunNotices:
 
     def add_outcome(self, outcome: Outcome) -> None:
         self._tails.add(outcome)
+        self._short_windows.add(outcome)
         action = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
         if action is not None and action.displaced_path is not None and outcome.status == "done":
             if action.match is SourceMatch.OTHER_VIDEO:
@@ -108,6 +111,7 @@ class RunNotices:
             _warn_about_displaced_originals(self._displaced_originals)
         if not self._has_benchmark:
             self._tails.warn()
+        self._short_windows.finish()
         if is_alone:
             self._mixed_settings.finish()
             self._reencoded.finish()

@@ -50,7 +50,7 @@ CONFLICTS = (
     Excludes(("extraction_fps", "frame_step", "keyframes"), ("extraction_total",), "the frames"),
     Excludes(("frame_step", "sampling"), ("keyframes",), "the frames"),
     Needs(("weights_by_order",), ("weights",), "applies only to your own checkpoint", Hint("give it with {weights}")),
-    Needs(("window", "anchor"), STEPS, "needs time steps", Hint("give {every} or {steps}")),
+    Needs(("window", "anchor", "continuous"), STEPS, "needs time steps", Hint("give {every} or {steps}")),
     Needs(
         ("min_gap_seconds", "max_gap_seconds"),
         ("keyframes",),

@@ -403,6 +403,22 @@ class AudioSettings(OutputSettings):
         check_stream_selector(self, "audio_stream")
 
 
+@shared_settings
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class SpeechEncoderSettings(AudioSettings):
+    """Settings of the families whose models return a state every few milliseconds."""
+
+    continuous: bool = processing_setting(
+        False,
+        Message(
+            "With {every} or {steps}, for models with a state every 20 ms, such as wav2vec 2.0 and Whisper: encode the "
+            "audio as without time steps, and average the states in each step's window.  [default: encode each window "
+            "alone]"
+        ),
+        group=Group.STEPS,
+    )
+
+
 def check_positive(settings: Any, *names: str) -> None:
     """Check that the named settings are finite numbers greater than 0, or None.
 

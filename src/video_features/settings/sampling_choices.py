@@ -102,6 +102,8 @@ def explain_missing_setting(name: str, feature: str, option: str | None = None) 
         reason = f"applies only to models that embed single frames, such as clip, and not to {feature}"
     elif group is Group.LAYERS:
         reason = f"applies only to models that compute embeddings, not to {feature}"
+    elif name == "continuous":
+        reason = f"applies only to models with a state every 20 ms, such as wav2vec 2.0, and not to {feature}"
     elif group is Group.STEPS:
         reason = f"does not apply to {feature}: its outputs are not embeddings, and have their own time steps"
     elif group is Group.SIZE and feature in FIXED_SIZE_REASONS:

@@ -32,6 +32,7 @@ class SharedSettings:
     steps: int | None
     window: str | None
     anchor: Literal["start", "center", "end"]
+    continuous: bool
     extraction_fps: float | None
     extraction_total: int | None
     frame_step: int | None

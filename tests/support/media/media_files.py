@@ -88,22 +88,23 @@ def write_audio(
     pts: Callable[[int], int] = lambda k: k,
     pictures: Pictures = (),
     picture_pts: Callable[[int], int] = lambda k: k,
+    fps: Fraction = Fraction(25),
 ) -> Path:
-    """Encode samples, int16 (n, channels), beside pictures at 25 fps if there are any.
+    """Encode samples, int16 (n, channels), beside pictures at `fps` if there are any.
 
-    pts(k): the time of sample k in ticks of 1/rate; picture_pts(k): the time of picture k in ticks of 1/25
+    pts(k): the time of sample k in ticks of 1/rate; picture_pts(k): the time of picture k in ticks of 1/fps
     """
     layout = {1: "mono", 2: "stereo"}[samples.shape[1]]
     with av.open(str(path), "w") as container:
         stream = container.add_stream(codec, rate=rate, layout=layout)
         stream.time_base = Fraction(1, rate)
         frames = [av.VideoFrame.from_ndarray(rgb, format="rgb24") for rgb in pictures]
-        video = container.add_stream("libx264", rate=25) if frames else None
+        video = container.add_stream("libx264", rate=fps) if frames else None
         if video is not None:
             video.width, video.height, video.pix_fmt = frames[0].width, frames[0].height, "yuv420p"
             make_reproducible(video)
             for k, frame in enumerate(frames):
-                frame.pts, frame.time_base = picture_pts(k), Fraction(1, 25)
+                frame.pts, frame.time_base = picture_pts(k), 1 / fps
                 container.mux(video.encode(frame))
             container.mux(video.encode())
         if not stream.codec_context.is_open:

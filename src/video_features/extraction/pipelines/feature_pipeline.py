@@ -36,6 +36,7 @@ from ..flow_notices import SMALLER_FRAMES_HINT, FlowNotices, has_side_size
 from ..sampling.audio_sampler import AudioSampler
 from ..sampling.audiovisual_sampler import AudioPairing, share_resamplers
 from ..sampling.base import Sampler
+from ..sampling.continuous_sampler import ContinuousSampler
 from ..sampling.keyframe_sampler import build_keyframe_filter
 from ..sampling.shared_audio import read_with_shared_audio
 from ..sampling.visual_sampler import HOLD_HINT, build_frame_filter
@@ -335,7 +336,8 @@ class FeaturePipeline(Pipeline):
             return
         is_first_embedding = not self._spans[key] and not self._num_taken
         if is_first_embedding:
-            if probe.has_measured(self._item_shapes[key]):
+            # The model has had no input if the embedding is that of silence, from an earlier video.
+            if key in self._item_shapes and probe.has_measured(self._item_shapes[key]):
                 stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
             self._create_buffers(stream)
         if embedding.value.shape != stream.output_shape:
@@ -572,10 +574,14 @@ def feed_pipelines(
 def _use_long_audio_chunks(pipelines: Sequence[FeaturePipeline]) -> None:
     """Decode audio in long chunks if it is only cut into regular windows, whose reader stops at a known time."""
     for track, consumers in _group_by_track(pipelines).items():
-        is_plain = all(type(each.sampler) is AudioSampler and not each.segmentation for each in consumers)
+        is_plain = all(_cuts_regular_windows(each.sampler) and not each.segmentation for each in consumers)
         if is_plain and isinstance(track, AudioFileTrack):
             end = consumers[0].sampler.segment.end  # of the source's time range
             track.use_long_chunks(math.inf if end is None else float(end))
+
+
+def _cuts_regular_windows(sampler: Sampler) -> bool:
+    return type(sampler) is AudioSampler or isinstance(sampler, ContinuousSampler)
 
 
 def iter_feeding(

@@ -123,10 +123,13 @@ class AudioSampler(Sampler):
         buffer_start = self.num_selected - len(self._buffer)
         return self._buffer[max(0, start - buffer_start) :]
 
-    def _next_excerpt(self, samples: MonoSamples) -> AudioExcerpt:
+    def _get_origin(self) -> Fraction:
+        """Return the time of the first selected sample."""
         assert self._start_seconds is not None
-        origin = self.segment.clamp_start(self._start_seconds)
-        excerpt = make_excerpt(self._window, self._window_index, samples, self.num_selected, origin)
+        return self.segment.clamp_start(self._start_seconds)
+
+    def _next_excerpt(self, samples: MonoSamples) -> AudioExcerpt:
+        excerpt = make_excerpt(self._window, self._window_index, samples, self.num_selected, self._get_origin())
         self._window_index += 1
         self._window_start = self._window.start(self._window_index)
         return excerpt

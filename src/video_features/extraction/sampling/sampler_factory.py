@@ -23,6 +23,7 @@ from .adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
 from .audio_sampler import AudioSampler
 from .audiovisual_sampler import AudioVisualSampler
 from .base import Sampler
+from .continuous_sampler import ContinuousSampler, StreamingContinuousSampler
 from .frame_sampler import FrameSampler
 from .index_samplers import StrideSampler, TotalSampler
 from .keyframe_sampler import KeyframeSampler
@@ -119,9 +120,10 @@ class SamplerFactory:
             return AdaptiveAudioSampler(self.splitting, window, track, segment, self.settings)
         return AudioSampler(window, track, segment, self.settings)
 
-    def _create_audio_step_sampler(self, window: AudioWindow, segment: Segment | None) -> AudioStepSampler:
+    def _create_audio_step_sampler(self, window: AudioWindow, segment: Segment | None) -> Sampler:
         """Return a sampler whose time steps follow the video track, or the audio track if there is no video."""
         source, options, choices = self.source, self.options, self._choices
+        is_continuous = read_shared(self.settings).continuous
         try:
             video = source.frame_track(options)
         except NotApplicableError:
@@ -132,7 +134,8 @@ class SamplerFactory:
                 hint = Hint("give {every} and {window} in seconds")
                 raise MediaError(f"{source.location}: there is no video whose frames could be counted", hints=[hint])
             if self._can_stream_steps():  # the audio's length need not be known in advance
-                return StreamingAudioStepSampler(window, source, audio, segment, self.settings)
+                sampler_class = StreamingContinuousSampler if is_continuous else StreamingAudioStepSampler
+                return sampler_class(window, source, audio, segment, self.settings)
             timeline = None
             time_range = get_audio_extent(source, audio)
         else:
@@ -143,6 +146,9 @@ class SamplerFactory:
             except NotApplicableError:  # the video has no audio
                 audio = SilentTrack(*time_range, window.rate)
         grid = StepGrid(choices, segment or Segment(), time_range, timeline)
+        if is_continuous:
+            knows_silence = all(stream.vf_model_slot.silence_embedding is not None for stream in self.streams)
+            return ContinuousSampler(grid, window, audio, segment, self.settings, knows_silence=knows_silence)
         return AudioStepSampler(grid, window, audio, segment, self.settings)
 
     def _can_stream_steps(self) -> bool:

@@ -198,20 +198,16 @@ class _StepAudio(NamedTuple):
         return self.window.rows(self.length)
 
 
-class AudioStepSampler(AudioSampler):
-    """Cuts the audio of each time step into model inputs, as if it were a separate file. Missing audio is silence."""
+class AudioGridSampler(AudioSampler):
+    """The base of the audio samplers for `every` and `steps`. Every step gets an embedding, even without audio."""
 
     step_grid: StepGrid
-    _knows_end = True  # False while the length of the audio is still unknown
 
     def __init__(
         self, grid: StepGrid, window: AudioWindow, track: AudioTrack, segment: Segment | None, settings: FeatureSettings
     ) -> None:
         super().__init__(window, track, segment, None if isinstance(track, SilentTrack) else settings)
         self.step_grid = grid
-        self.num_selected = self._count_grid_samples()
-        # The time step that is being cut. `_window_index` counts the model inputs within this step.
-        self._step = 0
 
     @property
     def tracks(self) -> Sequence[Track]:
@@ -231,6 +227,20 @@ class AudioStepSampler(AudioSampler):
     @property
     def is_count_exact(self) -> bool:
         return True
+
+
+class AudioStepSampler(AudioGridSampler):
+    """Cuts the audio of each time step into model inputs, as if it were a separate file. Missing audio is silence."""
+
+    _knows_end = True  # False while the length of the audio is still unknown
+
+    def __init__(
+        self, grid: StepGrid, window: AudioWindow, track: AudioTrack, segment: Segment | None, settings: FeatureSettings
+    ) -> None:
+        super().__init__(grid, window, track, segment, settings)
+        self.num_selected = self._count_grid_samples()
+        # The time step that is being cut. `_window_index` counts the model inputs within this step.
+        self._step = 0
 
     def iter_step_items(self) -> Iterator[Sequence[int]]:
         first = step = 0

@@ -39,9 +39,11 @@ from ..inference.model_host import ModelHost, is_small_frame
 from ..inference.window_planning import ClipPlanner, WindowPlanner
 from ..sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from ..sampling.base import Sampler
+from ..sampling.continuous_sampler import ContinuousSampler
 from ..sampling.visual_sampler import build_frame_filter
 from ..stream import Chain, Stream
 from ..time_steps import EmbeddingSpan, OverlapJoiner, StepJoiner, TimedEmbedding
+from .state_pooling import StatePooler
 from .temporal_pooling import StepPooler
 
 CHUNKS_PER_MEMORY_LIMIT = 16  # at least this many chunks of frames fit within the memory limit
@@ -82,7 +84,9 @@ class SegmentProcessor:
         # A joiner converts the outputs of consecutive windows to time steps. By default, each window is one time step.
         self.joiners: dict[str, StepJoiner] = {}
         for stream in streams:
-            if sampler.step_grid is not None:
+            if isinstance(sampler, ContinuousSampler):
+                self.joiners[stream.key] = StatePooler(stream, sampler)
+            elif sampler.step_grid is not None:
                 self.joiners[stream.key] = StepPooler(stream, sampler)
             elif stream.steps or stream.join:
                 self.joiners[stream.key] = (stream.join or OverlapJoiner)()
