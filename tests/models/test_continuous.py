@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import difflib
+import subprocess
+import sys
 import tracemalloc
+from dataclasses import dataclass
 from fractions import Fraction
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -17,6 +21,9 @@ from support.models.tiny_hf_audio import IGNORE_EMPTY_MEL_FILTER, checkpoint
 from support.running import check_line, extract_all, extract_as_planned
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import SettingsError, Video, align, load, plan
+from video_features.models.base import AudioModel
+from video_features.settings import AudioSettings, setting
+from video_features.weights import Weights
 
 __all__ = ["checkpoint"]
 
@@ -185,6 +192,40 @@ def test_segments_are_encoded_separately(checkpoint, tmp_path):
     assert np.allclose(features.start_seconds, [0.2, 0.6, 0.6, 1, 1.6, 1.605, 3, 3.4])
 
 
+@pytest.mark.parametrize("has_video", [False, True])
+def test_listed_ranges_of_one_file(has_video, checkpoint, tmp_path):
+    folder, samples = checkpoint("wav2vec2"), tones(12)
+    path = (
+        write_talk(tmp_path / "a.mov", samples)
+        if has_video
+        else write_audio(tmp_path / "a.flac", samples, codec="flac")
+    )
+    videos = [Video(path, start, start + 2) for start in (0, 4, 5, 10)]
+    outcomes = extract_all(videos, "hf_audio", None, model=str(folder), every="0.5s", continuous=True)
+    assert len(outcomes) == len(videos)
+    for outcome in outcomes:
+        first = round(outcome.features.start_seconds[0] * RATE)
+        states = encode(folder, samples[first : first + 2 * RATE])
+        assert_close(outcome.features.embeddings, average(states, [0, 0.5, 1, 1.5], [0.5, 1, 1.5, 2]))
+
+
+def test_pipe_gives_the_steps_of_its_file(checkpoint, tmp_path):
+    audio = write_audio(tmp_path / "a.wav", tones(60.1))
+    settings = {"every": "3s", "window": "5s", "anchor": "end"}
+    extractor = load_tiny(checkpoint("wavlm"), continuous=True, **settings)
+    write = "import shutil, sys; shutil.copyfileobj(sys.stdin.buffer, sys.stdout.buffer)"
+    with (
+        audio.open("rb") as file,
+        subprocess.Popen([sys.executable, "-c", write], stdin=file, stdout=subprocess.PIPE) as process,
+    ):
+        pieces = list(extractor.iter_extract(process.stdout))
+    ends = np.append(np.arange(3, 61, 3), 60.1)
+    states = load_tiny(checkpoint("wavlm")).extract(audio).embeddings
+    assert len(pieces) > 1
+    assert_close(np.concatenate([piece.embeddings for piece in pieces]), average(states, ends - 5, ends))
+
+
+@pytest.mark.sample(quick=0, ci=1)
 @pytest.mark.parametrize("settings", [{"steps": 1}, {"every": "10s"}], ids=str)
 def test_memory_does_not_grow_with_the_recording(settings, checkpoint, tmp_path):
     extractor = load_tiny(checkpoint("wavlm"), continuous=True, layers="all", **settings)
@@ -254,9 +295,33 @@ def test_other_features_of_the_run_have_the_same_steps(checkpoint, small_vggish,
     samples = tones(2)
     video = write_talk(tmp_path / "a.mov", samples)
     settings = {"every": "1s", "continuous": True, "hf_audio.model": str(checkpoint("wavlm"))}
+    settings["vggish.weights"] = small_vggish.keywords["weights"]
     speech, sounds = (outcome.features for outcome in extract_all(video, ["hf_audio", "vggish"], None, **settings))
     assert speech.start_seconds.tolist() == sounds.start_seconds.tolist() == [0, 1]
     assert_close(speech.embeddings, average(encode(checkpoint("wavlm"), samples), [0, 1], [1, 2]))
+
+
+class Level(AudioModel):
+    name = "level"
+    sample_rate = RATE
+    window_seconds = 0.5
+    weights = Weights(path=Path(__file__))  # any file will do
+
+    @dataclass(frozen=True, kw_only=True)
+    class Settings(AudioSettings):
+        continuous: int = setting(1, "The size of an embedding.")
+
+    def build_model(self, checkpoint):
+        return torch.nn.AdaptiveAvgPool1d(self.settings.continuous)
+
+
+def test_own_setting_of_the_same_name_stays_the_models(checkpoint, tmp_path, caplog):
+    audio = write_audio(tmp_path / "a.wav", tones(1))
+    settings = {"every": "0.5s", "continuous": 3, "hf_audio.model": str(checkpoint("wavlm"))}
+    speech, level = (outcome.features for outcome in extract_all(audio, ["hf_audio", Level], None, **settings))
+    assert level.embeddings.shape == (2, 3)
+    assert "continuous" not in speech.record["settings"]
+    assert_warnings(get_warnings(caplog), 'hf_audio={"continuous": True}')
 
 
 @pytest.mark.downloads
@@ -267,7 +332,7 @@ def test_real_speech_matches_transformers(name, tmp_path):
     folder = download_or_skip(name)
     samples = Recording().say("conf-getpin", "transfer").to_pcm()
     # w2v-BERT stacks pairs of spectrogram frames, and transformers would pad a single last frame.
-    samples = samples[: len(samples) // 320 * 320 + 240]
+    samples = samples[: len(samples) // 320 * 320 - 80]
     states = encode(folder, samples)
     extractor = load_tiny(folder, every="1f", anchor="center", continuous=True)
     for fps in (Fraction(25), NTSC):

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import get_type_hints
 
 from video_features.settings import AudioSettings, FrameSettings, setting
-from video_features.settings.feature_settings import LibrarySettings
+from video_features.settings.feature_settings import LibrarySettings, SpeechEncoderSettings
 from video_features.settings.views import SharedSettings, read_raw, read_shared
 from video_features.settings.visual_settings import AddedSizes, CropRoundingSettings, FirstClipSettings
 
@@ -14,6 +14,7 @@ from video_features.settings.visual_settings import AddedSizes, CropRoundingSett
 def test_shared_view_has_the_declared_types() -> None:
     declared = get_type_hints(FrameSettings) | get_type_hints(FirstClipSettings) | get_type_hints(AudioSettings)
     declared |= get_type_hints(LibrarySettings) | get_type_hints(AddedSizes) | get_type_hints(CropRoundingSettings)
+    declared |= get_type_hints(SpeechEncoderSettings)
     viewed = get_type_hints(SharedSettings)
     assert viewed == {name: declared[name] for name in viewed}
 
