@@ -134,7 +134,7 @@ def test_an_unfinished_ogg_download_is_reported(tmp_path):
     path = write(tmp_path, "opus")
     data = path.read_bytes()
     path.write_bytes(data[: len(data) // 2] + bytes(200_000))
-    assert_warnings(read(path)[1], "cannot be decoded")
+    assert_warnings(read(path)[1], "as in an unfinished download", "cannot be decoded")
 
 
 def test_early_losses_are_compared_with_the_whole_recording(tmp_path):

@@ -230,9 +230,7 @@ def test_truncated_audio_ends_at_its_last_sample():
 
 @pytest.mark.sample(quick=2, ci=8)
 @pytest.mark.parametrize("audio", [False, True])
-@pytest.mark.parametrize(
-    "name", ["h264.mkv", "vp9.webm", "h264.ts", "h264.m2ts", "h264.flv", "mpeg2.mpg", "wmv2.wmv", "h264.nut"]
-)
+@pytest.mark.parametrize("name", ["h264.mkv", "vp9.webm", "h264.ts", "h264.m2ts", "h264.flv", "mpeg2.mpg", "h264.nut"])
 def test_skipped_bytes_are_reported_and_a_pause_is_not(tmp_path, name, audio):
     path = write_recording(tmp_path, name, audio=audio)
     start = find_position(path, 110) + 300

@@ -42,8 +42,8 @@ class LostRange(NamedTuple):
         return not segment.ends_by(self.start) and (self.moves_later_times or self.end > segment.start)
 
 
-def describe_lost_ranges(ranges: Iterable[LostRange], segment: Segment) -> list[LossWarning]:
-    """Return one warning for each media type whose losses affect a segment. Ranges may overlap or repeat."""
+def merge_lost_ranges(ranges: Iterable[LostRange], segment: Segment) -> dict[str, list[LostRange]]:
+    """Return the sorted, disjoint ranges that affect a segment, by media type."""
     by_type: dict[str, list[LostRange]] = {}
     for lost in sorted(ranges):
         if not lost.affects(segment):
@@ -53,7 +53,12 @@ def describe_lost_ranges(ranges: Iterable[LostRange], segment: Segment) -> list[
             merged[-1] = merged[-1]._replace(end=max(merged[-1].end, lost.end))
         else:
             merged.append(lost)
-    return [_describe(merged, media_type) for media_type, merged in by_type.items()]
+    return by_type
+
+
+def describe_lost_ranges(ranges: Iterable[LostRange], segment: Segment) -> list[LossWarning]:
+    """Return one warning for each media type whose losses affect a segment. Ranges may overlap or repeat."""
+    return [_describe(merged, media_type) for media_type, merged in merge_lost_ranges(ranges, segment).items()]
 
 
 def _describe(ranges: list[LostRange], media_type: str) -> LossWarning:

@@ -19,7 +19,7 @@ import numpy.typing as npt
 from ..errors import MediaError, escape_unprintable
 from ..messages import AnyHint, Hint, Message, to_message
 from .identification.identity import Identity
-from .losses import LossWarning, LostRange, describe_lost_ranges
+from .losses import LossWarning, LostRange, describe_lost_ranges, merge_lost_ranges
 from .timeline.segments import Segment
 from .timeline.timestamps import FrameTimes
 
@@ -208,12 +208,14 @@ class SourceWarnings:
 
     Attributes:
         lost_ranges: What any decoding pass has found to be lost. `finish` logs the ranges that affect `segment`.
+        skipped_ranges: Further lost ranges, as at the start of a track, each of which has a warning of its own.
         salvaged_ends: By media type, the time of the last sample of a track that ends before its declared end.
     """
 
     def __init__(self, location: str) -> None:
         self.is_quiet = False  # True if the caller reports `texts` itself
         self.lost_ranges: set[LostRange] = set()
+        self.skipped_ranges: set[LostRange] = set()
         self.salvaged_ends: dict[str, Fraction] = {}
         self.segment = Segment()
         self._location = location
@@ -259,6 +261,16 @@ class SourceWarnings:
             if warning not in self._logged_losses:
                 self._logged_losses.append(warning)
                 self._log(warning)
+
+    def list_lost_ranges(self, media_type: str) -> list[LostRange]:
+        """Return the sorted, disjoint `lost_ranges` of the whole video or audio."""
+        return merge_lost_ranges(self.lost_ranges.copy(), Segment()).get(media_type, [])
+
+    def list_gaps(self, media_types: Collection[str]) -> list[tuple[Fraction, Fraction]]:
+        """Return the lost time ranges that affect `segment`, except those that leave no gap in the timestamps."""
+        by_type = merge_lost_ranges(self.lost_ranges | self.skipped_ranges, self.segment)
+        ranges = [lost for media_type in media_types for lost in by_type.get(media_type, [])]
+        return [(lost.start, lost.end) for lost in ranges if not lost.moves_later_times]
 
     def _describe_lost_ranges(self) -> list[LossWarning]:
         return describe_lost_ranges(self.lost_ranges.copy(), self.segment) if self.lost_ranges else []

@@ -6,13 +6,15 @@ A pause in a screen recording looks the same in the timestamps. What differs is 
     a loss      video  audio  au00000000io  video        this chain is broken
 
 Following the chain takes a second read, so it is done only where two packets lie unusually far apart.
-In ASF, NUT and Ogg, the evidence is instead that most bytes between the two packets belong to no stream's packets.
+In NUT, the evidence is instead that many bytes between the two packets belong to no stream's packets. ASF and Ogg are
+not checked: their packets have only the position of a large page, which may be mostly padding.
 """
 
 from __future__ import annotations
 
 import io
 import math
+import re
 import struct
 from bisect import bisect_left
 from collections.abc import Callable
@@ -21,11 +23,12 @@ from operator import attrgetter
 from typing import IO, TYPE_CHECKING, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
-from ..containers.container import MATROSKA, MP4, Container, get_time_base
+from ..containers.container import HEADER_BYTES, MATROSKA, MP4, Container, get_time_base
 from ..parsers.container_elements import parse_ebml_element, parse_flv_tag, parse_riff_chunk, unpack_at
 from ..timeline.timestamps import LONG_HOLD_SECONDS
-from .truncation import find_last_indexed_byte
+from .truncation import TS_LAYOUTS, find_last_indexed_byte
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -35,8 +38,8 @@ ALWAYS_CHECKED_SECONDS = Fraction(1, 2)  # a step of this length is checked even
 JITTER_RATIO = 1.2  # distances that exceed an intact distance by less than this factor are not checked
 MAX_HEADER_BYTES = 64  # containers need about this much between two packets, which is too little to hide a third
 MAX_INDEX_SHARE = 0.05  # of a file's size
-BYTE_COUNTING_FORMATS = {"asf", "nut", "ogg"}
-MIN_UNREAD_BYTES = 4096
+MAX_NUT_UNREAD_BYTES = 4096  # besides the file's header, which NUT repeats
+NUT_SYNCPOINT = bytes.fromhex("4e4be4adeeca4569")  # the first one ends the header
 BLOCK_BYTES = 1 << 20
 MATROSKA_BLOCKS = (b"\xa3", b"\xa1")  # SimpleBlock, Block
 MATROSKA_PARENTS = (b"\x18\x53\x80\x67", b"\x1f\x43\xb6\x75", b"\xa0")  # Segment, Cluster, BlockGroup
@@ -45,16 +48,18 @@ MAX_VINT_BYTES = 8
 MAX_EMPTY_BLOCK_BYTES = 8  # a block that has only its header repeats a frame, and FFmpeg returns no packet for it
 RIFF_HEADER_BYTES = 8
 TS_SYNC_BYTE = 0x47
-TS_PAYLOAD_FLAG = 0x10
-TS_LAYOUTS = ((188, 0), (192, 0), (192, 4), (204, 0))  # (bytes per packet, offset of the sync byte); M2TS has 192
+TS_PAYLOAD_FLAG, TS_ADAPTATION_FLAG, TS_DISCONTINUITY_FLAG = 0x10, 0x20, 0x80
 PACK_START_CODE, END_CODE = 0xBA, 0xB9  # of MPEG program streams
+# A Video CD's first pack has only a system header and padding, and 20 zeros follow each of its audio packs.
+VIDEO_CD = re.compile(rb"\0\0\x01\xbb\0\x09.{9}\0\0\x01\xbe|\0{22}\x01\xba[\x21-\x2f]", re.DOTALL)
+CD_SECTOR_SYNC = b"\0" + b"\xff" * 10 + b"\0"  # in a .dat or .bin file, the sectors' headers lie between the packs
 
 
 class PacketPlace(NamedTuple):
     position: int  # in bytes
     size: int
     ticks: int  # the DTS; in Matroska and NUT, which store none, the latest PTS so far
-    bytes_read: int  # in the packets of all streams, up to and including this packet
+    bytes_before: int  # in the earlier packets of all streams, with `MAX_HEADER_BYTES` for each
 
 
 class SkippedBytes(NamedTuple):
@@ -85,12 +90,12 @@ class SkipDetector:
     @classmethod
     def create(cls, container: Container, stream: Stream) -> SkipDetector | None:
         """Return None for a pipe, and for formats such as MP4, whose demuxers return damaged packets too."""
-        is_supported = container.format in CHAIN_CHECKS or container.format in BYTE_COUNTING_FORMATS
+        is_supported = container.format in CHAIN_CHECKS or container.format == "nut"
         if not is_supported or container.is_live or not stream.time_base:
             return None
         return cls(container, stream)
 
-    def check(self, packet: Packet[Stream], bytes_read: int) -> SkippedBytes | None:
+    def check(self, packet: Packet[Stream], bytes_before: int) -> SkippedBytes | None:
         """Add the stream's next packet, and return the damage since the previous packet, if there is any."""
         previous, position = self._previous, packet.pos
         ticks = packet.pts if self._uses_pts else packet.dts
@@ -98,7 +103,7 @@ class SkipDetector:
             return None
         if previous is not None and self._uses_pts:
             ticks = max(ticks, previous.ticks)
-        self._previous = current = PacketPlace(position, packet.size, ticks, bytes_read)
+        self._previous = current = PacketPlace(position, packet.size, ticks, bytes_before)
         if previous is None or position <= previous.position:
             return None
         step = ticks - previous.ticks
@@ -114,11 +119,8 @@ class SkipDetector:
         return None
 
     def _is_intact(self, before: PacketPlace, after: PacketPlace) -> bool:
-        if self._container.format in BYTE_COUNTING_FORMATS:
-            distance = after.position - before.position
-            unread = distance - (after.bytes_read - after.size) + (before.bytes_read - before.size)
-            # A position is that of a whole page, which may be padded.
-            return unread <= max(MIN_UNREAD_BYTES, 2 * self._most_bytes, distance // 2)
+        if self._container.format == "nut":
+            return _is_nut_intact(self._container, before, after)
         is_transport_stream = self._container.format == "mpegts"
         if not is_transport_stream and after.position - before.position - before.size <= MAX_HEADER_BYTES:
             return True
@@ -165,6 +167,14 @@ def has_unread_fragments(container: Container) -> bool:
                 return True
             file.seek(-8, io.SEEK_CUR)
     return False
+
+
+def _is_nut_intact(container: Container, before: PacketPlace, after: PacketPlace) -> bool:
+    unread = after.position - before.position - (after.bytes_before - before.bytes_before)
+    if unread <= MAX_NUT_UNREAD_BYTES:
+        return True
+    header_bytes = container.read_first_bytes(BLOCK_BYTES).find(NUT_SYNCPOINT)
+    return header_bytes < 0 or unread <= MAX_NUT_UNREAD_BYTES + header_bytes
 
 
 def _is_matroska_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
@@ -219,12 +229,20 @@ def _is_avi_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: 
 
 
 def _is_program_stream_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    header = file.read(HEADER_BYTES)
+    if CD_SECTOR_SYNC in header:
+        return True
+    is_video_cd = VIDEO_CD.search(header) is not None
     position = before.position
     while position < after.position:
         prefix, code, length = unpack_at(file, position, ">3sBH")
-        if prefix != b"\0\0\1" or code < END_CODE:
+        if is_video_cd and prefix == b"\0\0\0":  # whole sectors of zeros keep the bit rate constant, too
+            file.seek(position)
+            data = file.read(HEADER_BYTES)
+            position += len(data) - len(data.lstrip(b"\0")) - 2  # a start code begins with two zeros
+        elif prefix != b"\0\0\1" or code < END_CODE:
             return False
-        if code == END_CODE:
+        elif code == END_CODE:
             position += 4
         elif code != PACK_START_CODE:
             position += 6 + length
@@ -236,7 +254,7 @@ def _is_program_stream_intact(file: IO[bytes], stream: Stream, before: PacketPla
 
 
 def _is_transport_stream_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
-    # Concatenated recordings break the counters too. Their long pauses are reported as gaps, and not as losses.
+    # Concatenated recordings may break the counters without a flag. Their long pauses are gaps, and not losses.
     checks_counters = 0 < (after.ticks - before.ticks) * get_time_base(stream) <= LONG_HOLD_SECONDS
     for packet_bytes, offset in TS_LAYOUTS:
         count, rest = divmod(after.position - before.position, packet_bytes)
@@ -247,8 +265,11 @@ def _is_transport_stream_intact(file: IO[bytes], stream: Stream, before: PacketP
 
 
 def _are_ts_packets_intact(file: IO[bytes], count: int, packet_bytes: int, pid: int | None) -> bool:
-    """Return whether the next packets all have a sync byte, and those of one stream (`pid`) are numbered in order."""
-    counters = np.zeros(0, np.uint8)
+    """Return whether the next packets all have a sync byte, and those of one stream (`pid`) are numbered in order.
+
+    The numbers may restart at a packet that has the discontinuity flag.
+    """
+    counted = np.zeros((0, packet_bytes), np.uint8)
     while count > 0:
         data = file.read(min(count, BLOCK_BYTES // packet_bytes) * packet_bytes)
         rows = len(data) // packet_bytes
@@ -259,11 +280,18 @@ def _are_ts_packets_intact(file: IO[bytes], count: int, packet_bytes: int, pid: 
         if (packets[:, 0] != TS_SYNC_BYTE).any():
             return False
         pids = (packets[:, 1].astype(int) & 0x1F) << 8 | packets[:, 2]
-        is_counted = (pids == pid) & (packets[:, 3] & TS_PAYLOAD_FLAG > 0)
-        counters = np.concatenate([counters[-1:], packets[is_counted, 3] & 0xF])
-        if (np.diff(counters) & 0xF != 1).any():
+        has_payload = packets[:, 3] & TS_PAYLOAD_FLAG > 0
+        is_counted = (pids == pid) & (has_payload | _has_discontinuity_flag(packets))
+        counted = np.concatenate([counted[-1:], packets[is_counted]])
+        is_next = np.diff(counted[:, 3]) & 0xF == 1
+        if not (is_next | _has_discontinuity_flag(counted[1:])).all():
             return False
     return True
+
+
+def _has_discontinuity_flag(packets: npt.NDArray[np.uint8]) -> npt.NDArray[np.bool_]:
+    has_flags = (packets[:, 3] & TS_ADAPTATION_FLAG > 0) & (packets[:, 4] > 0)  # byte 4 is the field's length
+    return has_flags & (packets[:, 5] & TS_DISCONTINUITY_FLAG > 0)
 
 
 # Each returns whether a file is intact between two packets, or raises struct.error if it is not.

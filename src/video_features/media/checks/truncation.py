@@ -7,8 +7,9 @@ original file, and some files have timestamps that do not start at 0.
 from __future__ import annotations
 
 import io
-from typing import TYPE_CHECKING
+from typing import IO, TYPE_CHECKING
 
+from ..audio.losses import has_last_ogg_page
 from ..containers.container import MATROSKA, MP4, Container
 from ..formats.wav import WavHeader
 from ..parsers import container_elements
@@ -28,6 +29,13 @@ ELEMENT_PARSERS: dict[str, container_elements.ElementParser] = {
     "flv": container_elements.parse_flv_tag,
 }
 WAV_FORMATS = ("wav", "w64")
+# Zeros at the end of such a file are a recorder's padding, or what an unfinished download has not filled yet.
+MAX_PADDING_SHARE = 0.05
+MAX_PADDING_BYTES = 16 << 20  # even in a large file
+MAX_SHORT_FILE_PADDING_BYTES = 1 << 20  # whatever their share, unless the file looks unfinished
+MAX_CLUSTER_BYTES = 1 << 16
+TS_LAYOUTS = ((188, 0), (192, 0), (192, 4), (204, 0))  # (bytes per packet, offset of the sync byte); M2TS has 192
+PACK_BYTES = 2048  # of most MPEG program streams
 ID3_TAG_BYTES = 128  # an ID3v1 tag at the end of a file
 FLAC_CRC_POLYNOMIAL = 0x8005
 # kbit/s by an MP3 frame's bit rate index, for MPEG-2 and for MPEG-1.
@@ -67,6 +75,59 @@ def is_truncated(container: Container, last_packet: Packet[Stream] | None) -> bo
         return True
     # AIFF's sizes wrap around at 4 GB, so any data after the last chunk and its padding byte would go unread.
     return container.format == "aiff" and end < size - 1
+
+
+def measure_unfilled_end(container: Container, last_packet: Packet[Stream] | None) -> float:
+    """Return the share of zeros at the end of a preallocated file that declares no length, or 0 for mere padding."""
+    if container.is_live or last_packet is None or not _lacks_declared_length(container):
+        return 0
+    size, position = container.handle.size or 0, last_packet.pos or 0
+    max_padding = min(MAX_PADDING_SHARE * size, MAX_PADDING_BYTES)
+    if size - position - last_packet.size <= max_padding:
+        return 0
+    with container.open_binary() as file:
+        data_end = _find_trailing_zeros(file, size)
+    zeros = size - data_end
+    if zeros <= max_padding:
+        return 0
+    if zeros <= MAX_SHORT_FILE_PADDING_BYTES and not _looks_unfinished(container, position, data_end, size):
+        return 0
+    return zeros / size
+
+
+def _lacks_declared_length(container: Container) -> bool:
+    """Besides `FORMATS_WITHOUT_LENGTH`, this is true for a fragmented MP4, and a file that was written to a pipe."""
+    if container.format == MP4:
+        return not any(stream.frames for stream in container.handle.streams)
+    if container.format in ELEMENT_PARSERS:
+        return container.end_seconds is None
+    return container.format in FORMATS_WITHOUT_LENGTH
+
+
+def _find_trailing_zeros(file: IO[bytes], end: int) -> int:
+    """Return the position at which the zeros before `end` start."""
+    while end > 0:
+        start = file.seek(max(0, end - MAX_CLUSTER_BYTES))
+        data = file.read(end - start).rstrip(b"\0")
+        if data:
+            return start + len(data)
+        end = start
+    return 0
+
+
+def _looks_unfinished(container: Container, packet_position: int, data_end: int, size: int) -> bool:
+    """A download has the size of the complete file, and stops anywhere. A recorder pads after a whole packet."""
+    if container.format == "ogg":
+        with container.open_binary() as file:
+            return not has_last_ogg_page(file, packet_position)
+    exceeds_cluster = size - data_end > MAX_CLUSTER_BYTES
+    if container.format == "mpegts":
+        lengths = [length for length, offset in TS_LAYOUTS if (packet_position + offset) % length == 0]
+    elif container.format == "mpeg":
+        lengths = [PACK_BYTES]
+    else:
+        return exceeds_cluster
+    return any(size % length == 0 and (exceeds_cluster or data_end % length != 0) for length in lengths)
 
 
 def find_last_indexed_byte(container: Container) -> int:

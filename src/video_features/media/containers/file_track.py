@@ -19,13 +19,14 @@ from ...errors import MediaError, raise_if_out_of_resources
 from ...storage.file_versions import is_unchanged_at
 from ..checks.encryption import EncryptionGuard
 from ..checks.skipped_bytes import (
+    MAX_HEADER_BYTES,
     SkipDetector,
     SkippedBytes,
     estimate_skipped_seconds,
     has_unread_end,
     has_unread_fragments,
 )
-from ..checks.truncation import can_prove_truncation, is_truncated
+from ..checks.truncation import can_prove_truncation, is_truncated, measure_unfilled_end
 from ..losses import SALVAGE_HINT, LossWarning, LostRange
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, SourceWarnings, Track, TrackMetadata
 from .container import MP4, Container, get_same_stream, get_stream, get_time_base, has_side_data, iter_packets
@@ -90,7 +91,8 @@ class FileTrack(Generic[S, StreamT_co]):
         self._start_ticks = container.start_ticks(stream)
         self._error: Exception | None = None  # the first error after the last decoded sample
         self._failed_pts: int | None = None  # the PTS of the packet that caused the error
-        self._last_tick = self._start_ticks  # the end of the packets so far
+        self._latest_pts = self._start_ticks  # of the packet that is displayed last so far
+        self._last_tick = self._start_ticks  # the end of that packet
         self._last_packet: Packet[Stream] | None = None
         self._read_failed = False  # the file could not be read to its end
         self._has_timestamps = True  # False if the file has none and FFmpeg generates them
@@ -184,8 +186,10 @@ class FileTrack(Generic[S, StreamT_co]):
         """
         if packet.size:  # an empty packet only flushes the decoder
             self._last_packet = packet
-            if packet.pts is not None and self._has_timestamps:
-                self._last_tick = max(self._last_tick, packet.pts + (packet.duration or 0))
+            # Durations may be stored in decoding order. A reordered packet then gets the length of an earlier pause.
+            if packet.pts is not None and self._has_timestamps and packet.pts >= self._latest_pts:
+                self._latest_pts = packet.pts
+                self._last_tick = packet.pts + (packet.duration or 0)
         may_be_encrypted = self.encryption_guard.spans or has_side_data(packet)
         if may_be_encrypted:
             yield from self._raise_if_encrypted(packet)
@@ -269,6 +273,11 @@ class FileTrack(Generic[S, StreamT_co]):
             raise decoding_error(location, end, self._error)
         if end is None:
             raise MediaError(f"{location}: no {self.sample_noun} in the {self.kind} stream could be decoded")
+        if share := measure_unfilled_end(self.container, self._last_packet):
+            self.warn_about_loss(
+                f"the {self.kind} ends at {float(end):.2f} s, and the last {share:.0%} of the file is unreadable: "
+                "it has only zeros, as in an unfinished download"
+            )
         if self._error is not None:  # decoding failed, and no later sample was decoded
             expected_end = max(self._packets_end, declared_end or 0)
             if self._is_data_missing(expected_end, end, self._end_tolerance):
@@ -285,7 +294,7 @@ class FileTrack(Generic[S, StreamT_co]):
                 self.warn_about_loss(f"the file is damaged or truncated: the {self.kind} ends at {float(end):.2f} s")
             end = max(end, file_end)
         if declared_end is not None and not self.is_end_estimated:
-            self._check_reaches_declared_end(end, declared_end)
+            self._check_reaches_declared_end(end, declared_end, file_end)
 
     @property
     def _end_tolerance(self) -> Fraction | int:
@@ -306,7 +315,7 @@ class FileTrack(Generic[S, StreamT_co]):
         self.raise_unless_salvaging(error)
         self.container.warnings.salvaged_ends[self.kind] = end
 
-    def _check_reaches_declared_end(self, end: Fraction, declared: Fraction) -> None:
+    def _check_reaches_declared_end(self, end: Fraction, declared: Fraction, file_end: Fraction) -> None:
         """Compare the time at which decoding ended with the end that the header declares, both in seconds.
 
         A shortfall of up to `MAX_LOST_SECONDS` causes at most a warning. A larger shortfall raises MediaError if the
@@ -325,7 +334,7 @@ class FileTrack(Generic[S, StreamT_co]):
             self.warn_about_loss(f"the file is truncated: the {self.kind} {ends_early}")
         elif end + self._skipped_seconds + MAX_LOST_SECONDS >= declared:
             return  # the skipped chunks of an AVI, which are reported, explain the difference
-        elif has_unread_end(self.container, self._last_packet):
+        elif file_end + MAX_LOST_SECONDS < declared and has_unread_end(self.container, self._last_packet):
             self.warn_about_loss(f"the {self.kind} {ends_early}")
         else:
             self.container.warnings.add(f"the {self.kind} {ends_early}")
@@ -372,6 +381,7 @@ class FileTrack(Generic[S, StreamT_co]):
         raise NotImplementedError
 
     def _skip_loss(self, start: Fraction, end: Fraction) -> None:
+        self.container.warnings.skipped_ranges.add(LostRange(self.kind, start, end))
         self._warn_skipped(f"from {float(start):.2f} s to {float(end):.2f} s")
 
     def _warn_skipped(self, where: str) -> None:
@@ -423,7 +433,7 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     reading: dict[Stream, AnyFileTrack] = {track.stream: track for track in active}
     ends: dict[Stream, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
     detectors = {track: SkipDetector.create(container, track.stream) for track in active}
-    bytes_read = 0  # in the packets of all streams
+    bytes_before = 0  # see `PacketPlace`
     read_error: Exception | None = None
 
     def note_resync() -> None:
@@ -433,11 +443,10 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
         for packet in iter_packets(container.handle, ends=ends, on_resync=note_resync):
-            bytes_read += packet.size
             track = reading.get(get_stream(packet))
             if track is not None:
                 detector = detectors[track]
-                if detector is not None and (skipped := detector.check(packet, bytes_read)):
+                if detector is not None and (skipped := detector.check(packet, bytes_before)):
                     track.note_skipped_bytes(skipped)
                 try:
                     for sample in track.decode(packet):
@@ -446,6 +455,7 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
                 except MediaError as error:
                     del reading[get_stream(packet)]
                     yield track, error
+            bytes_before += packet.size + MAX_HEADER_BYTES
             for stream, track in list(reading.items()):
                 if track not in tracks:
                     reading.pop(stream).cancel()

@@ -40,12 +40,15 @@ class LostFrameFinder:
         self._suspect_ranges: list[tuple[float, float]] = []  # in which any hole between two frames is a loss
         self._last_loss_end: float = -math.inf
         self._overtaken: set[int] = set()  # the times of frames that count as lost, but may still be in the decoder
+        self._dropped: dict[int, int] = {}  # {a packet that seems dropped without an error: the frame after its hole}
 
     def add_packet(self, ticks: int) -> None:
         heappush(self._waiting, ticks)
         self._latest_packet = ticks
         if self._overtaken:
             self._overtaken.discard(ticks)  # the clock was reset
+        if self._dropped:
+            self._dropped.pop(ticks, None)
 
     def note_error(self) -> None:
         """Record that the decoder has failed on the latest packet, or on one that a thread was still working on."""
@@ -78,6 +81,18 @@ class LostFrameFinder:
         """
         return ticks in self._overtaken and (self._has_proven_order or self._is_far_back(ticks))
 
+    def take_late_frame(self, ticks: int) -> tuple[int, int] | None:
+        """If a frame that seemed dropped arrives after all, return the end of its hole and the length that remains.
+
+        At a splice, an HEVC decoder returns the new keyframe before the frames that it still holds.
+        Do not pass such a frame to `add_frame`.
+        """
+        hole_end = self._dropped.pop(ticks, None)
+        if hole_end is None or self._is_far_back(ticks):
+            return None
+        first = min((packet for packet, end in self._dropped.items() if end == hole_end), default=hole_end)
+        return hole_end, hole_end - first
+
     def _is_far_back(self, ticks: int) -> bool:
         return self._last_frame is not None and self._last_frame - ticks > MAX_HELD_FRAMES * self._frame_ticks
 
@@ -106,7 +121,11 @@ class LostFrameFinder:
             missing = [packet for packet in missing if previous + margin <= packet <= ticks - margin]
         distances = [ticks - packet for packet in missing]
         if self._damaged_until is None:
-            return distances if self._drops_silently and self._has_proven_order else []
+            if not self._drops_silently or not self._has_proven_order:
+                return []
+            self._dropped = {packet: end for packet, end in self._dropped.items() if not self._is_far_back(end)}
+            self._dropped.update(dict.fromkeys(missing, ticks))
+            return distances
         self._overtaken.update(missing[:MAX_HELD_FRAMES])
         if self._is_in_order:
             distances += self._measure_hole(previous, ticks)

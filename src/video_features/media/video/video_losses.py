@@ -10,7 +10,8 @@ from ...messages import Hint
 from ..containers.ffmpeg_calls import decoding_error
 from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, LostRange
 from ..source import Frame
-from .video_metadata import VideoTrackMetadata
+from ..timeline.timestamps import FRAME_COUNT_TOLERANCE
+from .video_metadata import MAX_HIDDEN_PACKET_SHARE, VideoTrackMetadata
 
 KEEP_HINT = Hint("{damaged} skips what cannot be decoded", damaged="keep")
 
@@ -29,6 +30,7 @@ class VideoLosses:
         self._track: VideoTrackMetadata = weakref.proxy(track)  # a cycle would keep the decoder in memory
         self._error: Exception | None = None  # the first
         self._unmeasured_at: Fraction | None = None  # when a packet failed, until a loss is found
+        self._by_end_ticks: dict[int, LostRange] = {}  # the ranges that `shorten` may change
 
     @property
     def has_limits(self) -> bool:
@@ -42,12 +44,23 @@ class VideoLosses:
         if self._unmeasured_at is None:
             self._unmeasured_at = seconds
 
-    def add(self, start: Fraction, end: Fraction, *, is_one_frame: bool = False, before: Frame | None = None) -> None:
+    def add(
+        self,
+        start: Fraction,
+        end: Fraction,
+        *,
+        end_ticks: int | None = None,
+        is_one_frame: bool = False,
+        before: Frame | None = None,
+    ) -> None:
         """Report a range without frames, and mark the frame `before` it. Raises MediaError if too much is lost."""
         track = self._track
         self._unmeasured_at = None
-        track.container.warnings.lost_ranges.add(LostRange(track.kind, start, end))
+        lost = LostRange(track.kind, start, end)
+        track.container.warnings.lost_ranges.add(lost)
         if self._error is None:
+            if end_ticks is not None:
+                self._by_end_ticks[end_ticks] = lost
             return
         self.raise_if_strict(start)
         is_gap = end - start > MAX_LOSS_SECONDS and not is_one_frame
@@ -60,6 +73,24 @@ class VideoLosses:
         self.total += end - start
         if track.end_seconds is not None:  # a time range may end before the video does
             self.check_share(end)
+
+    def shorten(self, end_ticks: int, length: Fraction) -> None:
+        """Shorten or remove the range that ends at this timestamp, because one of its frames was only late."""
+        lost = self._by_end_ticks.pop(end_ticks, None)
+        if lost is None:
+            return
+        self._track.container.warnings.lost_ranges.discard(lost)
+        if length:
+            self.add(lost.end - length, lost.end, end_ticks=end_ticks)
+
+    def report_unexplained(self, packets: int, frames: int, *, has_frame_per_packet: bool) -> None:
+        """Warn if more packets have produced no frame than the reported ranges account for."""
+        track = self._track
+        ranges = track.container.warnings.list_lost_ranges(track.kind)
+        explained = sum(lost.end - lost.start for lost in ranges) * track.fps
+        tolerance = FRAME_COUNT_TOLERANCE + (0 if has_frame_per_packet else MAX_HIDDEN_PACKET_SHARE * packets)
+        if ranges and packets - frames > explained + tolerance:
+            track.warn_about_loss(f"in all, {packets - frames} of {packets} video packets produced no frame")
 
     def report_unmeasured(self) -> None:
         """Warn about a failed packet that has cost no frame of its own, as when it held only a reference frame."""
