@@ -45,7 +45,7 @@ OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recor
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
     *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns", "default_name"),
-    "losses",
+    *("losses", "gaps"),
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
@@ -303,6 +303,8 @@ class SourceMetadata:
         default_name: The output name that the run derived from a local video's path, or "" if the user gave an ID. An
             output under any other name is the user's. None in legacy metadata.
         losses: The warnings about frames or audio that could not be decoded. None if nothing was lost.
+        gaps: The start and end in seconds of each time range that was lost, or that `fps` skipped as a timestamp gap.
+            None if there is none, and in legacy metadata.
     """
 
     path: str
@@ -328,6 +330,7 @@ class SourceMetadata:
     columns: dict[str, str] | None = None
     default_name: str | None = None
     losses: list[str] | None = None
+    gaps: list[list[float]] | None = None
 
     @property
     def is_local(self) -> bool:

@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from .._utils.logs import log_and_ignore
-from ..errors import OutputError, SettingsError, missing_extra_message
+from ..errors import OutputError, SettingsError, missing_extra_message, pluralize
 from ..extraction import Extractor
 from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
@@ -43,6 +43,7 @@ from ..settings.recipes.benchmark_spec import TORCH_SUFFIXES
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import display_location, parse_location
 from .recipe_folder import RecipeFolder
+from .recipe_gaps import Rows, fill_gaps, may_have_gaps
 from .request import Request
 
 log = logging.getLogger(__name__)
@@ -145,12 +146,32 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
             if any(file.is_shared for file in recipe.files):
                 outdated = _list_files(recipe, folder, _group_outputs(root, provenances, omissions))
             outdated = [file for file in outdated if run.verify or not file.is_complete()]
-            for file in _drop_changed_videos(outdated, root, verify=run.verify):
+            outdated = _drop_changed_videos(outdated, root, verify=run.verify)
+            for file in outdated:
                 num_written += file.update()
                 if isinstance(file, _SharedFile):
                     _warn_about_broken_links(file, omissions)
+            _warn_about_filled_gaps(recipe, outdated)
     folder.finish()
     return num_written
+
+
+def _warn_about_filled_gaps(recipe: Recipe, files: Iterable[_VideoFile | _SharedFile]) -> None:
+    added_rows: dict[tuple[str, str], int] = {}  # by video and feature
+    for file in files:
+        for part in file.list_parts():
+            for feature, rows in part.filled_rows.items():
+                if part.crop_names:
+                    added_rows[part.video, feature] = len(rows) - part.outputs[feature].num_steps
+    for (video, feature), count in added_rows.items():
+        log.warning(
+            "%s: the files of the recipe %s repeat a neighboring row for %s of %s that the video lacks, "
+            "so that the other rows stay in place",
+            video,
+            recipe.name,
+            pluralize(count, "time step"),
+            feature,
+        )
 
 
 def _warn_about_broken_links(file: _SharedFile, omissions: Omissions) -> None:
@@ -354,6 +375,8 @@ class _VideoFile:
             name: {key: tuple(shape) for key, shape in output.metadata_json["shapes"].items()}
             for name, output in self.outputs.items()
         }
+        for name, rows in self.filled_rows.items():
+            shapes[name] = {key: (len(rows), *shape[1:]) for key, shape in shapes[name].items()}
         try:
             # Computing each array's shape validates it. The first shape, (N, crops, …), gives the number of crops.
             shape, *_ = [array.shape(shapes) for array in self.file.arrays.values()]
@@ -364,6 +387,18 @@ class _VideoFile:
             return []
         num_crops = shape[1] if self.file.has_crops else 1
         return [self._get_crop_name(crop) for crop in range(num_crops)]
+
+    @cached_property
+    def filled_rows(self) -> dict[str, Rows]:
+        """For each feature that lacks time steps because of a gap, the time step that each row holds."""
+        filled = {}
+        for name, output in self.outputs.items():
+            arrays = [array for array in self.file.arrays.values() if name in dict(array.outputs)]
+            if may_have_gaps(output.metadata_json) and all(array.time_axis for array in arrays):
+                rows = fill_gaps(output.load())
+                if len(rows) > output.num_steps:
+                    filled[name] = rows
+        return filled
 
     def _get_crop_name(self, crop: int) -> str:
         return self.file.path.format(video=self.video, crop=crop)
@@ -377,6 +412,8 @@ class _VideoFile:
                 inputs += f" {name} {array.full_steps} {array.transposed}"
             if not array.time_axis:
                 inputs += f" {name} without time"
+        for name, rows in self.filled_rows.items():
+            inputs += f" {name} filled to {len(rows)}"
         return short_hash(inputs)
 
     @property
@@ -390,7 +427,7 @@ class _VideoFile:
 
     def build_arrays(self) -> dict[str, Array]:
         features = {name: output.load() for name, output in self.outputs.items()}
-        return {name: _build_array(array, features) for name, array in self.file.arrays.items()}
+        return {name: _build_array(array, features, self.filled_rows) for name, array in self.file.arrays.items()}
 
     def is_complete(self) -> bool:
         """Return True if there is nothing to write and nothing to remove."""
@@ -556,9 +593,12 @@ def _ends_with_partial_step(features: Features) -> bool:
     return len(lengths) > 1 and bool(lengths[-1] < lengths[-2] - STEP_TOLERANCE_SECONDS)
 
 
-def _build_array(spec: BenchmarkArray, features: Mapping[str, Features]) -> Array:
+def _build_array(spec: BenchmarkArray, features: Mapping[str, Features], filled_rows: Mapping[str, Rows]) -> Array:
     """Concatenate a video's features along the last axis, and lay them out as the benchmark's `spec` requires."""
-    parts = [_dequantized_values(features[feature])[key] for feature, key in spec.outputs]
+    parts = []
+    for feature, key in spec.outputs:
+        values = _dequantized_values(features[feature])[key]
+        parts.append(values[filled_rows[feature]] if feature in filled_rows else values)
     array = np.concatenate([part[:, None] if part.ndim == 1 else part for part in parts], axis=-1)
     # Integers keep their own dtype if the recipe's dtype cannot hold them exactly.
     if all(part.dtype.kind == "f" or np.can_cast(part.dtype, spec.dtype) for part in parts):

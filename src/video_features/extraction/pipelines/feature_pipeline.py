@@ -418,6 +418,7 @@ class FeaturePipeline(Pipeline):
             padded_frames=self._count_padded_frames(spans),
             predictions=predictions,
             languages=_list_languages(spans),
+            skipped_gaps=self.sampler.skipped_gaps,
         )
 
     def _get_runtime_names(self) -> dict[str, str]:

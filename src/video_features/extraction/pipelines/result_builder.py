@@ -79,6 +79,7 @@ class ResultBuilder:
         predictions: dict[str, list[Prediction]] | None = None,
         languages: list[str] | None = None,
         cell_hashes: dict[str, str] | None = None,
+        skipped_gaps: Sequence[tuple[Fraction, Fraction]] = (),
     ) -> Features:
         """Return the features with their metadata and the source's warnings. Most arguments are fields of `Features`.
 
@@ -87,11 +88,17 @@ class ResultBuilder:
             fps: By default, the frame rate of the source, or the sample rate of an audio file.
             languages: The spoken languages, most frequent first.
             cell_hashes: The hash of each cell of the input table that the model has read, by column.
+            skipped_gaps: The timestamp gaps in which no frames were sampled, in seconds.
         """
         assert self._source_metadata is not None
         losses = self._source.warnings.list_losses(self._media_types)
+        gaps = sorted([*self._source.warnings.list_gaps(self._media_types), *skipped_gaps])
         source = replace(
-            self._source_metadata, languages=languages or None, columns=cell_hashes or None, losses=losses or None
+            self._source_metadata,
+            languages=languages or None,
+            columns=cell_hashes or None,
+            losses=losses or None,
+            gaps=[[float(start), float(end)] for start, end in gaps] or None,
         )
         if fps is None:
             fps = float(source.fps or source.sample_rate or math.nan)

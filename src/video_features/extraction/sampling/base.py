@@ -44,6 +44,7 @@ class Sampler:
     step_grid: StepGrid | None = None  # the time steps of `every` or `steps`
     makes_clips = False  # whether all items of a time step together form one input of the model
     has_lost_gaps = False  # whether `is_in_gap` applies to any time
+    skipped_gaps: Sequence[tuple[Fraction, Fraction]] = ()  # the timestamp gaps that `extraction_fps` has left out
     # Phrases for messages:
     media_type: ClassVar[str] = "video"
     padding_hint: AnyHint = Hint("{tail} repeats the last frame to fill the window", tail="pad")

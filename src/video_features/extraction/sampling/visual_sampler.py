@@ -303,7 +303,11 @@ class VisualSampler(Sampler):
         if self._gaps == "fail":
             raise _gap_error(frame.seconds, frame.end_seconds)
         self._gaps_found.add(frame.seconds, frame.end_seconds - frame.seconds)
-        return frame.end_seconds if self._gaps == "hold" else end
+        if self._gaps == "hold":
+            return frame.end_seconds
+        if self._requested_fps is not None:
+            self.skipped_gaps = [*self.skipped_gaps, (end, frame.end_seconds)]
+        return end
 
 
 def _gap_error(start: Fraction, end: Fraction) -> MediaError:
