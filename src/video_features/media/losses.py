@@ -30,6 +30,13 @@ class LossWarning(str):
         return LossWarning, (str(self), self.media_type)
 
 
+class Loss(NamedTuple):
+    """The lost frames that follow a frame."""
+
+    start: Fraction  # when the first of them would appear, in seconds
+    is_gap: bool  # whether the loss is so long that only `salvage` accepts it
+
+
 class LostRange(NamedTuple):
     """A time range that a track lacks, in seconds."""
 

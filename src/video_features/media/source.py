@@ -19,7 +19,7 @@ import numpy.typing as npt
 from ..errors import MediaError, escape_unprintable
 from ..messages import AnyHint, Hint, Message, to_message
 from .identification.identity import Identity
-from .losses import LossWarning, LostRange, describe_lost_ranges, merge_lost_ranges
+from .losses import Loss, LossWarning, LostRange, describe_lost_ranges, merge_lost_ranges
 from .timeline.segments import Segment
 from .timeline.timestamps import FrameTimes
 
@@ -91,15 +91,12 @@ class Frame:
         size: Stored height and width, for memory estimates. None if unknown, and for skipped frames.
         is_damaged: Whether the decoder marked the frame as corrupt, as after packet loss.
         is_keyframe: Whether the file marks the frame as a keyframe. True for images.
-        lost_from: If the frames after this one cannot be decoded, the time at which the first of them would appear.
-            This frame lasts until the next decoded frame all the same.
-        precedes_gap: Whether that loss is so long that only `salvage` accepts it.
+        loss: Set if the frames after this one cannot be decoded. This frame still lasts until the next decoded frame.
         precedes_error: Whether the decoder has failed right after this frame.
         is_decoded_again: Whether a pass with a single thread has taken over from the pass that yielded this frame.
     """
 
-    lost_from: Fraction | None = None
-    precedes_gap = False
+    loss: Loss | None = None
     precedes_error = False
     is_decoded_again = False
 

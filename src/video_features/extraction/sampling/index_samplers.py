@@ -151,7 +151,7 @@ class ListSampler(IndexSampler):
         self._effective_end(sample)  # called only to record timestamp gaps
         self._last = sample
         first, stop = self._find_between(sample.seconds, sample.end_seconds)
-        is_intact = sample.size is not None and sample.lost_from is None
+        is_intact = sample.size is not None and sample.loss is None
         if is_intact and stop != first + 1:  # a decoded frame should cover exactly one frame number
             self._has_unexpected_frames = True
         if sample.seconds == sample.end_seconds:  # it shares its timestamp with the next frame

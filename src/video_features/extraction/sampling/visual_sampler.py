@@ -10,6 +10,7 @@ from itertools import islice
 
 from ...errors import MediaError, pluralize
 from ...media import Frame, FramePredicate, FrameTrack
+from ...media.losses import Loss
 from ...media.rendering.box import Box, crop_to_box
 from ...media.seeking.frame_spacing import estimate_frame_start
 from ...media.source import ExactPredicate
@@ -136,20 +137,21 @@ class VisualSampler(Sampler):
         return True
 
     def push(self, sample: Frame) -> Iterator[Frame]:
-        if sample.lost_from is None:
+        if sample.loss is None:
             yield from self._filter(self._select(sample))
         else:
-            for frame in self._apply_loss(sample, sample.lost_from):
+            for frame in self._apply_loss(sample, sample.loss):
                 yield from self._filter(self._select(frame))
         self.is_done = self._is_last_needed(sample)
         if self.is_done:
             yield from self._filter(self._select_remaining())
         self.is_done |= self.num_selected == self._limit
 
-    def _apply_loss(self, frame: Frame, lost_from: Fraction) -> Iterator[Frame]:
+    def _apply_loss(self, frame: Frame, loss: Loss) -> Iterator[Frame]:
         """Yield the frames to sample in place of a frame that lost frames follow. Applies `gaps` to a long loss."""
+        lost_from = loss.start
         start, end = self.segment.overlap(lost_from, frame.end_seconds)
-        if frame.precedes_gap and start < end:
+        if loss.is_gap and start < end:
             if self._gaps == "fail":
                 raise _gap_error(lost_from, frame.end_seconds)
             if self._gaps == "skip":
@@ -212,7 +214,7 @@ class VisualSampler(Sampler):
         end = self._effective_end(sample)
         if self._locate(sample, end) == RangePosition.INSIDE:
             start = self.frame_range.effective_start(sample.seconds, end)
-            if sample.precedes_gap:
+            if sample.loss is not None and sample.loss.is_gap:
                 yield sample.retimed(start, end)
             else:
                 yield sample if start == sample.seconds else sample.retimed(start, sample.end_seconds)
@@ -293,8 +295,8 @@ class VisualSampler(Sampler):
 
         "skip" ends the frame before the gap, "hold" extends it across the gap, and "fail" raises MediaError.
         """
-        if frame.precedes_gap and frame.lost_from is not None and not self._holds_over_losses:
-            return frame.lost_from if self._gaps == "skip" else frame.end_seconds
+        if frame.loss is not None and frame.loss.is_gap and not self._holds_over_losses:
+            return frame.loss.start if self._gaps == "skip" else frame.end_seconds
         if self._gap_finder is None:
             return frame.end_seconds
         end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)

@@ -154,8 +154,9 @@ class DamagedFrameHandler:
 def _extend_over(held: Frame, damaged: Frame) -> Frame:
     """Return an intact frame that also lasts as long as a damaged frame, and precedes the losses of both."""
     extended = held.retimed(held.seconds, damaged.end_seconds)
-    extended.lost_from = held.lost_from or damaged.lost_from
-    extended.precedes_gap = held.precedes_gap or damaged.precedes_gap
+    extended.loss = held.loss or damaged.loss
+    if held.loss and damaged.loss and damaged.loss.is_gap:
+        extended.loss = held.loss._replace(is_gap=True)
     return extended
 
 

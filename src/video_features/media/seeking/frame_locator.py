@@ -232,7 +232,7 @@ class FrameLocator:
             if index == len(times.starts) or times.starts[index] != frame.seconds:
                 raise self._explain_mismatch(frame.seconds)
             stop = index + 1
-            if self._options.damaged == "drop" or frame.lost_from is not None:  # it also replaces the frames after it
+            if self._options.damaged == "drop" or frame.loss is not None:  # it also replaces the frames after it
                 stop = bisect_left(times.starts, frame.end_seconds, lo=stop)
             yield range(index, stop), frame
             index = stop

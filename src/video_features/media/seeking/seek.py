@@ -103,11 +103,10 @@ def _seek_or_decode(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
 
 def _drop_yielded_part(frame: Frame, end: Fraction) -> Frame:
     """Shorten a frame that was already yielded up to `end`, before it turned out that the next frames are lost."""
-    if frame.seconds >= end or frame.lost_from is None:
+    if frame.seconds >= end or frame.loss is None:
         return frame
     rest = frame.retimed(end, frame.end_seconds)
-    rest.lost_from = max(end, frame.lost_from)
-    rest.precedes_gap = frame.precedes_gap
+    rest.loss = frame.loss._replace(start=max(end, frame.loss.start))
     rest.precedes_error = frame.precedes_error
     return rest
 

@@ -8,7 +8,7 @@ from fractions import Fraction
 from ...errors import MediaError
 from ...messages import Hint
 from ..containers.ffmpeg_calls import decoding_error
-from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, LostRange
+from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, Loss, LostRange
 from ..source import Frame
 from ..timeline.timestamps import FRAME_COUNT_TOLERANCE
 from .video_metadata import MAX_HIDDEN_PACKET_SHARE, VideoTrackMetadata
@@ -68,8 +68,7 @@ class VideoLosses:
             error = decoding_error(track.container.location, start, self._error, until=end)
             track.raise_unless_salvaging(error)
         if before is not None:
-            before.lost_from = start
-            before.precedes_gap = is_gap
+            before.loss = Loss(start, is_gap)
         self.total += end - start
         if track.end_seconds is not None:  # a time range may end before the video does
             self.check_share(end)
