@@ -10,10 +10,18 @@ from __future__ import annotations
 
 import math
 from heapq import heappop, heappush
+from typing import NamedTuple
 
 MIN_FRAME_DISTANCE = 0.75  # in frames; a packet that is closer to a frame holds its second field, or no image at all
 MAX_HELD_FRAMES = 16  # the size of an H.264 decoder's buffer
 MAX_REORDERED_FRAMES = 4  # how far from its place in the file a frame is usually displayed
+
+
+class Hole(NamedTuple):
+    """The lost frames before a decoded frame."""
+
+    ticks: int  # from the first of them to that frame
+    is_one_frame: bool
 
 
 class LostFrameFinder:
@@ -96,10 +104,8 @@ class LostFrameFinder:
     def _is_far_back(self, ticks: int) -> bool:
         return self._last_frame is not None and self._last_frame - ticks > MAX_HELD_FRAMES * self._frame_ticks
 
-    def add_frame(self, ticks: int, dts: int | None, *, is_keyframe: bool, has_fields: bool) -> list[int]:
-        """Add the next frame. Returns how long before it each frame lies that was lost since the previous frame.
-
-        The longest distance comes first. Of the frames that have no packets, only the first and the last are listed.
+    def add_frame(self, ticks: int, dts: int | None, *, is_keyframe: bool, has_fields: bool) -> Hole | None:
+        """Add the next frame, and return the frames that were lost since the previous frame.
 
         Args:
             has_fields: Whether a frame may take two packets.
@@ -115,36 +121,37 @@ class LostFrameFinder:
             if previous is not None and previous < packet < ticks and self._is_in_order:
                 missing.append(packet)
         if previous is None or (not missing and self._damaged_until is None):
-            return []
+            return None
         margin = MIN_FRAME_DISTANCE * self._frame_ticks
         if has_fields or self._damaged_until is None:
             missing = [packet for packet in missing if previous + margin <= packet <= ticks - margin]
-        distances = [ticks - packet for packet in missing]
+        hole = Hole(ticks - missing[0], is_one_frame=missing[0] == missing[-1]) if missing else None
         if self._damaged_until is None:
             if not self._drops_silently or not self._has_proven_order:
-                return []
+                return None
             self._dropped = {packet: end for packet, end in self._dropped.items() if not self._is_far_back(end)}
             self._dropped.update(dict.fromkeys(missing, ticks))
-            return distances
+            return hole
         self._overtaken.update(missing[:MAX_HELD_FRAMES])
         if self._is_in_order:
-            distances += self._measure_hole(previous, ticks)
+            hole = self._widen_hole(hole, previous, ticks)
         elif previous_dts is not None and dts is not None:
-            distances += self._measure_hole(previous_dts, dts)
-        if distances:
+            hole = self._widen_hole(hole, previous_dts, dts)
+        if hole is not None:
             self._last_loss_end = ticks
         if is_keyframe and ticks > self._damaged_until:
             self._damaged_until = None
             self._suspect_ranges.clear()
             self._overtaken.clear()
-        return sorted(set(distances), reverse=True)
+        return hole
 
-    def _measure_hole(self, previous: int, ticks: int) -> list[int]:
-        """Return how long before a frame the first and the last frame of a hole would lie, if damage explains it."""
+    def _widen_hole(self, hole: Hole | None, previous: int, ticks: int) -> Hole | None:
+        """Add the frames between two times that have no packets, if damage explains their absence."""
         is_near_damage = any(before < ticks and previous < after for before, after in self._suspect_ranges)
         # Right after a loss, a decoder may return a frame before it has seen the packets of earlier frames.
         follows_loss = ticks <= self._last_loss_end + self._reordering_ticks
         if not (is_near_damage or follows_loss) or ticks - previous < 1.5 * self._frame_ticks:
-            return []
+            return hole
         frame_ticks = round(self._frame_ticks)
-        return [ticks - previous - frame_ticks, frame_ticks]
+        length = max(ticks - previous - frame_ticks, frame_ticks, hole.ticks if hole else 0)
+        return Hole(length, is_one_frame=round(length / self._frame_ticks) == 1 and (hole is None or hole.is_one_frame))
