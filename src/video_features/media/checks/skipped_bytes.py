@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from av.stream import Stream
 
 ALWAYS_CHECKED_SECONDS = Fraction(1, 2)  # a step of this length is checked even if a longer one was intact
+PAUSE_RATIO = 1.5  # unless it is less than this factor longer than the previous step, as in a slideshow
 JITTER_RATIO = 1.2  # distances that exceed an intact distance by less than this factor are not checked
 MAX_HEADER_BYTES = 64  # containers need about this much between two packets, which is too little to hide a third
 MAX_INDEX_SHARE = 0.05  # of a file's size
@@ -108,15 +109,20 @@ class SkipDetector:
             return None
         step = ticks - previous.ticks
         num_bytes = position - previous.position - previous.size
-        is_pause = step > self._always_checked_ticks and step > 1.5 * self._previous_step
+        is_unusual = self._is_unusual(step, num_bytes)
         self._previous_step = step
-        if not is_pause and step <= self._longest_step and num_bytes <= self._most_bytes:
+        if not is_unusual:
             return None
         if not self._is_intact(previous, current):
             return SkippedBytes(previous, current)
         self._longest_step = max(self._longest_step, math.ceil(step * JITTER_RATIO))
         self._most_bytes = max(self._most_bytes, math.ceil(num_bytes * JITTER_RATIO))
         return None
+
+    def _is_unusual(self, step: int, num_bytes: int) -> bool:
+        """Return whether two packets lie so far apart, in ticks or in bytes, that the file must be checked."""
+        is_pause = step > self._always_checked_ticks and step > PAUSE_RATIO * self._previous_step
+        return is_pause or step > self._longest_step or num_bytes > self._most_bytes
 
     def _is_intact(self, before: PacketPlace, after: PacketPlace) -> bool:
         if self._container.format == "nut":
