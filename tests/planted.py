@@ -187,6 +187,27 @@ FAULTS = [
         "media/test_video.py",
     ),
     Fault(
+        "salvage: a dropped frame hides the gap after it",
+        "media/checks/damage.py",
+        "extended.loss = held.loss or damaged.loss",
+        "extended.loss = held.loss",
+        "media/test_salvage.py -k dropped_frame",
+    ),
+    Fault(
+        "salvage: audio in skipped bytes is no loss",
+        "media/audio/audio_track.py",
+        "self._has_skipped_bytes = True",
+        "pass",
+        "media/test_salvage.py -k saved_loss",
+    ),
+    Fault(
+        "salvage: a time range after a hole in an AVI gets no warning",
+        "media/losses.py",
+        "(self.moves_later_times or self.end > segment.start)",
+        "self.end > segment.start",
+        "media/test_salvage.py -k after_a_hole",
+    ),
+    Fault(
         "a segment starts one frame early",
         "media/timeline/frame_ranges.py",
         "end - since >= SLIDE_SECONDS",

@@ -19,6 +19,7 @@ from support.media.damaged_files import (
     RATE,
     erase_packets,
     find_position,
+    list_packets,
     overwrite,
     spoil_packets,
     truncate,
@@ -243,6 +244,33 @@ def test_skipped_bytes_are_reported_and_a_pause_is_not(tmp_path, name, audio):
     paused = write_recording(tmp_path, name, audio=audio, indices=[*range(60), *range(150, FRAMES)])
     assert load("colour").extract(paused).warnings == ()
     assert load("colour", fps=1).extract(paused).warnings == ()
+
+
+@pytest.mark.slow
+def test_a_gap_after_a_dropped_frame_gets_no_time_steps(tmp_path):
+    path = write_recording(tmp_path, "mpeg4.avi", audio=False)
+    position, content = list_packets(path)[49]
+    spoil_packets(path, range(50, 125))
+    overwrite(path, position + len(content) // 2, bytes(len(content) // 2))
+    features = load("colour", fps=1, salvage=True, damaged="drop").extract(path)
+    assert features.start_seconds.tolist() == [0, 1, 5, 6, 7]
+    assert_warnings(features.warnings, "1 frame of the video is damaged", "from 2.00 s to 5.00 s")
+
+
+@pytest.mark.slow
+def test_audio_in_skipped_bytes_is_a_saved_loss(tmp_path):
+    path = erase_packets(write_recording(tmp_path, "h264.mkv"), 50, 100)
+    check_line(f"extract loudness {path.name} -o out")
+    assert_warnings(load_features("out", video=path.name).warnings, "the audio timestamps have 1 gap")
+    assert status("out")[0].videos_with_losses == [str(path)]
+
+
+def test_a_time_range_after_a_hole_in_an_avi_may_be_early():
+    path = write_plain("a.avi", 200)
+    start, stop = (find_position(path, packet) - 8 for packet in (25, 50))
+    overwrite(path, start, bytes(stop - start))
+    features = load("colour").extract(path, start_seconds=4, end_seconds=5)
+    assert_warnings(features.warnings, "all later times may be early")
 
 
 def test_a_pause_after_a_bad_packet_is_no_loss():
