@@ -29,7 +29,7 @@ ELEMENT_PARSERS: dict[str, container_elements.ElementParser] = {
     "flv": container_elements.parse_flv_tag,
 }
 WAV_FORMATS = ("wav", "w64")
-# Zeros at the end of such a file are a recorder's padding, or what an unfinished download has not filled yet.
+# Zeros at the end of a file are a recorder's padding, or what an unfinished download has not filled yet.
 MAX_PADDING_SHARE = 0.05
 MAX_PADDING_BYTES = 16 << 20  # even in a large file
 MAX_SHORT_FILE_PADDING_BYTES = 1 << 20  # whatever their share, unless the file looks unfinished
