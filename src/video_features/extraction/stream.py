@@ -107,6 +107,7 @@ class ModelSlot:
             last frame fills the positions beyond the end.
         needs_full_audio: Whether short audio is unusual for a model whose own preprocessing pads it.
         max_pending_steps: For a model on a server, how many time steps must be able to wait for it to stay busy.
+        silence_embedding: With `continuous`, the embedding of the steps without audio, once it has been computed.
     """
 
     host: object = None
@@ -119,6 +120,7 @@ class ModelSlot:
     clip_positions: Sequence[int] = ()
     needs_full_audio: bool = False
     max_pending_steps: int = 0
+    silence_embedding: Array | None = None
 
 
 class _Inferred(int):

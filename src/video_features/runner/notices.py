@@ -33,6 +33,7 @@ from .request import Request
 from .resume.conflicts import SourceMatch
 from .resume.mixed_settings import MixedSettingsNotice
 from .resume.reencoded_outputs import ReencodedOutputsNotice
+from .resume.short_windows import ShortWindowsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
 from .resume.update_decision import Action, Decision, Verb
 from .run_context import RunContext
@@ -58,6 +59,7 @@ class RunNotices:
         self._mixed_settings = MixedSettingsNotice(context)
         self._reencoded = ReencodedOutputsNotice(context)
         self._unverified = UnverifiedOutputsNotice(context, request.recipe)
+        self._short_windows = ShortWindowsNotice(context)
         self._without_checkpoint = {
             name
             for name, one in context.provenance.items()
@@ -89,6 +91,7 @@ class RunNotices:
     def add_outcome(self, outcome: Outcome) -> None:
         self._tails.add(outcome)
         self._num_truncated += outcome.num_truncated
+        self._short_windows.add(outcome)
         action = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
         if action is not None and action.displaced_path is not None and outcome.status == "done":
             if action.match is SourceMatch.OTHER_VIDEO:
@@ -113,6 +116,7 @@ class RunNotices:
             self._tails.warn()
         if self._num_truncated:
             log.warning(describe_truncation(self._num_truncated))
+        self._short_windows.finish()
         if is_alone:
             self._mixed_settings.finish()
             self._reencoded.finish()
