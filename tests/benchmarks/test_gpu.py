@@ -261,7 +261,7 @@ def test_wheels_are_installed_or_rejected(tmp_path: Path, monkeypatch: pytest.Mo
 
 def test_every_family_has_a_part() -> None:
     assert set(gpu.PARTS) == {*CASES, *THROUGHPUT_COLUMNS} and max(gpu.PARTS.values()) <= 600
-    wanted = set(registry.names()) - {"embeddinggemma", "quality", "speech"}
+    wanted = set(registry.names()) - {"ask", "caption", "embeddinggemma", "quality", "speech"}
     covered = {case.feature for case in CASES.values()}
     assert covered == wanted, "add `benchmarks` in tests/support/models/family_cases.py"
     with pytest.raises(SystemExit, match="unknown part resnet19; known parts: decoding, processes, resnet50"):

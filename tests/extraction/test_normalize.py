@@ -46,7 +46,7 @@ def test_every_family_with_embeddings_has_the_setting():
     without = [
         name for name in registry.installed() if "normalize" not in get_setting_names(registry.family(name).Settings)
     ]
-    assert without == ["pwc", "quality", "raft", "shots", "speech"]
+    assert without == ["ask", "caption", "pwc", "quality", "raft", "shots", "speech"]
 
 
 def test_mean_of_a_video_is_the_normalized_mean_of_unit_vectors(installed_families):

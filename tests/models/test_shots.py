@@ -184,6 +184,7 @@ def test_no_clip_of_any_family_crosses_a_cut(
     frames = [*small_frames("carphone_pristine", 64, 64)[:65], *small_frames("bikes", 64, 64)[:29]]
     video = write_audio(tmp_path / "film.mkv", tones(94 / 25), pictures=frames)
     clips = [name for name in registry.names() if issubclass(registry.family(name).Settings, ClipSettings)]
+    clips = sorted(set(clips) - {"ask", "caption"})  # test_caption_and_ask.py checks their frames
     _, *outcomes = extract(
         video,
         ["shots", *clips, "pe_av"],

@@ -115,7 +115,7 @@ def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, m
 def test_every_family_is_covered() -> None:
     names = {module.name for module in pkgutil.iter_modules(models.__path__) if not module.name.startswith("_")}
     assert set(FAMILIES) == names - set(NOT_FAMILIES), "see tests/support/models/family_cases.py"
-    others = {"speech", "quality"}  # test_cuda_stub.py covers the first, and the second has no model
+    others = {"ask", "caption", "speech", "quality"}  # `quality` has no model, and test_cuda_stub.py covers the rest
     covered = {feature for feature, *_ in CASES}
     assert covered == set(FAMILIES) - others, "add `variants` in tests/support/models/family_cases.py"
 

@@ -628,3 +628,30 @@ def test_whisper_decodes_without_spinning_graphs_or_casts_in_fp16() -> None:
         assert after.spins == before.spins and not after.captures
         launches[precision] = after.kernels - before.kernels
     assert 0 < launches["fp16"] < 1.1 * launches["fp32"], launches
+
+
+@pytest.mark.sample(ci=1)
+@pytest.mark.parametrize("computes", [1, 0])
+@pytest.mark.parametrize("precision", ["fp32", "bf16"])
+def test_chat_model_takes_one_process_and_one_clip_at_a_time(precision: str, computes: int, tmp_path: Path) -> None:
+    from support.models.tiny_vlm import NOISE, NOISE_FPS, QUESTIONS, PlainScript, save_vlm, write_noise
+
+    model = save_vlm(tmp_path / "tiny")
+    videos = [write_noise(tmp_path / f"{shift}.mov", np.roll(NOISE, shift, axis=0)) for shift in range(8)]
+    options = ["--model", model, "--prompt", "What?", "--max-tokens", 2, "--stack-size", 1, "--batch-size", 128]
+    options += [f"--questions.{name}={text}" for name, text in QUESTIONS.items()]
+    options += ["--device", "cuda", "--precision", precision, "-o", tmp_path / "out"]
+    command = ["-m", "video_features", "extract", "caption,ask", *videos, *options]
+    output, (process,) = run_python(*command, capability=80, computes=computes)
+    print(output, process)
+    assert output.count("done: ") == 2 * len(videos) and not process.illegal and not process.captures
+    assert process.peak < 100 * 2**20
+    if computes:
+        script, clip = PlainScript(model), (NOISE, NOISE_FPS, [12])
+        answers, captions = (
+            video_features.load_features(tmp_path / "out", video="0.mov", feature=name) for name in ("ask", "caption")
+        )
+        expected = script.ask(*clip, questions=QUESTIONS.values())
+        np.testing.assert_allclose(answers.values["ask"], [expected], atol=1e-4 if precision == "fp32" else 0.05)
+        if precision == "fp32":
+            assert list(captions.texts) == [script.caption(*clip, prompt="What?", max_tokens=2)]

@@ -27,6 +27,7 @@ from video_features.runner.request import Request
 from video_features.settings import RunSettings
 from video_features.settings.config_files import ConfigSnapshot, read_config
 from video_features.settings.parsing import get_model_name
+from video_features.settings.questions import to_declared_name
 
 __all__ = ["s3"]
 
@@ -45,20 +46,23 @@ def written(path: Path, text: str) -> Path:
 def test_a_template_has_every_setting_with_its_default(features: str, tmp_path: Path) -> None:
     file = written(tmp_path / "run.yaml", run_cli("config", features).stdout)
     needs_model = features in NEED_MODEL
-    assert set(config.load_config_file(str(file)).settings) <= (
-        {f"{features}.model_name", "model_name"} if needs_model else set()
-    )
+    required = {f"{features}.model_name", "model_name"} if needs_model else set()
+    if features == "ask":
+        required = {"questions"}
+    assert set(config.load_config_file(str(file)).settings) <= required
     # Each line that starts with #name: is a setting.
     text = re.sub(r"(?m)^( *)#(?=\w+:)", r"\1", file.read_text(encoding="utf-8"))
     text = text.replace("model_name: null  # must be set", "model_name: resnet18")
     found = config.load_config_file(str(written(file, text)))
     assert found.features == features.split(",")
     plain = {"model_name": "resnet18"} if needs_model else {}
+    if features == "ask":
+        plain = {"questions": {"indoors": "Is this scene indoors?"}}
     default = Request.from_settings(found.features, {**CLI_DEFAULTS, **plain})
     parts = {name: value for name, value in found.settings.items() if "weights." not in name}
     assert Request.from_settings(found.features, parts) == default
     own = {name.rpartition("weights.")[0] + "weights" if "weights." in name else name for name in found.settings}
-    names = {name.rpartition(".")[2] for name in own} if "," in features else own
+    names = {name.rpartition(".")[2] for name in own} if "," in features else set(map(to_declared_name, own))
     expected = {field.name for name in found.features for field in fields(registry.family(name).Settings)}
     assert names == expected | set(RunSettings.__dataclass_fields__)
 

@@ -14,6 +14,7 @@ from video_features import SettingsError, load
 from video_features.models.base import FrameModel
 from video_features.settings import FeatureSettings, FrameSettings, VisualSettings, setting
 from video_features.settings.shared import REDECLARABLE, get_group
+from video_features.settings.vision_language_settings import VisionLanguageSettings
 from video_features.weights import Weights
 
 FRAMES = np.zeros((3, 16, 16, 3), np.uint8)
@@ -76,4 +77,5 @@ def test_every_setting_of_the_base_classes_is_shared() -> None:
     pending = [FeatureSettings]
     for cls in pending:
         pending += [child for child in cls.__subclasses__() if child.__module__.startswith("video_features.settings")]
-        assert all(get_group(field.name) for field in fields(cls))
+        if cls is not VisionLanguageSettings:  # the settings of two built-in features, and no base class for users
+            assert all(get_group(field.name) for field in fields(cls))

@@ -100,6 +100,12 @@ def save_whisper(folder: Path) -> None:
     (folder / "generation_config.json").write_text(json.dumps({"alignment_heads": [[0, 0]]}))
 
 
+def save_smolvlm(folder: Path) -> None:
+    from support.models.tiny_vlm import save_vlm  # which skips without transformers
+
+    save_vlm(folder)
+
+
 def save_timm(folder: Path) -> None:
     import timm
 
@@ -126,6 +132,7 @@ KINDS = {
     "sharded video": Kind("hf_video", "org/net", save_sharded_vjepa2),
     "audio": Kind("hf_audio", "org/net", save_wavlm),
     "speech": Kind("speech", "org/net", save_whisper),
+    "caption": Kind("caption", "org/net", save_smolvlm),
     "timm by repository": Kind("timm", "hf-hub:org/net", save_timm),
     "timm by name": Kind("timm", "test_resnet.r160_in1k", save_timm, "timm/test_resnet.r160_in1k"),
 }
@@ -161,6 +168,20 @@ def test_command_with_a_worker_process_warns_once(name: str, hub: Hub, tmp_path:
     assert list((tmp_path / "out").rglob(f"a_{kind.feature}.json"))
     assert process.stderr.count(ANONYMOUS_WARNING) == 1, process.stderr
     assert "warning: warning" not in process.stderr.lower()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("feature", ["caption", "ask"])
+def test_fetched_chat_model_needs_no_hub(feature: str, hub: Hub, tmp_path: Path) -> None:
+    video = KINDS["caption"].publish(hub, tmp_path)
+    hub.commits[COMMIT]["onnx/decoder_model_merged.onnx"] = b"large"
+    for action in ("fetch", "list", "verify"):
+        result = CliRunner().invoke(cli, ["weights", action, feature, "--model", "org/net"])
+        assert result.exit_code == 0, result.output
+    assert not [request for request in hub.asked() if "onnx" in request]
+    settings = {"questions": {"dark": "Is it dark?"}} if feature == "ask" else {"max_tokens": 2}
+    (outcome,) = extract(video, feature, model="org/net", device="cpu", **settings)
+    assert outcome.status == "done" and hub.asked() == []
 
 
 @pytest.fixture

@@ -35,6 +35,7 @@ from ..model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from ..models import lookup, registry
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
+from ..settings.questions import to_declared_name
 from ..settings.sampling_choices import explain_missing_setting
 from ..settings.shared import SAMPLING_GROUPS, Group, get_group
 from ..settings.usual_names import TIME_RANGE_NAMES, Advice, find_advice
@@ -312,7 +313,8 @@ def _explain_setting_of_other_features(setting: str, option: str, feature: str, 
     has_own_reason = feature in VISION_LANGUAGE_FEATURES or get_group(setting) in (*SAMPLING_GROUPS, Group.SIZE)
     if explanation is not None and has_own_reason:
         return explanation
-    owners = [name for name in registry.installed() if setting in get_setting_names(registry.family(name).Settings)]
+    declared = to_declared_name(setting)
+    owners = [name for name in registry.installed() if declared in get_setting_names(registry.family(name).Settings)]
     if not owners:
         return None
     others = ", ".join(owners[:MAX_NAMED_FEATURES])

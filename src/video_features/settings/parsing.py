@@ -372,7 +372,8 @@ def parse_settings(
     parsed: dict[str, Any] = {}
     for name, value in _flatten_parts(values, main_parts):
         if takes_questions(cls) and to_declared_name(name) == QUESTIONS:
-            add_questions(parsed.setdefault(QUESTIONS, Questions()), name, value)
+            if value is not None or name != QUESTIONS:
+                add_questions(parsed.setdefault(QUESTIONS, Questions()), name, value)
             continue
         if name not in names:
             if issubclass(cls, VideoModelSettings) and name in UNSUPPORTED_SETTINGS:

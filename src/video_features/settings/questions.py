@@ -31,7 +31,7 @@ def add_questions(questions: Questions, setting: str, value: object) -> None:
     elif isinstance(value, Mapping):
         for name, text in value.items():
             _add_question(questions, str(name), text)
-    elif value is not None:
+    else:
         cause = Message("{questions} needs a name for each question, got {}", short_repr(value))
         raise SettingsError(cause, hints=[QUESTION_HINT])
 

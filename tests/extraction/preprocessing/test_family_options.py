@@ -21,6 +21,10 @@ FRAME = np.random.default_rng(0).integers(0, 256, (300, 400, 3), np.uint8)
 SIZES = ("resize", "crop_size")
 # {feature: {option: words of the reason}}
 REFUSALS = {
+    **{
+        name: dict.fromkeys(SIZES, "max_side") | dict.fromkeys(("mean", "std"), "own processor")
+        for name in ("ask", "caption")
+    },
     "embeddinggemma": dict.fromkeys(SIZES, "image_tokens") | dict.fromkeys(("mean", "std"), "its own code"),
     **{
         name: dict.fromkeys(SIZES, "side_size") | dict.fromkeys(("mean", "std"), "unmodified")

@@ -284,4 +284,6 @@ FAMILIES = {
     "quality": Family(Shapes("(N, 8)", "float32 (N, 8)", None)),
     "embeddinggemma": Family(),
     "speech": Family(),
+    "caption": Family(),
+    "ask": Family(),
 }

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+from jinja2 import TemplateError
 from PIL import Image
 
 from ...errors import SettingsError, missing_extra_message, one_line_message
 from .._transformers.modeling_transformers import load_component
 from .base import THOUGHTS_END, THOUGHTS_START, Clip, format_frame_time
+
+log = logging.getLogger(__name__)
 
 # Video processors take times as frame indices and a frame rate. At this rate, an index is a millisecond.
 TICKS_PER_SECOND = 1000
@@ -40,7 +44,11 @@ class ChatPrompter:
         if not self._has_template:
             return False
         text = {"type": "text", "text": "Describe this."}
-        return self._render([{"type": kind}, text]) != self._render([text])
+        try:
+            return self._render([{"type": kind}, text]) != self._render([text])
+        except (TemplateError, TypeError) as error:  # a template for plain text adds the list of parts to a string
+            log.debug("The chat template refuses the kind %s: %s", kind, error)
+            return False
 
     def build_inputs(self, clip: Clip, text: str) -> Any:
         """Return the model's keyword arguments, as tensors on the CPU with a batch size of 1."""

@@ -77,6 +77,8 @@ class ChatModel(nn.Module):
                 max_new_tokens=max_tokens,
                 do_sample=False,
                 num_beams=1,
+                num_return_sequences=1,
+                return_dict_in_generate=False,
                 eos_token_id=end_tokens,
                 pad_token_id=end_tokens[0],
                 logits_processor=[check_logits],
@@ -122,7 +124,8 @@ class ChatModel(nn.Module):
         """Replace the first prompt's ending in its cache with that of each other prompt, and return their logits.
 
         The first prompt is asked again in the same way. Returns None unless that gives the `expected` logits of its
-        full pass, as it does not if attention is bidirectional, or if the model loses track of the positions.
+        full pass, as it does not if the model loses track of the positions. Its ending is sent in two halves, which
+        also changes the logits if attention is bidirectional. The frames' keys would then depend on the first prompt.
         """
         endings = self.prompter.split_endings(token_ids[0].tolist(), prompts)
         if endings is None:
@@ -130,12 +133,14 @@ class ChatModel(nn.Module):
         num_shared = token_ids.shape[1] - len(endings[0])
         self._check_context(num_shared + max(map(len, endings)), max_tokens=1)
 
-        def predict(ending: list[int]) -> Tensor:
+        def predict(*parts: list[int]) -> Tensor:
             cache.crop(num_shared - cache.get_seq_length())
-            return self._predict({"input_ids": token_ids.new_tensor([ending])}, cache)
+            logits = [self._predict({"input_ids": token_ids.new_tensor([part])}, cache) for part in parts]
+            return logits[-1]
 
+        middle = len(endings[0]) // 2
         try:
-            repeated = predict(endings[0])
+            repeated = predict(endings[0][:middle], endings[0][middle:])
         except Exception as error:
             if is_allocation_failure(error):
                 raise
