@@ -147,7 +147,7 @@ def _describe_defaults(by_feature: Mapping[str, str]) -> str:
 
 
 def _describe(option: Option, default: str) -> str:
-    return _to_markdown(f"{option.help} Default: {default}." if default else option.help)
+    return _to_markdown(f"{option.help} Default: {default.removesuffix('.')}." if default else option.help)
 
 
 def _format_paragraph(text: str) -> str:

@@ -92,6 +92,8 @@ class FamilyInfo:
         """The settings used in the page's example."""
         if self.name == "slowfast":  # it would fill a shorter clip with repeated frames
             return {"step_size": 32}
+        if self.name == "ask":
+            return {"questions": {"indoors": "Is this scene indoors?"}}
         return next(filter(self._accepts, EXAMPLES), {})
 
     def _accepts(self, settings: dict[str, Any]) -> bool:

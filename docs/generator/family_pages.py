@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
@@ -24,6 +25,7 @@ from site_links import read_for_folder
 
 from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.extraction import Extractor
+from video_features.model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from video_features.settings.views import read_raw
 from video_features.weights import Weights
 from video_features.weights.resolve import list_sources
@@ -52,7 +54,8 @@ PURPOSES = {
 }
 COMMITTED_FAMILIES = tuple(PURPOSES)
 TESTED_CHECKPOINTS = "../parity.md#which-checkpoints-are-tested"
-LOADED_DEFAULTS = ("clip", "embeddinggemma", "shots", "speech")  # the families whose default checkpoint has run
+# The families whose default checkpoint has run.
+LOADED_DEFAULTS = ("ask", "caption", "clip", "embeddinggemma", "shots", "speech")
 CLASSIFIERS = ("clip", "i3d", "r21d", "resnet", "s3d", "timm")
 Cells = tuple[tuple[str, str], ...]  # (column, text)
 COLOR_ADVICE = {
@@ -79,8 +82,9 @@ def render_page(info: FamilyInfo) -> str:
 
 def _render_example(info: FamilyInfo) -> Iterator[str]:
     settings = {**info.required, **info.example}
-    options = "".join(f" {preferred_option(name)} {value}" for name, value in settings.items())
-    pairs = "".join(f" {name}={value}" for name, value in settings.items())
+    words = dict(_iter_shell_words(settings))
+    options = "".join(f" {preferred_option(name)} {word}" for name, word in words.items())
+    pairs = "".join(f" {name}={word}" for name, word in words.items())
     yield (
         f"```sh\nvideo-features extract {info.name} video.mp4{options} -o features\n"
         "# The same in the syntax of v-iashin/video_features:\n"
@@ -108,6 +112,15 @@ def _render_example(info: FamilyInfo) -> Iterator[str]:
     )
 
 
+def _iter_shell_words(settings: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield each setting with its quoted value. The entries of a mapping become settings such as `questions.NAME`."""
+    for name, value in settings.items():
+        if isinstance(value, dict):
+            yield from ((f"{name}.{key}", shlex.quote(entry)) for key, entry in value.items())
+        else:
+            yield name, shlex.quote(str(value))
+
+
 def _describe_checkpoint_status(info: FamilyInfo) -> str:
     if info.required:
         return f"There is no default checkpoint. [A few checkpoints]({TESTED_CHECKPOINTS}) have been loaded and tested."
@@ -124,7 +137,7 @@ def _describe_checkpoint_status(info: FamilyInfo) -> str:
 def _render_settings(info: FamilyInfo) -> Iterator[str]:
     yield "## Settings"
     defaults = collect_feature_options(info.name)
-    options = {f"--{option.flag}": option for option in defaults}
+    options = {f"--{option.flag}".removesuffix(".NAME"): option for option in defaults}
     rows = []
     for flag in info.own_options:
         flags = [flag]
@@ -183,6 +196,9 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
     assert info.card is not None
     yield "## Output"
     yield info.card.embedding
+    if info.name in VISION_LANGUAGE_FEATURES:
+        yield f"Output: `{info.name}` float32 {info.symbolic_shape}. `features.measures` has its columns by name."
+        return
     if info.card.step_shape is not None:
         yield f"Output: `{info.name}` float32 {info.symbolic_shape}. See [{info.name}](../{info.name}.md)."
         return
@@ -246,7 +262,8 @@ def _render_colors(info: FamilyInfo) -> Iterator[str]:
         return
     yield "## Color conversion"
     for value, reason in info.card.colours.items():
-        yield f"{reason}. {COLOR_ADVICE[value]}"
+        is_default = value == "tagged" and info.name in VISION_LANGUAGE_FEATURES
+        yield f"{reason}. {'Colors follow the tag of the file by default.' if is_default else COLOR_ADVICE[value]}"
 
 
 def _render_models(info: FamilyInfo) -> Iterator[str]:

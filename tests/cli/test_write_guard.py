@@ -57,7 +57,7 @@ NOT_DESTINATIONS = {
     "cut": "table size preset video_root audio_stream video_stream background column_map",
     "compare": "reference generated metrics texts feature key",
     "duplicates": "folder against prefer feature key format",
-    "convert": "folder",
+    "convert": "folder feature",
     "push": "folder target",
     "status": "folder",
     "weights": "feature model_name",

@@ -508,9 +508,8 @@ def test_held_frames_do_not_grow_with_the_video(settings, monkeypatch):
 
 
 @slow
-def test_doctor_models_and_weights_know_both_features(caplog):
-    for feature in ("caption", "ask"):
-        assert "SmolVLM2-500M-Video-Instruct" in check_line(f"models {feature}")
-        assert "SmolVLM2-500M-Video-Instruct" in check_line(f"weights list {feature}")
-        print(check_line(f"doctor {feature} --model tiny --device cpu"), get_warnings(caplog))
-    assert 0
+@pytest.mark.parametrize("feature", ["caption", "ask"])
+def test_doctor_models_and_weights_know_the_feature(feature):
+    assert "SmolVLM2-500M-Video-Instruct" in check_line(f"models {feature}")
+    assert "SmolVLM2-500M-Video-Instruct" in check_line(f"weights list {feature}")
+    assert f"ok: tiny → {feature} (1, " in check_line(f"doctor {feature} --model tiny --device cpu")

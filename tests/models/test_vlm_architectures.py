@@ -93,6 +93,22 @@ def test_bidirectional_attention_takes_separate_passes(checkpoint, tmp_path, vid
 
 
 @pytest.mark.slow
+@pytest.mark.sample(ci=1)
+@pytest.mark.parametrize("name", ["gemma3", "qwen2_5_vl", "qwen3_5"])
+def test_published_form_has_shards_in_bf16_and_a_tied_head(name, checkpoint, video, tmp_path):
+    folder = shutil.copytree(checkpoint(name), tmp_path / "published", ignore=shutil.ignore_patterns("*.safetensors"))
+    model = PlainScript(checkpoint(name)).model.bfloat16()
+    model.config.tie_word_embeddings = True
+    model.lm_head.weight = model.get_input_embeddings().weight
+    state = {key: tensor for key, tensor in model.state_dict().items() if key != "lm_head.weight"}
+    model.save_pretrained(folder, state_dict=state, max_shard_size="20KB")
+    assert len(list(folder.glob("*.safetensors"))) > 1
+    script = PlainScript(folder, MODELS[name].min_video_frames)
+    expected = script.ask(NOISE, NOISE_FPS, MIDDLES[3], questions=QUESTIONS.values())
+    np.testing.assert_allclose(ask(folder, video, 3), expected, atol=TOLERANCE)
+
+
+@pytest.mark.slow
 def test_model_that_always_thinks_gets_its_thoughts_closed(checkpoint, video, tmp_path):
     folder = shutil.copytree(checkpoint("qwen3_vl"), tmp_path / "thinking")
     template = folder / "chat_template.jinja"

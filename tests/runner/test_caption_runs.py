@@ -42,8 +42,8 @@ class Own(FrameModel):
 
     @dataclass(frozen=True, kw_only=True)
     class Settings(FrameSettings):
-        questions: str = setting("none", "Its own meaning.")
-        prompt: str = setting("none", "Its own meaning.")
+        questions: str = setting("few", "Its own meaning.")
+        prompt: str = setting("few", "Its own meaning.")
 
     def build_model(self, checkpoint):
         return nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
@@ -168,14 +168,15 @@ def test_own_model_keeps_its_name_and_settings(name, checkpoint):
     check_line(own)
     saved = load_features("out", video="colors.mov")
     assert saved.record["settings"]["questions"] == "many" and saved.shapes == {name: (2, 3)}
-    assert "own.py" in run_line("search out blue").output or print(run_line("search out blue").output)
-    assert search("out", "blue", model="own.py")[0].start_seconds == pytest.approx(0.2)
+    assert "--feature FILE.py" in check_line("search out blue", exit_code=2)
+    assert search("out", "blue", feature="own.py")[0].start_seconds == pytest.approx(0.2)
 
-    print(run_line(f"{built_in} colors.mov a.mov").output)
+    assert "2 done" in check_line(f"{built_in} colors.mov a.mov")
     assert "1 skipped" in check_line(own)
-    assert search("out", "blue", model="own.py")[0].start_seconds == pytest.approx(0.2)
-    print(run_line("table out").output, run_line("status out").output, list(Path("out").rglob("*.json")))
-    assert 0
+    assert search("out", "blue", feature="own.py")[0].start_seconds == pytest.approx(0.2)
+    column = "caption_truncated" if name == "caption" else "dark"
+    assert column in check_line("table out")
+    assert list(load_features(f"out/{name}/{checkpoint('smolvlm').name}", video="colors.mov").measures) == [column]
 
 
 @pytest.mark.parametrize("name", ["caption", "ask"])
@@ -189,4 +190,4 @@ def test_plugin_keeps_its_name_and_is_searched(name, tmp_path, monkeypatch):
     check_line(f"extract {name} colors.mov --questions many --fps 5 -o out")
     assert load_features("out").record["settings"]["questions"] == "many"
     assert search("out", "blue")[0].start_seconds == pytest.approx(0.2)
-    assert "#questions: none" in check_line(f"config {name}")
+    assert "#questions: few" in check_line(f"config {name}")

@@ -636,14 +636,14 @@ def test_whisper_decodes_without_spinning_graphs_or_casts_in_fp16() -> None:
 def test_chat_model_takes_one_process_and_one_clip_at_a_time(precision: str, computes: int, tmp_path: Path) -> None:
     from support.models.tiny_vlm import NOISE, NOISE_FPS, QUESTIONS, PlainScript, save_vlm, write_noise
 
-    model = save_vlm(tmp_path / "tiny")
+    # SmolVLM drops frames that are all zero, as every tensor is on a stub that computes nothing.
+    model = save_vlm(tmp_path / "tiny", "smolvlm" if computes else "internvl")
     videos = [write_noise(tmp_path / f"{shift}.mov", np.roll(NOISE, shift, axis=0)) for shift in range(8)]
     options = ["--model", model, "--prompt", "What?", "--max-tokens", 2, "--stack-size", 1, "--batch-size", 128]
     options += [f"--questions.{name}={text}" for name, text in QUESTIONS.items()]
     options += ["--device", "cuda", "--precision", precision, "-o", tmp_path / "out"]
     command = ["-m", "video_features", "extract", "caption,ask", *videos, *options]
     output, (process,) = run_python(*command, capability=80, computes=computes)
-    print(output, process)
     assert output.count("done: ") == 2 * len(videos) and not process.illegal and not process.captures
     assert process.peak < 100 * 2**20
     if computes:
