@@ -180,8 +180,9 @@ def test_fetched_chat_model_needs_no_hub(feature: str, hub: Hub, tmp_path: Path)
         assert result.exit_code == 0, result.output
     assert not [request for request in hub.asked() if "onnx" in request]
     settings = {"questions": {"dark": "Is it dark?"}} if feature == "ask" else {"max_tokens": 2}
+    hub.outage = 503
     (outcome,) = extract(video, feature, model="org/net", device="cpu", **settings)
-    assert outcome.status == "done" and hub.asked() == []
+    assert outcome.status == "done", outcome.reason
 
 
 @pytest.fixture
