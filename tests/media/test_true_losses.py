@@ -191,7 +191,8 @@ def test_pause_with_durations_in_decoding_order_is_no_truncation(pause_at):
     assert len(features) == 40 and get_losses(features) == []
 
 
-@pytest.mark.sample(quick=1, ci=8)
+@pytest.mark.slow
+@pytest.mark.sample(ci=8)
 @pytest.mark.parametrize("share", [0.4, 0.8])
 @pytest.mark.parametrize("name", ["h264.ts", "h264.m2ts", "mpeg2.mpg", "h264.nut", "theora.ogv", "live.webm"])
 def test_unfilled_end_of_a_preallocated_file_is_reported(name, share):
