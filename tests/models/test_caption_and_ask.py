@@ -338,6 +338,11 @@ def test_model_must_chat_about_images(hf_image):
 
 
 @slow
+def test_chat_model_in_place_of_a_feature_names_both_features():
+    assert "`caption` and `ask`" in " ".join(check_line("extract tiny a.mov -o out", exit_code=2).split())
+
+
+@slow
 def test_language_head_must_be_in_the_checkpoint():
     from safetensors.torch import load_file, save_file
 

@@ -23,7 +23,7 @@ from ..settings import setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, PatchPool, PatchSettings, check_pooled_shape
-from ._transformers import UNSUPPORTED_MODEL_HINTS
+from ._transformers import CHAT_MODEL_HINT, UNSUPPORTED_MODEL_HINTS
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import build_processor_transform, inspect_image_processor
 from .base import FrameModel
@@ -180,7 +180,10 @@ def _explain_unsupported(name: str, class_name: str, library_message: str = "") 
             f"not an image encoder that transformers supports ({library_message})", hints=UNSUPPORTED_MODEL_HINTS
         )
     examples = f"`video-features models hf_image` lists some, such as {next(iter(CHECKPOINTS))}"
-    return to_message(f"{name} is a {class_name}, not an image encoder", hints=[examples, *UNSUPPORTED_MODEL_HINTS])
+    hints = [examples, *UNSUPPORTED_MODEL_HINTS]
+    if class_name.endswith("ForConditionalGeneration"):
+        hints.insert(0, CHAT_MODEL_HINT)
+    return to_message(f"{name} is a {class_name}, not an image encoder", hints=hints)
 
 
 def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:

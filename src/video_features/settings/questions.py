@@ -32,19 +32,20 @@ def add_questions(questions: Questions, setting: str, value: object) -> None:
         for name, text in value.items():
             _add_question(questions, str(name), text)
     else:
-        cause = Message("{questions} needs a name for each question, got {}", short_repr(value))
+        cause = Message("{} needs a name for each question, got {}", Setting(QUESTIONS), short_repr(value))
         raise SettingsError(cause, hints=[QUESTION_HINT])
 
 
 def _add_question(questions: Questions, name: str, text: object) -> None:
     name = name.replace("-", "_")  # as in the names of all options
+    setting = Setting(f"{QUESTIONS}.{name}")
     if not name.isidentifier() or name.casefold() in RESERVED_NAMES:
         raise SettingsError(
-            Message("{questions}: {} cannot be the name of a table's column", short_repr(name)),
+            Message("{}: {} cannot be the name of a table's column", setting, short_repr(name)),
             hints=[f"use letters, digits and _, start with a letter, and avoid {', '.join(RESERVED_NAMES)}"],
         )
     if name.casefold() in map(str.casefold, questions):  # a table's conditions ignore letter case
-        raise SettingsError(Message("{questions}: two questions are named {}", name), hints=["rename one of them"])
+        raise SettingsError(Message("{}: two questions are named {}", setting, name), hints=["rename one of them"])
     if not isinstance(text, str) or not text.strip():
-        raise SettingsError(Message("{} must be a question, got {}", Setting(f"{QUESTIONS}.{name}"), short_repr(text)))
+        raise SettingsError(Message("{} must be a question, got {}", setting, short_repr(text)))
     questions[name] = text.strip()
