@@ -169,7 +169,8 @@ def _nothing_to_export_error(format: str, per: str | None, features: list[str], 
     if selector is not None:
         contents = " or ".join([*features, "other texts"] if takes_texts else features)
         cause = Message("{} is a format for {}, which {feature} does not have", requested, contents, feature=selector)
-        return SettingsError(cause, hints=[Hint("omit {feature}" if per is None else "omit {feature} or {per}")])
+        hint = Hint("omit {feature}") if per is None else Hint("omit {feature} or {per}")
+        return SettingsError(cause, hints=[hint])
     hints: list[Hint | str] = []
     if takes_texts:
         hints.append("for captions, run `video-features extract caption`")
