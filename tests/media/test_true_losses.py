@@ -206,6 +206,27 @@ def test_unfilled_end_of_a_preallocated_file_is_reported(name, share):
         assert sum(f"the last {1 - share:.0%} of the file is unreadable" in loss for loss in losses) == 1
 
 
+@pytest.mark.slow
+def test_unfilled_end_of_a_fragmented_mp4_is_reported_at_a_low_rate():
+    ffmpeg(pattern(30), H264, "-g 25 -movflags frag_keyframe+empty_moov a.mp4")
+    data = Path("a.mp4").read_bytes()
+    filled = data.index(b"moof", len(data) // 3) - 4
+    Path("a.mp4").write_bytes(data[:filled].ljust(len(data), b"\0"))
+    expected = f"the last {1 - filled / len(data):.0%} of the file is unreadable"
+    assert_warnings(get_losses(load("colour", fps=1).extract("a.mp4")), expected)
+
+
+@pytest.mark.slow
+def test_silence_and_black_frames_are_no_unfilled_end():
+    """Without compression, both are zeros, and they may be the last bytes of a file that has no trailer."""
+    fragments = "-movflags frag_keyframe+empty_moov+skip_trailer"
+    ffmpeg(pattern(4), "-f lavfi -t 4 -i anullsrc", H264, "-c:a pcm_s16le", fragments, "a.mov")
+    assert load("colour").extract("a.mov").warnings == ()
+    black = "-f lavfi -i color=black:s=320x240:r=2:d=3"
+    ffmpeg(black, "-f lavfi -i sine=d=1 -c:v rawvideo -pix_fmt bgr24 -c:a pcm_s16le -seekable 0 a.avi")
+    assert load("loudness").extract("a.avi").warnings == ()
+
+
 @pytest.mark.parametrize("zeros", [4096, 188 * 100, 500_000])
 @pytest.mark.parametrize("name", ["a.ts", "a.mpg"])
 def test_padding_of_a_recorder_is_no_loss(name, zeros):

@@ -79,16 +79,20 @@ def is_truncated(container: Container, last_packet: Packet[Stream] | None) -> bo
 
 def measure_unfilled_end(container: Container, last_packet: Packet[Stream] | None) -> float:
     """Return the share of zeros at the end of a preallocated file that declares no length, or 0 for mere padding."""
-    if container.is_live or last_packet is None or not _lacks_declared_length(container):
+    if container.is_live or not _lacks_declared_length(container):
         return 0
-    size, position = container.handle.size or 0, last_packet.pos or 0
+    size = container.handle.size or 0
     max_padding = min(MAX_PADDING_SHARE * size, MAX_PADDING_BYTES)
-    if size - position - last_packet.size <= max_padding:
-        return 0
+    position = 0
+    if last_packet is not None:  # sparse decoding bypasses the track, which then has no last packet
+        position = last_packet.pos or 0
+        if size - position - last_packet.size <= max_padding:
+            return 0
     with container.open_binary() as file:
         data_end = _find_trailing_zeros(file, size)
     zeros = size - data_end
-    if zeros <= max_padding:
+    # Zeros that the index covers may be the uncompressed silence or black frames of any stream.
+    if zeros <= max_padding or size - find_last_indexed_byte(container) <= max_padding:
         return 0
     if zeros <= MAX_SHORT_FILE_PADDING_BYTES and not _looks_unfinished(container, position, data_end, size):
         return 0
