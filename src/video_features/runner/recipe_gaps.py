@@ -51,7 +51,10 @@ def fill_gaps(features: Features) -> Rows:
     stride = _find_stride(features, np.diff(starts)[lost == 0])
     if not stride:
         return rows
-    missing = np.clip(np.diff(starts) / stride - 1, 0, np.ceil(lost / stride - ROUNDING_ERROR))
+    max_missing = np.ceil(lost / stride - ROUNDING_ERROR)
+    if settings.get("every"):  # a step that only reaches into a gap is left out too
+        max_missing[lost > 0] += 1
+    missing = np.clip(np.diff(starts) / stride - 1, 0, max_missing)
     repeats = np.ones(len(starts), np.intp)
     repeats[:-1] += np.diff(np.rint(np.cumsum(missing)), prepend=0).astype(np.intp)  # rounding errors do not add up
     leading, trailing = _count_outer_rows(features, source, gaps, stride)
@@ -88,15 +91,17 @@ def _find_stride(features: Features, intact_strides: Seconds) -> float | None:
 
 def _count_outer_rows(features: Features, source: SourceMetadata, gaps: Seconds, stride: float) -> tuple[int, int]:
     """Return how many rows the gaps have cost before the first time step, and after the last."""
+    settings = features.record["settings"]
+    has_windows = settings.get("stack_size") or settings.get("every")  # only full windows are added
     first, last = features.start_seconds[0], features.end_seconds[-1]
+    if not has_windows:  # the last frame may be held over a loss
+        last = min(last, features.start_seconds[-1] + stride)
     start, end = gaps[:, 0].min(), gaps[:, 1].max()
     range_start = float(source.segment.start) if source.segment else 0
     leading = round((first - max(start, range_start)) / stride) if start < first else 0
     trailing = 0
     if end > last and source.length_seconds:
         strides = (range_start + source.length_seconds - last) / stride
-        settings = features.record["settings"]
-        has_windows = settings.get("stack_size") or settings.get("every")  # only full windows are added
         trailing = math.floor(strides + ROUNDING_ERROR) if has_windows else round(strides)
     return max(0, leading), max(0, trailing)
 

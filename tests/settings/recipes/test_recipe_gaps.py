@@ -7,7 +7,7 @@ import av
 import numpy as np
 import pytest
 
-from support.media.damaged_files import erase_packets, overwrite, spoil_packets
+from support.media.damaged_files import erase_packets, overwrite, spoil_packets, write_recording
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from support.media.numbered_frames import numbered
 from support.models.transparent_models import register
@@ -136,6 +136,24 @@ def test_skipped_bytes_are_filled():
     run_recipe("a.mkv", "")
     rows, saved = np.load("out/mine/a.npy"), load_features("out", video="a.mkv")
     assert len(saved) <= 200 and len(rows) == 250 and np.array_equal(rows[150:], saved.embeddings[-100:])
+
+
+@pytest.mark.slow
+def test_time_range_that_ends_in_skipped_bytes_is_filled():
+    erase_packets(write_numbered("a.mkv"), 50, 150)
+    Path("list.csv").write_text("path,start,end\na.mkv,1,4\n")
+    run_recipe("--from-list list.csv", "")
+    (path,) = Path("out/mine").glob("a*.npy")
+    assert len(np.load(path)) == 75
+
+
+@pytest.mark.slow
+def test_step_that_reaches_into_a_gap_is_filled():
+    """In a transport stream, the steps count only the frames that are left, so one step spans the gap."""
+    erase_packets(write_recording(Path(), "h264.ts"), 50, 125)
+    run_recipe("h264.ts", "every: 1f")
+    rows, saved = np.load("out/mine/h264.npy"), load_features("out", video="h264.ts")
+    assert len(rows) == 200 and np.array_equal(rows[125:], saved.embeddings[-75:])
 
 
 @pytest.mark.slow
