@@ -137,6 +137,15 @@ def test_unusable_frame_is_refused(frame, message):
         vf.read_segment_table(frame, allow_names=True)
 
 
+def test_starts_in_a_range_index_are_not_ignored_silently(caplog):
+    """In pandas 3, `set_index` turns evenly spaced integers into a RangeIndex."""
+    frame = pd.DataFrame({"video": "a.mp4", "end": [1, 3]}, index=pd.RangeIndex(0, 4, 2, name="start"))
+    assert vf.read_list(frame.reset_index()) == [vf.Video("a.mp4", 0, 1), vf.Video("a.mp4", 2, 3)]
+    assert "RangeIndex" not in caplog.text
+    vf.read_list(frame)
+    assert "ignoring the index 'start'" in caplog.text and "reset_index()" in caplog.text
+
+
 def test_frame_of_one_video_takes_it_from_video_root():
     assert vf.read_list(pd.DataFrame({"start": [1], "end": [2]}), "a.mp4") == [vf.Video("a.mp4", 1, 2)]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import logging
 import os
 import sys
 from collections import Counter
@@ -14,8 +15,12 @@ import numpy as np
 
 from ..._utils.data_frames import SAVE_HINT, DataFrame, is_data_frame
 from ...errors import SettingsError
+from ...messages import Message
 from .cells import TableRow
+from .columns import column_role
 from .limits import check_column_count
+
+log = logging.getLogger(__name__)
 
 TableSource = str | os.PathLike[str] | DataFrame
 
@@ -61,9 +66,12 @@ def _list_pandas_columns(frame: Any) -> tuple[list[str], list[Any]]:
     columns = [column for _, column in frame.items()]  # not a dict
     for number in range(frame.index.nlevels):
         level = frame.index.get_level_values(number)
-        if _is_instance(level, "pandas", "RangeIndex"):
-            continue
         has_own_name = level.name is not None and _name_column(level.name) not in names
+        if _is_instance(level, "pandas", "RangeIndex"):
+            if has_own_name and column_role(_name_column(level.name)):  # `set_index` gives one for 0, 2, 4
+                cause = f"ignoring the index {level.name!r}, because it is a RangeIndex"
+                log.warning(Message("{}: {}", DATA_FRAME_NAME, cause, hints=["call reset_index() to use it"]))
+            continue
         names.append(_name_column(level.name) if has_own_name else f"__index_level_{number}__")
         columns.append(level)
     return names, columns
