@@ -27,7 +27,8 @@ from support.outputs.tracked_projects import (
 from support.platforms import require, skip_on_windows
 from support.running import check_line, extract_colour, run_line
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import OutputError, iter_features, open_index, stack_features, status
+from video_features import OutputError, iter_features, load_features, open_index, stack_features, status
+from video_features.outputs.readers.index import _warn_once
 from video_features.storage import open_storage
 
 pytestmark = [pytest.mark.usefixtures("installed_families"), skip_on_windows("read-only files cannot be removed")]
@@ -191,6 +192,82 @@ def test_stale_duplicates_are_reported_and_pruned(
     assert get_levels() == [("v/match_0_0.2", 10), ("v/match_1_1.2", 10)]
 
 
+def test_stale_duplicate_is_kept_if_its_replacement_is_corrupt(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("v/match.avi", 10, is_large=True)
+    Path("ranges.csv").write_text(RANGES)
+    check_line(LISTED)
+    enter_copy()
+    check_line(f"{LISTED} --layout mirror --input-root .")
+    corrupt = Path("out/colour/v/match_0_0.2_colour.npy")
+    np.save(corrupt, np.load(corrupt) + 1)  # the same size, so only the checksum shows it
+    caplog.clear()
+    check_line(f"{LISTED} --prune")
+    assert [path.name for path in Path("out/colour").glob("*_colour.npy")] == ["match_0_0.2_colour.npy"]
+    assert_warnings(get_warnings(caplog), "removes only stale", "keeping the outputs of", "ignoring 1 stale duplicate")
+
+
+def test_output_with_an_id_is_no_stale_duplicate() -> None:
+    write_gray_video("v/a.avi", 10)
+    Path("list.csv").write_text("path,id\nv/a.avi,take3\n")
+    check_line("extract colour --from-list list.csv -o out")
+    enter_copy(keeps_original=True)
+    check_line("extract colour v -o out --prune")
+    assert sorted(path.name for path in Path("out/colour").glob("*_colour.npy")) == ["a_colour.npy", "take3_colour.npy"]
+
+
+READERS = {
+    "stack_features": lambda: stack_features("out"),
+    "iter_features": lambda: list(iter_features("out")),
+    "load_features": lambda: load_features("out", video="a"),
+    "index.load": lambda: open_index("out").load("a"),
+    "table": lambda: check_line("table out"),
+    "convert": lambda: check_line("convert out -o converted --format pickle"),
+}
+
+
+def replace_video_in_a_copy(*, keeps_original: bool, **settings: Any) -> str:
+    """Enter a copy of a project with two videos, replace one of them, and return its path."""
+    write_gray_video("v/a.avi", 10)
+    write_gray_video("v/b.avi", 20)
+    extract_colour(**settings)
+    enter_copy(keeps_original=keeps_original)
+    write_gray_video("v/a.avi", 30)
+    return str(Path("v/a.avi").resolve())
+
+
+@pytest.mark.sample(quick=2)
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+@pytest.mark.parametrize("keeps_original", [True, False])
+def test_readers_warn_about_a_video_replaced_in_a_copy(
+    keeps_original: bool, format: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    path = replace_video_in_a_copy(keeps_original=keeps_original, format=format)
+    for name, read in READERS.items():
+        caplog.clear()
+        _warn_once.cache_clear()
+        read()
+        missing = ["not found"] if name in ("table", "convert") and not keeps_original else []
+        assert_warnings(get_warnings(caplog), *missing, f"{path}: changed since extraction")
+    assert [video.is_changed for video in open_index("out").videos] == [True, False]
+    extract_colour(format=format, overwrite=True)
+    caplog.clear()
+    assert get_levels() == [("a", 30), ("b", 20)] and get_warnings(caplog) == []
+
+
+@pytest.mark.parametrize("keeps_original", [True, False])
+def test_status_agrees_with_extract_about_a_video_replaced_in_a_copy(keeps_original: bool) -> None:
+    def summarize() -> tuple[int, int, list[list[str]]]:
+        (report,) = status("out")
+        return report.videos, report.done, list(report.conflicting_videos.values())
+
+    path = replace_video_in_a_copy(keeps_original=keeps_original)
+    assert summarize() == (2, 1, [[path]])
+    assert get_statuses() == ["failed", "skipped"]
+    assert summarize() == (2, 1, [[path]])
+    assert get_statuses(overwrite=True) == ["done", "skipped"]
+    assert summarize() == (2, 2, [])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_recipe_file_is_not_written_from_former_content(
@@ -271,6 +348,27 @@ def test_overwriting_a_namesake_warns(caplog: pytest.LogCaptureFixture) -> None:
     extract_colour("mouse3/top.avi", overwrite=True)
     (warning,) = get_warnings(caplog)
     assert "mouse1" in warning and 'layout="mirror"' in warning
+
+
+def test_overwriting_a_namesake_warns_after_two_moves(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("mouse1/top.avi", 1)
+    write_gray_video("mouse2/top.avi", 2)
+    extract_colour("mouse1/top.avi")
+    enter_copy()
+    Path("results").mkdir()
+    Path("out").rename("results/out")
+    extract_colour("mouse2/top.avi", "results/out", overwrite=True)
+    assert_warnings(get_warnings(caplog), "another video of the same name")
+    assert str(Path("mouse1/top.avi").resolve()) in caplog.text
+
+
+def test_output_in_another_format_is_not_deleted() -> None:
+    write_gray_video("v/a.avi", 10)
+    extract_colour(format="pickle")
+    saved = {path: path.read_bytes() for path in Path("out/colour").iterdir()}
+    assert Path("out/colour/a_colour.pkl") in saved
+    assert get_statuses(fps=1) == ["failed"]
+    assert {path: path.read_bytes() for path in Path("out/colour").iterdir()} == saved
 
 
 def test_deleted_main_file_needs_no_overwrite(caplog: pytest.LogCaptureFixture) -> None:

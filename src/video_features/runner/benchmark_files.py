@@ -33,8 +33,8 @@ from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.index import OutputIndex, describe_paths
 from ..outputs.readers.layouts.discovery import iter_outputs
 from ..outputs.readers.omissions import Omissions
-from ..outputs.readers.videos.name_origins import find_given_id, get_relative_location
-from ..outputs.readers.videos.saved_videos import FileState, SavedSource, get_file_state
+from ..outputs.readers.videos.name_origins import find_given_id
+from ..outputs.readers.videos.saved_videos import FileState, SavedSource, get_file_state, locate_video
 from ..outputs.run_log import CONFIGS_FOLDER
 from ..results import Features
 from ..settings import RunSettings
@@ -229,7 +229,10 @@ def _find_changes(index: OutputIndex) -> dict[SavedOutput, _Change]:
     replaced = set[SavedSource]()
     for video in index.videos:
         for source in video.sources:
-            path, state = _find_place(source)
+            location = locate_video(source.metadata, source.outputs[0].local_folder, in_full=True)
+            path, state = location.path, location.state
+            if state is FileState.MISSING:  # the index may have found it under another path
+                path, state = source.path, source.verified_state
             sources_by_place[path, source.metadata.segment].append(source)
             if state is FileState.REPLACED:
                 replaced.add(source)
@@ -260,19 +263,6 @@ def _describe_change(source: SavedSource, path: str) -> _Change:
         cause = "is unchanged, but its outputs were copied or moved beside a different file at the same relative path"
         return _Change(recorded.path, cause)
     return _Change(path, "changed since extraction")
-
-
-def _find_place(source: SavedSource) -> tuple[str, FileState]:
-    """Return the file that a run would compare with a source's outputs, and its state.
-
-    In a copy of a project, this is the copy's own file, even if the original still has the recorded content.
-    """
-    paths = [get_relative_location(source.outputs[0]), source.metadata.path, source.path]
-    for path in dict.fromkeys(filter(None, paths)):
-        state = get_file_state(path, source.metadata, in_full=True)
-        if state is not FileState.MISSING:
-            return path, state
-    return source.path, FileState.MISSING
 
 
 def remove_benchmark_files(

@@ -38,6 +38,7 @@ from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.caching.catalog import open_catalog
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.videos.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
+from ..outputs.readers.videos.saved_videos import may_differ_in_copy
 from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE
@@ -388,7 +389,8 @@ class _Rerun:
         self._rules_by_run = {id(logged_run): self._rules[self._get_extras(logged_run)] for logged_run in group.runs}
 
     def skips_in_place(self, output: SavedOutput, run: RunMetadata) -> bool:
-        return is_unchanged_at(output.entry.path, output.entry) and self._passes_skip_rule(output, run)
+        is_in_place = is_unchanged_at(output.entry.path, output.entry) and not may_differ_in_copy(output)
+        return is_in_place and self._passes_skip_rule(output, run)
 
     def skips(self, expected: ExpectedVideo) -> bool:
         """Return whether a rerun would skip a video, treating a moved or deleted video as if it were in place."""

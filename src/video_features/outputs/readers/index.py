@@ -32,7 +32,7 @@ from .layouts.discovery import list_outputs
 from .omissions import Omissions
 from .videos.expected_videos import RunGroup, list_run_groups
 from .videos.output_listing import OutputListing
-from .videos.saved_videos import FileState, SavedVideo, find_changed_copy, get_file_state, get_fingerprint
+from .videos.saved_videos import FileState, SavedVideo, get_fingerprint, locate_video
 from .videos.video_names import Match, VideoNames, list_lookup_names
 
 log = logging.getLogger(__name__)
@@ -432,13 +432,9 @@ class OutputIndex:
         By default, all videos get a quick check. The given `videos` are hashed in full if their modification time
         differs.
         """
-        paths = set[str]()
-        candidates = self.listing.iter_displaced_videos() if videos is None else videos
-        for video in candidates:
-            is_changed = video.looks_changed if videos is None else video.is_changed
-            path = video.path if is_changed else find_changed_copy(video)
-            if path is not None:
-                paths.add(path)
+        candidates = self.listing.iter_possibly_changed_videos() if videos is None else videos
+        changed = (video.find_changed_path(in_full=videos is not None) for video in candidates)
+        paths = {path for path in changed if path is not None}
         if paths:
             log.warning(CHANGED_WARNING, describe_paths(paths))
 
@@ -478,9 +474,10 @@ class OutputIndex:
 
 def warn_if_changed(output: SavedOutput) -> None:
     """Warn if an output's video has changed. Warns only once, because a program may load it in every epoch."""
-    metadata = output.stored_metadata
-    if metadata is not None and get_file_state(metadata.source.path, metadata.source) is FileState.REPLACED:
-        _warn_once(CHANGED_WARNING % metadata.source.path)
+    if output.stored_metadata is not None:
+        location = locate_video(output.stored_metadata.source, output.local_folder, in_full=False)
+        if location.state is FileState.REPLACED:
+            _warn_once(CHANGED_WARNING % location.path)
 
 
 def _warn_about_namesakes(matches: dict[str, Match]) -> None:

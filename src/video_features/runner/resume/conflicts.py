@@ -20,7 +20,7 @@ from ...outputs.code_versions import get_code_settings, is_same_code, list_equiv
 from ...outputs.legacy_revisions import RAW_STREAM_REVISION
 from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata, get_revision
-from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint, is_found_at
+from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint, locate_video
 from ...settings import FeatureSettings
 from ...settings.column_map import NO_ID_HINT
 from ...settings.reference_config import IGNORE_CLONE_HINT
@@ -95,11 +95,16 @@ def compare_sources(
     elif is_same_content(stored, content) and (stored.sha256 is not None or _is_original_of(stored, content)):
         match = SourceMatch.MOVED
     # The same path in another spelling, or the same place in a copy of the project.
-    elif StoredSpellings().is_same_path(path, current.path) or is_found_at(current.path, stored, output_folder):
+    elif StoredSpellings().is_same_path(path, current.path) or _is_place_of(stored, current.path, output_folder):
         match = SourceMatch.CHANGED
     else:
         return SourceMatch.OTHER_VIDEO
     return match if stored.has_segment(current.segment) else SourceMatch.OTHER_SEGMENT
+
+
+def _is_place_of(stored: SourceMetadata, path: str, output_folder: str | None) -> bool:
+    location = locate_video(stored, output_folder, in_full=False)
+    return path == location.path or path in location.iter_new_paths()
 
 
 def _is_original_of(stored: SourceMetadata, content: Content) -> bool:
@@ -124,9 +129,18 @@ def _is_same_file(path: str, other: str) -> bool:
 
 
 def describe_source_conflict(
-    match: SourceMatch, stored: SourceMetadata, current: SourceMetadata, content: Content, *, has_id: bool
+    match: SourceMatch,
+    stored: SourceMetadata,
+    current: SourceMetadata,
+    content: Content,
+    *,
+    has_id: bool,
+    displaced_path: str | None,
 ) -> str | None:
-    """Return an error message, unless the stored output belongs to this video. `has_id`: an ID names the output."""
+    """Return an error message, unless the stored output belongs to this video.
+
+    `has_id` means that an ID names the output. `displaced_path` is from `find_displaced_video`.
+    """
     id_hints = [NO_ID_HINT] if has_id else []
     if match is SourceMatch.OTHER_VIDEO:
         rename_hint = Hint("give its folder with {recursive}", recursive=True)
@@ -145,12 +159,11 @@ def describe_source_conflict(
             hints=[OVERWRITE_HINT if has_id else either("give each segment an id", OVERWRITE_HINT), *id_hints],
         )
     if match is SourceMatch.CHANGED:
-        original = find_unchanged_original(stored, current, content)
-        if original is not None:
+        if displaced_path is not None:
             return Message(
                 "has changed since it was extracted, or the outputs were moved here without their video ({}, which is "
                 "unchanged)",
-                original,
+                displaced_path,
                 hints=[CONFLICT_HINTS],
             )
         verb = "may have" if _may_be_only_touched(stored, content) else "has"
@@ -164,15 +177,21 @@ def describe_source_conflict(
     return None
 
 
-def find_unchanged_original(stored: SourceMetadata, current: SourceMetadata, content: Content) -> str | None:
-    """For a CHANGED video, return the recorded path if that is another file, which still has the recorded content.
+def find_displaced_video(
+    match: SourceMatch, stored: SourceMetadata, current: SourceMetadata, content: Content, output_folder: str | None
+) -> str | None:
+    """Return the existing file, if any, that would lose its output if the `current` video replaced that output.
 
-    Either the video was replaced in a copy of the project, or the outputs were moved beside a different video. The
-    files look the same in both cases.
+    For a CHANGED video, either the video was replaced in a copy of the project, or the outputs were moved beside a
+    different video. The files look the same in both cases.
     """
-    if stored.path == current.path or _is_same_file(stored.path, current.path) or _may_be_only_touched(stored, content):
-        return None
-    return stored.path if get_file_state(stored.path, stored) is FileState.PRESENT else None
+    if match is SourceMatch.OTHER_VIDEO:
+        location = locate_video(stored, output_folder, in_full=False)
+        return location.unchanged_path or (location.path if location.state is FileState.REPLACED else None)
+    if match is SourceMatch.CHANGED and stored.path != current.path and not _may_be_only_touched(stored, content):
+        location = locate_video(stored, output_folder, in_full=True)
+        return location.unchanged_path if location.state is FileState.REPLACED else None
+    return None
 
 
 def _may_be_only_touched(stored: SourceMetadata, content: Content) -> bool:

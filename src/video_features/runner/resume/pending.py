@@ -100,8 +100,9 @@ def _create_task_without_naming(expected: ExpectedVideo) -> Task | None:
         return Task(video, 0, name, identify(video.path))
     if saved_video is None or not saved_video.sources[0].metadata.is_local:
         return None
-    # A local video with outputs: identify the file at its current path, and keep the name of its outputs.
-    (task,) = iter_tasks([replace(video, source=saved_video.path)], RunSettings())
+    # A local video with outputs: identify the file that a run would compare, and keep the name of its outputs.
+    path = saved_video.sources[0].replaced_copy or saved_video.path
+    (task,) = iter_tasks([replace(video, source=path)], RunSettings())
     return task if task.error else replace(task, name=name)
 
 

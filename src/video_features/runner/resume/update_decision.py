@@ -73,7 +73,6 @@ from ...outputs.readers.videos.saved_videos import (
     SavedSource,
     can_replace,
     describe_settings,
-    get_file_state,
     outdates,
 )
 from ...outputs.sink_factory import create_sink
@@ -97,7 +96,7 @@ from .conflicts import (
     compare_sources,
     describe_settings_conflict,
     describe_source_conflict,
-    find_unchanged_original,
+    find_displaced_video,
 )
 from .prune_scope import PruneScope, has_left_its_folder
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
@@ -503,7 +502,10 @@ class _WantedOutput:
         if isinstance(self.content, Fingerprint) and self.content.error is not None:
             return Action.conflict(_explain_unreadable(self.content))
 
-        conflict = describe_source_conflict(match, saved, self.source, self.content, has_id=self.has_id)
+        displaced_path = find_displaced_video(match, saved, self.source, self.content, stored.local_folder)
+        conflict = describe_source_conflict(
+            match, saved, self.source, self.content, has_id=self.has_id, displaced_path=displaced_path
+        )
         if conflict is None:
             conflict = describe_settings_conflict(
                 stored.metadata,
@@ -515,7 +517,7 @@ class _WantedOutput:
         if conflict is None:
             conflict = _describe_column_conflict(saved, self.source, self.cells)
         if conflict is not None:
-            return self._resolve_conflict(conflict, stored, saved, match)
+            return self._resolve_conflict(conflict, stored, match, displaced_path)
 
         try:
             finished = stored.open()
@@ -526,7 +528,7 @@ class _WantedOutput:
         return self._extract_if_name_is_valid("saved in another format, or without predictions or preview", match)
 
     def _resolve_conflict(
-        self, conflict: str, stored: ExistingOutput, saved: SourceMetadata, match: SourceMatch
+        self, conflict: str, stored: ExistingOutput, match: SourceMatch, displaced_path: str | None
     ) -> Action:
         """Choose the action for an output of another video, or with other content, settings or cells."""
         if stored.is_deleted is not None and stored.is_deleted():
@@ -534,11 +536,7 @@ class _WantedOutput:
         if not self.overwrite:
             return Action.conflict(OutputError(conflict), match=match)
         action = self._extract_if_name_is_valid(Message("overwriting: {}", to_message(conflict).cause), match)
-        if match is SourceMatch.OTHER_VIDEO:
-            return replace(action, displaced_path=_find_existing_video(saved, stored.local_folder))
-        if match is SourceMatch.CHANGED:
-            return replace(action, displaced_path=find_unchanged_original(saved, self.source, self.content))
-        return action
+        return replace(action, displaced_path=displaced_path)
 
     def _decide_on_finished(self, finished: SinkResult, match: SourceMatch, saved: SourceMetadata) -> Action:
         """Choose the action for a complete output that matches the video and the run's settings.
@@ -565,17 +563,6 @@ class _WantedOutput:
         except OutputError as error:
             return Action.conflict(error, damage=damage)
         return Action(Verb.EXTRACT, reason, match=match, damage=damage)
-
-
-def _find_existing_video(source: SourceMetadata, output_folder: str | None) -> str | None:
-    """Return the path of an output's video, or None if it is gone or is not a local file. Prefers an unchanged file."""
-    paths = filter(None, [source.resolve_relative_path(output_folder), source.path])
-    states = {path: get_file_state(path, source) for path in paths}
-    for wanted in (FileState.PRESENT, FileState.REPLACED):
-        for path, state in states.items():
-            if state is wanted:
-                return path
-    return None
 
 
 def _describe_column_conflict(

@@ -186,6 +186,8 @@ class RunGroup:
             return None if self._is_obsolete(video, run, index) else ExpectedVideo(video, run, None, [])
         if (saved_video, video.id) in seen:
             return None
+        if any(source.replaced_copy for source in saved_video.sources) and self._is_continued_in_copy(video, run):
+            return None  # the later run's input counts instead
         seen.add((saved_video, video.id))
         outputs = self._list_model_outputs(saved_video)
         if video.id is not None:

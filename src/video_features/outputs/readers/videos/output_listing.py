@@ -28,7 +28,7 @@ from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import Provenance, SourceMetadata
 from ..base import SavedOutput
 from ..caching.catalog_entry import CatalogEntry
-from .saved_videos import SavedVideo, choose_outputs, describe_settings, group_by_video
+from .saved_videos import SavedVideo, choose_outputs, describe_settings, group_by_video, may_differ_in_copy
 
 Key = TypeVar("Key")
 
@@ -110,6 +110,12 @@ class OutputListing:
     def iter_displaced_videos(self) -> Iterator[SavedVideo]:
         """Yield the videos that may have been moved, changed or deleted, some of them more than once."""
         return (groups.videos[position] for position, groups in self._iter_grouped(self._displaced))
+
+    def iter_possibly_changed_videos(self) -> Iterator[SavedVideo]:
+        """Like `iter_displaced_videos`, but include the videos in a copy of a project whose original is unchanged."""
+        in_copy = (position for position, output in enumerate(self.outputs) if may_differ_in_copy(output))
+        positions = sorted({*self._displaced, *in_copy})
+        return (groups.videos[position] for position, groups in self._iter_grouped(positions))
 
     def find_unchosen(self) -> set[int]:
         """Return the positions of the unused outputs, whose video has a preferred output of that model."""

@@ -120,12 +120,20 @@ class SavedVideo:
 
         If the modification time has changed, the file is hashed once to compare its content.
         """
-        return any(source.verified_state is FileState.REPLACED for source in self._list_sources_in_use())
+        return self.find_changed_path(in_full=True) is not None
 
     @property
     def looks_changed(self) -> bool:
         """A faster `is_changed`, which compares only the file's size and a hash of a few kilobytes."""
-        return any(source.state is FileState.REPLACED for source in self._list_sources_in_use())
+        return self.find_changed_path(in_full=False) is not None
+
+    def find_changed_path(self, *, in_full: bool) -> str | None:
+        """Return the file that has other content now, if any. In a copy of a project, this may not be `path`."""
+        for source in self._list_sources_in_use():
+            state = source.verified_state if in_full else source.state
+            if source.replaced_copy is not None or state is FileState.REPLACED:
+                return source.replaced_copy or self.path
+        return None
 
     def _list_sources_in_use(self) -> list[SavedSource]:
         """Leave out the sources from before a move, and those that have only stale duplicates."""
@@ -149,6 +157,7 @@ class SavedSource:
     is_former: bool = False  # the video was moved, and other outputs have its current path
     # The ID, if the file is several items: regions of its frames, or rows of a table that a `VideoModel` has read.
     row_name: str = ""
+    replaced_copy: str | None = None  # a file with other content that has the video's place in a copy of the project
 
     @cached_property
     def state(self) -> FileState:
@@ -165,15 +174,93 @@ class SavedSource:
         return self.state in (FileState.MISSING, FileState.REPLACED)
 
 
-def find_changed_copy(video: SavedVideo) -> str | None:
-    """For a missing video, return the file with other content that has its place in a copy of the project."""
-    if not video.is_missing:
-        return None
-    source = video.sources[0]
-    path = get_relative_location(source.outputs[0])
-    if path is None or get_file_state(path, source.metadata) is not FileState.REPLACED:
-        return None
-    return path
+def _find_moved_folders(
+    folder: str, output_folder: str | None, is_folder: Callable[[str | Path], bool] = os.path.isdir
+) -> list[Path]:
+    """Guess where a missing video folder is now, assuming that it was moved together with the output folder.
+
+    For `/old/videos/day1` and outputs in `/new/index`, these are `/new/videos/day1`, `/new/day1` and so on.
+    """
+    if output_folder is None or is_folder(folder):
+        return []
+    parts = split_path(folder)
+    candidates = []
+    for parent in Path(output_folder).parents:
+        candidates.append(parent)
+        for start in range(len(parts)):
+            # Check the top folder first. Many video folders share it, so this answer is usually cached.
+            if is_folder(f"{parent}/{parts[start]}"):
+                moved = parent.joinpath(*parts[start:])
+                if is_folder(moved):
+                    candidates.append(moved)
+    if parts:
+        candidates.sort(key=lambda moved: moved.name != parts[-1])  # folders with the same name first
+    return candidates
+
+
+@dataclass
+class VideoLocation:
+    """Where an output's video is now. Each answer is looked up on first use.
+
+    Attributes:
+        path: The file that a run compares with the output, whatever its content is.
+    """
+
+    path: str
+    metadata: SourceMetadata
+    output_folder: str | None
+    in_full: bool
+
+    @cached_property
+    def state(self) -> FileState:
+        return get_file_state(self.path, self.metadata, in_full=self.in_full)
+
+    @cached_property
+    def has_left_recorded_path(self) -> bool:
+        return self.metadata.is_local and not _exists(self.metadata.path)
+
+    @cached_property
+    def unchanged_path(self) -> str | None:
+        """A file that still has the recorded content: `path`, the recorded file, or a file from `iter_new_paths`."""
+        if self.state is FileState.PRESENT:
+            return self.path
+        return self.metadata.path if self._is_unchanged(self.metadata.path) else next(self.iter_new_paths(), None)
+
+    def iter_new_paths(
+        self, find_moved_folders: Callable[[str, str | None], list[Path]] = _find_moved_folders
+    ) -> Iterator[str]:
+        """Yield the files with the recorded content to which the video may have been moved or copied, best first."""
+        if self.path != self.metadata.path and self.state is FileState.PRESENT:
+            yield self.path
+        if self.has_left_recorded_path:
+            # The recorded path may be a copy of the video that was deleted since, while the original still exists.
+            yield from filter(self._is_unchanged, reversed(self.metadata.former_paths or ()))
+            folder, _, name = self.metadata.path.replace("\\", "/").rpartition("/")
+            moved_folders = find_moved_folders(folder, self.output_folder)
+            yield from filter(self._is_unchanged, (str(moved / name) for moved in moved_folders))
+
+    def _is_unchanged(self, path: str) -> bool:
+        return get_file_state(path, self.metadata, in_full=self.in_full) is FileState.PRESENT
+
+
+def locate_video(metadata: SourceMetadata, output_folder: str | None, *, in_full: bool) -> VideoLocation:
+    """Find the video of an output that is now in `output_folder`. `in_full` is as in `get_file_state`.
+
+    In a copy of a project, a run compares the copy's own file, even if the original still has the recorded content.
+    """
+    path = metadata.resolve_relative_path(output_folder) or metadata.path
+    if path != metadata.path and not _exists(path):
+        path = metadata.path
+    return VideoLocation(path, metadata, output_folder, in_full)
+
+
+def may_differ_in_copy(output: SavedOutput) -> bool:
+    """Return whether a copy of the project has an output's video with another size or modification time."""
+    if not output.entry.kind_text:
+        return False
+    metadata = output.entry.to_metadata().source  # `stored_metadata` would stay in memory
+    path = locate_video(metadata, output.local_folder, in_full=False).path
+    return path != metadata.path and not is_unchanged_at(path, metadata)
 
 
 def get_file_key(output: SavedOutput) -> Hashable:
@@ -334,7 +421,7 @@ class _SourceLocator:
         self._saved_paths = {source.metadata.path for source in self._sources}
         self._fingerprints = fingerprints
         # A cached method would form a reference cycle, which keeps shards open until the next garbage collection.
-        self._list_moved_folders = cache(partial(_find_moved_folders, cache(os.path.isdir)))
+        self._list_moved_folders = cache(partial(_find_moved_folders, is_folder=cache(os.path.isdir)))
 
     def locate_all(self) -> None:
         for source in self._sources:
@@ -384,36 +471,21 @@ class _SourceLocator:
                             source.path = path
 
     def _locate(self, source: SavedSource) -> None:
-        """Find a video file, and set `source.path` or `source.is_missing`. A successful `_try_path` sets the path.
-
-        The places are tried in this order: the path relative to the outputs, in case both were moved together; the
-        recorded path; the video's former paths; and folders near the output folder.
-        """
-        source.path = source.metadata.path
-        output = source.outputs[0]
+        """Set the `path` from which readers open a source's video, and its `is_missing` and `replaced_copy`."""
         if source.metadata.sample_digest is None:  # older releases saved no content hash with the output
             source.metadata = self._fingerprints.complete(source.metadata)
-        beside_outputs = get_relative_location(output)
-        if beside_outputs not in (None, source.path) and self._try_path(source, str(beside_outputs)):
-            return
-        if _exists(source.path):
-            return
-        # The saved path may be a copy of the video that was deleted since, while the original still exists.
-        if any(self._try_path(source, path) for path in reversed(source.metadata.former_paths or ())):
-            return
-        folder, _, name = source.path.replace("\\", "/").rpartition("/")
-        moved_folders = self._list_moved_folders(folder, output.local_folder)
-        source.is_missing = not any(self._try_path(source, str(moved / name)) for moved in moved_folders)
+        location = locate_video(source.metadata, source.outputs[0].local_folder, in_full=False)
+        new_paths = location.iter_new_paths(self._list_moved_folders)
+        new_path = next((path for path in new_paths if self._may_be_at(source, path)), None)
+        source.path = new_path or source.metadata.path
+        source.is_missing = new_path is None and location.has_left_recorded_path
+        if location.path != source.metadata.path and location.state is FileState.REPLACED:
+            source.replaced_copy = location.path
 
-    def _try_path(self, source: SavedSource, path: str) -> bool:
-        """Return whether the source's video file is at `path`. If so, also update `source.path`."""
+    def _may_be_at(self, source: SavedSource, path: str) -> bool:
+        """Return whether a file with the source's content is its video, and not a copy with its own outputs."""
         has_own_outputs = path in self._saved_paths and not self._is_known_move(source, path)
-        if has_own_outputs and not self._was_copied_with_project(source, path):
-            return False
-        if get_file_state(path, source.metadata) is not FileState.PRESENT:
-            return False
-        source.path = path
-        return True
+        return not has_own_outputs or self._was_copied_with_project(source, path)
 
     def _is_known_move(self, source: SavedSource, path: str) -> bool:
         """Return whether an output with the same name has recorded `path`, which indicates a move and not a copy."""
@@ -448,22 +520,6 @@ class _SourceLocator:
         return names
 
 
-def is_found_at(path: str, metadata: SourceMetadata, output_folder: str | None) -> bool:
-    """Return whether `path` is the place of an output's video, if the two were moved or copied together.
-
-    The file at the output's relative path counts whatever its content is, like a file at the recorded path. As in
-    `_SourceLocator`, a place that is only guessed counts if the recorded file is gone, and the content may be the same.
-    """
-    if path == metadata.resolve_relative_path(output_folder):
-        return True
-    if not metadata.is_local or _exists(metadata.path):
-        return False
-    folder, _, name = metadata.path.replace("\\", "/").rpartition("/")
-    guesses = [str(moved / name) for moved in _find_moved_folders(os.path.isdir, folder, output_folder)]
-    is_guessed = path in guesses or path in (metadata.former_paths or ())
-    return is_guessed and get_file_state(path, metadata) is FileState.PRESENT
-
-
 def _follow_respelling(source: SavedSource, stored_path: str, others: list[SavedSource]) -> None:
     """Handle a video whose file name has changed only in letter case, and is now `stored_path`.
 
@@ -480,28 +536,6 @@ def _follow_respelling(source: SavedSource, stored_path: str, others: list[Saved
     for successor in successors:
         former_paths = dict.fromkeys([*(successor.metadata.former_paths or ()), source.path])
         successor.metadata = replace(successor.metadata, former_paths=list(former_paths))
-
-
-def _find_moved_folders(is_folder: Callable[[str | Path], bool], folder: str, output_folder: str | None) -> list[Path]:
-    """Guess where a missing video folder is now, assuming that it was moved together with the output folder.
-
-    For `/old/videos/day1` and outputs in `/new/index`, these are `/new/videos/day1`, `/new/day1` and so on.
-    """
-    if output_folder is None or is_folder(folder):
-        return []
-    parts = split_path(folder)
-    candidates = []
-    for parent in Path(output_folder).parents:
-        candidates.append(parent)
-        for start in range(len(parts)):
-            # Check the top folder first. Many video folders share it, so this answer is usually cached.
-            if is_folder(f"{parent}/{parts[start]}"):
-                moved = parent.joinpath(*parts[start:])
-                if is_folder(moved):
-                    candidates.append(moved)
-    if parts:
-        candidates.sort(key=lambda moved: moved.name != parts[-1])  # folders with the same name first
-    return candidates
 
 
 def _exists(path: str) -> bool:
@@ -676,6 +710,7 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
                 successors[source] = successor
             elif source.is_gone:  # not extracted again after the move, so only update where its file is
                 source.path, source.is_missing, source.state = current.path, current.is_missing, current.state
+                source.replaced_copy = current.replaced_copy
     return successors
 
 
