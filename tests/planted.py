@@ -675,6 +675,27 @@ FAULTS = [
         "runner/test_updating.py -k known_content",
     ),
     Fault(
+        "pruning removes a stale duplicate whose replacement is corrupt",
+        "runner/prune.py",
+        "if not _has_intact_replacements(removal) or",
+        "if not (removal.is_duplicate or _has_intact_replacements(removal)) or",
+        "runner/test_tracked_projects.py -k corrupt",
+    ),
+    Fault(
+        "an output with a user's ID counts as a stale duplicate",
+        "outputs/readers/videos/saved_videos.py",
+        "if not may_have_default_name(output):",
+        "if False:",
+        "runner/test_tracked_projects.py -k no_stale_duplicate",
+    ),
+    Fault(
+        "an output in another format counts as deleted",
+        "outputs/file_sink.py",
+        "(self._format, *list_array_formats())",
+        "(self._format,)",
+        "runner/test_tracked_projects.py -k another_format",
+    ),
+    Fault(
         "pruning removes the outputs of an unmounted disk",
         "runner/resume/prune_scope.py",
         "num_moved > num_missing",
