@@ -164,6 +164,7 @@ class Settings(ResizeSettings, ClipSettings):
     step_size: int | None = setting(
         None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N"
     )
+    # Keep the same order in api.py: `typing` caches unions regardless of order, so `--help` shows the first it saw.
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = setting(  # type: ignore[assignment]
         None,
         "What to save for each clip: the text-aligned embedding of X-CLIP or VideoPrism LVT (embedding), the mean of "
