@@ -118,8 +118,7 @@ class CatalogEntry(NamedTuple):
 
     @property
     def has_duration(self) -> bool:
-        source = dict(zip(self.kind.source_fields, json.loads(self.details)[0], strict=True))
-        return source.get("duration_seconds") is not None
+        return self.get_source_field("duration_seconds") is not None
 
     @property
     def has_losses(self) -> bool:
@@ -129,6 +128,12 @@ class CatalogEntry(NamedTuple):
     @property
     def extra(self) -> Any:
         return json.loads(self.details)[-1]
+
+    def get_source_field(self, name: str) -> Any:
+        """Return a field of `SourceMetadata` from `details`, or None if it was not saved."""
+        if not self.kind_text or name not in self.kind.source_fields:
+            return None
+        return json.loads(self.details)[0][self.kind.source_fields.index(name)]
 
     def to_metadata(self) -> OutputMetadata:
         """Rebuild the output's full metadata from this compact entry. This is the inverse of `from_metadata`.

@@ -255,12 +255,16 @@ def locate_video(metadata: SourceMetadata, output_folder: str | None, *, in_full
 
 
 def may_differ_in_copy(output: SavedOutput) -> bool:
-    """Return whether a copy of the project has an output's video with another size or modification time."""
-    if not output.entry.kind_text:
+    """Return whether a copy of the project has an output's video with another size or modification time.
+
+    This is a filter for `locate_video` that reads only the catalog entry, because it runs for every output of a folder.
+    """
+    entry = output.entry
+    relative_path = entry.get_source_field("relative_path")
+    if relative_path is None or output.local_folder is None:
         return False
-    metadata = output.entry.to_metadata().source  # `stored_metadata` would stay in memory
-    path = locate_video(metadata, output.local_folder, in_full=False).path
-    return path != metadata.path and not is_unchanged_at(path, metadata)
+    path = os.path.normpath(f"{output.local_folder}/{relative_path}")
+    return path != entry.path and _exists(path) and not is_unchanged_at(path, entry)
 
 
 def get_file_key(output: SavedOutput) -> Hashable:
