@@ -18,7 +18,7 @@ from typing import Literal, TypeVar
 from ..._utils.logs import log_traceback
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
 from ...media.identification.identity import get_stem
-from ...messages import Hint, Message, name_choices
+from ...messages import Hint, Message, name_choices, to_message
 from ...results import Features, LazyFeatures, Outcome
 from ...results.transcript import Phrase, get_words, make_phrase, split_cues, split_sentences
 from ...results.vectors import SHOTS, SPEECH
@@ -110,13 +110,33 @@ def export_segments(
     features = list(dict.fromkeys(unit.feature for unit in units))
     outputs = [output for output in all_outputs if output.feature in features]
     with_texts = _choose_model_texts(all_outputs, outputs, feature) if _takes_model_texts(format, per) else []
-    if with_texts:
-        name = with_texts[0].feature
-        units = [unit for unit in units if unit.feature == SHOTS]
-        units.append(_Unit(name, name, _iter_text_rows, {"text": str}))
-        outputs += with_texts
-    if not outputs:
+    if not outputs and not with_texts:
         raise _nothing_to_export_error(format, per, features, feature)
+    start = partial(_start_export, format=format, target=target, guard=guard, overwrite=overwrite)
+    if not with_texts:
+        return start(outputs, units)
+    name = with_texts[0].feature
+    shot_units = [unit for unit in units if unit.feature == SHOTS]
+    try:
+        return start(outputs + with_texts, [*shot_units, _Unit(name, name, _iter_text_rows, {"text": str})])
+    except (SettingsError, OutputError) as error:
+        if not outputs:
+            raise
+        outcomes = start(outputs, shot_units)  # which raises if the problem is not with the texts
+        log.warning(Message("converting only the shots: {}", to_message(error)))
+        return outcomes
+
+
+def _start_export(
+    outputs: Sequence[SavedOutput],
+    units: Sequence[_Unit],
+    *,
+    format: str,
+    target: Location,
+    guard: WriteGuard,
+    overwrite: bool,
+) -> Iterator[Outcome]:
+    """Check that the outputs can be exported, and return an iterator that writes their files."""
     _check_single_texts(outputs)
     # The videos' current and former paths help to recognize the files of a previous export, which may be replaced.
     sources = {path for output in outputs for path in (output.source, *(output.metadata.source.former_paths or ()))}
