@@ -31,14 +31,15 @@ from ..errors import (
     redact_urls,
 )
 from ..messages import ALIASES, Message, either, shell_quote, to_message
-from ..model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from ..models import lookup, registry
+from ..models.custom.model_file import is_model_file
 from ..settings import unknown_name_message
 from ..settings.parsing import get_setting_names
 from ..settings.questions import to_declared_name
 from ..settings.sampling_choices import explain_missing_setting
 from ..settings.shared import SAMPLING_GROUPS, Group, get_group
 from ..settings.usual_names import TIME_RANGE_NAMES, Advice, find_advice
+from ..settings.vision_language_settings import VisionLanguageSettings
 from ..weights.adapters import suggest_saved_models
 from .repeated_options import warn_about_repeated_options
 
@@ -292,7 +293,7 @@ def _explain_unknown_extract_option(option: str, context: click.Context) -> str 
 
     see = _format_help_command(context)
     setting = next((name for name, alias in ALIASES.items() if alias == word), word)
-    if feature in registry.names():
+    if feature in registry.names() and not is_model_file(str(context.info_name)):  # whose model may be named `caption`
         explanation = _explain_setting_of_other_features(setting, option, feature, see=see)
         if explanation is not None:
             return explanation
@@ -309,8 +310,9 @@ def _explain_setting_of_other_features(setting: str, option: str, feature: str, 
             f"{feature} has no choice of models: remove {option}, or put the model in place of {feature}, as in "
             "`video-features extract MODEL PATH…`"
         )
-    explanation = explain_missing_setting(setting, feature, option)
-    has_own_reason = feature in VISION_LANGUAGE_FEATURES or get_group(setting) in (*SAMPLING_GROUPS, Group.SIZE)
+    cls = registry.family(feature).Settings
+    explanation = explain_missing_setting(setting, feature, cls, option)
+    has_own_reason = issubclass(cls, VisionLanguageSettings) or get_group(setting) in (*SAMPLING_GROUPS, Group.SIZE)
     if explanation is not None and has_own_reason:
         return explanation
     declared = to_declared_name(setting)

@@ -142,7 +142,7 @@ def check_input_choices(
 def _check_no_frame_skipping(feature: str, settings: FeatureSettings) -> None:
     for name in list_settings(Group.SKIPPING):
         if is_set(settings, name):
-            raise SettingsError(explain_missing_setting(name, feature))
+            raise SettingsError(explain_missing_setting(name, feature, type(settings)))
 
 
 def _check_frame_settings(feature: str, settings: FeatureSettings, *, has_frames: bool) -> None:

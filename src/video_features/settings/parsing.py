@@ -383,7 +383,7 @@ def parse_settings(
                 cause = Message("{} does not apply to {}: a VideoModel's own code decides that", Setting(name), owner)
                 raise SettingsError(cause, hints=["remove it"])
             unknown = unknown_setting_message(owner, name, [*names, *extra_names], PYTHON_ADVICE, see=see)
-            raise SettingsError(explain_missing_setting(name, owner) or unknown)
+            raise SettingsError(explain_missing_setting(name, owner, cls) or unknown)
         field, _, part = name.partition(".")
         if field not in main_parts:
             parsed[field] = coerce(Setting(name), value, type_hints[field])

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
-from ..model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from .conflicts import find_replacements
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
@@ -22,7 +21,6 @@ log = logging.getLogger(__name__)
 _WHOLE_FRAME_FLOW = Message("it computes the flow of whole frames, whose size {side_size} sets")
 # {built-in visual feature: why it has no `resize` and `crop_size`}
 FIXED_SIZE_REASONS = {
-    **dict.fromkeys(VISION_LANGUAGE_FEATURES, Message("it takes whole frames, whose size {max_side} limits")),
     "embeddinggemma": Message("it takes whole frames, at the size that fills {image_tokens}"),
     "pwc": _WHOLE_FRAME_FLOW,
     "quality": "it measures whole frames",
@@ -96,14 +94,14 @@ def check_given_settings(settings: FeatureSettings, given: Collection[str], owne
             )
 
 
-def explain_missing_setting(name: str, feature: str, option: str | None = None) -> Message | None:
+def explain_missing_setting(name: str, feature: str, cls: type, option: str | None = None) -> Message | None:
     """Return a message that says why `feature` does not have the setting `name`, or None if no reason is known.
 
-    If `option` is given, the message uses it in place of the setting's name.
+    `cls` is the feature's settings class. If `option` is given, the message uses it in place of the setting's name.
     """
     group = get_group(name)
     reason: str
-    removed = explain_removed_setting(name) if feature in VISION_LANGUAGE_FEATURES else None
+    removed = explain_removed_setting(name) if issubclass(cls, VisionLanguageSettings) else None
     if removed is not None:
         reason = Message("does not apply to {}: {}", feature, removed)
     elif group is Group.SKIPPING:

@@ -10,13 +10,15 @@ from urllib.parse import urlsplit
 from ..errors import SettingsError, redact_location
 from ..messages import Hint, Message
 from .feature_settings import Precision, processing_setting, setting
-from .shared import Group, list_settings
+from .shared import Group, get_group, list_settings
 from .validation import Bounds
 from .visual_settings import ClipSettings, VisualSettings
 
 DEFAULT_MODEL = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
 DEFAULT_REQUESTS = 8  # in flight to a server
 SERVER = "server"
+SERVED = "served"  # the `configuration` of outputs from a server, which therefore never match a local model's
+COLUMN_ORDER = "column_order"  # saved among the settings of `ask`, because mappings are compared without their order
 # The settings that choose frames in other ways than by spreading `stack_size` frames over a time step.
 RATE_SETTINGS = ("extraction_fps", "extraction_total", "frame_step", "step_size", "tail")
 PROCESSOR_SETTINGS = ("channel_order", "mean", "std", "interpolation")  # the model's own processor decides these
@@ -123,6 +125,8 @@ def explain_removed_setting(name: str) -> str | None:
         return Message("it spreads {stack_size} frames over each time step of {every} or {steps}")
     if name in PROCESSOR_SETTINGS:
         return "the model's own processor prepares the frames"
+    if get_group(name) is Group.SIZE:
+        return Message("it takes whole frames, whose size {max_side} limits")
     if name == "per":
         return Message("it has one time step per video, or per shot with {segments}", segments="shots")
     return None
