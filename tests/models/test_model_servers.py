@@ -22,7 +22,7 @@ from support.mocks.servers import Clock, serving, set_proxies
 from support.running import check_line, extract_all
 from support.waiting import wait_until
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import ServerError, SettingsError, extract, iter_features, load, load_features, plan
+from video_features import MediaError, ServerError, SettingsError, extract, iter_features, load, load_features, plan
 from video_features.models._vlm import chat_client
 
 DARK = {"dark": "Is it dark?"}
@@ -220,6 +220,50 @@ def test_address_is_no_setting_of_the_outputs_but_the_model_is(server):
     assert load_features("out/caption/mock", video="a.mkv").record["weights"] == {}
 
 
+@pytest.mark.parametrize("name", ["./checkpoint", "checkpoint/"])
+def test_served_name_that_is_a_relative_path_is_read_and_repeated(server, name):
+    Path("checkpoint").mkdir()
+    server.models = [name]
+    caption(server, model=name)
+
+    assert [(features.name, features.model_name) for features in iter_features("out")] == [("a", name)]
+    (config,) = Path("out/configs").iterdir()
+    command = config.read_text(encoding="utf-8").splitlines()[0].partition("video-features ")[2]
+    command = command.replace("THIS_FILE", config.as_posix()).replace("URL", server.address).replace("PATH…", "a.mkv")
+    assert "1 skipped" in check_line(command)
+    check_line(f"{command} --every 1s -o steps")
+    assert load_features("steps", video="a.mkv").texts == ["2 7", "12 17"]
+
+
+def test_other_questions_or_order_name_only_real_options(server):
+    def ask(**questions):
+        (outcome,) = extract_all("a.mkv", "ask", "out", server=server.address, stack_size=1, questions=questions)
+        return outcome.reason
+
+    ask(dark="Is it dark?", wet="Is it wet?")
+
+    assert "questions in another order (dark,wet)" in ask(wet="Is it wet?", dark="Is it dark?")
+    assert "order" not in ask(dark="Is it dark?")
+
+
+@pytest.mark.parametrize("questions", ["questions: {is_dark: A, wet: B}", "ask: {questions: {is_dark: A, wet: B}}"])
+def test_option_overrides_a_question_of_a_config_in_its_place(server, questions):
+    Path("run.yaml").write_text(f"feature: ask\n{questions}\n")
+    check_line(f"extract --config run.yaml a.mkv --server {server.address} --stack-size 1 --questions.is_dark C -o out")
+
+    assert list(load_features("out", video="a.mkv").measures) == ["is_dark", "wet"]
+    assert [chat.prompt for chat in server.questions] == ["C Answer yes or no.", "B Answer yes or no."]
+
+
+def test_caption_with_a_nul_is_saved_in_hdf5(server):
+    pytest.importorskip("h5py")
+    server.edit = lambda completion: completion["choices"][0]["message"].update(content="caf\u00e9\0bar")
+    caption(server, format="hdf5")
+
+    assert list(Path("out/caption/mock").glob("*.h5"))
+    assert load_features("out", video="a.mkv").texts == ["caf\u00e9\0bar"]
+
+
 def test_choice_of_the_served_model(server):
     server.models = ["smol:latest", "qwen:4b"]
     default = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
@@ -303,6 +347,17 @@ def test_refused_way_to_stop_thinking_is_left_out(server, field, status, message
     assert server.chats[-1].body.keys() & {"reasoning_effort", "chat_template_kwargs"} == (
         {"reasoning_effort", "chat_template_kwargs"} - {field}
     )
+
+
+def test_refused_clip_does_not_turn_thinking_on_for_the_next(server):
+    server.intercept = lambda chat, request: len(chat.frames) > 1 and send_error(request, 422, "Too many tokens")
+    write_stills(1)
+    extractor = load("caption", server=server.address)
+    with pytest.raises(MediaError, match="Too many tokens"):
+        extractor.extract("a.mkv")
+    extractor.extract("clips/00.mkv")
+
+    assert server.questions[-1].body.keys() >= {"reasoning_effort", "chat_template_kwargs"}
 
 
 def abort(request):
@@ -466,6 +521,12 @@ def test_password_and_address_are_not_saved_or_shown(server):
     extractor = load("caption", server=address)
     assert "cr3t" not in output + read_everything() + repr(extractor) + repr(extractor.settings)
     assert "127.0.0.1" not in read_everything()
+
+
+def test_wrong_login_must_be_removed_for_a_key(server):
+    server.intercept = lambda chat, request: send_error(request, 401, "Unauthorized")
+    with pytest.raises(ServerError, match=r"correct the login .* or remove it and set VIDEO_FEATURES_API_KEY"):
+        load("caption", server=server.address.replace("://", "://me:wrong@")).extract("a.mkv")
 
 
 def test_frames_go_through_no_redirect_and_no_proxy(server, monkeypatch):

@@ -12,11 +12,12 @@ import numpy as np
 import pytest
 
 from plugins import command, install
+from support.mocks.chat_server import serving_chats
 from support.models import tiny_vlm
 from support.models.tiny_vlm import NOISE, QUESTIONS, write_noise
 from support.running import check_line, extract_all, run_line
 from support.waiting import wait_until
-from video_features import load_features, search
+from video_features import SettingsError, load, load_features, search
 from video_features.models import registry
 
 checkpoint = tiny_vlm.checkpoint
@@ -143,6 +144,17 @@ def test_several_devices_give_the_same_results(checkpoint, caplog):
         assert two.texts == one.texts
 
 
+def test_served_and_local_model_of_one_name_do_not_resume_each_other(checkpoint):
+    write_colors()
+    folder = checkpoint("smolvlm")
+    with serving_chats(models=[folder.name]) as server:
+        local, served = f"--model {folder.as_posix()}", f"--server {server.address}"
+        for output, first, second, remedy in [("a", local, served, "remove"), ("b", served, local, "give")]:
+            command = f"extract caption colors.mov --max-tokens 2 -o {output}"
+            check_line(f"{command} {first}")
+            assert f"{remedy} --server to resume" in check_line(f"{command} {second}", exit_code=1)
+
+
 def test_each_gpu_gets_one_process(checkpoint, monkeypatch):
     def record(request, *arguments, **keywords):
         devices.extend(request.run.devices)
@@ -169,6 +181,9 @@ def test_own_model_keeps_its_name_and_settings(name, checkpoint):
     saved = load_features("out", video="colors.mov")
     assert saved.record["settings"]["questions"] == "many" and saved.shapes == {name: (2, 3)}
     assert "--feature FILE.py" in check_line("search out blue", exit_code=2)
+    assert "unknown option" in check_line(f"{own} --max-side 64", exit_code=2)
+    with pytest.raises(SettingsError, match="unknown setting"):  # and not the built-in feature's reason
+        load("own.py", tail="pad")
     assert search("out", "blue", feature="own.py")[0].start_seconds == pytest.approx(0.2)
 
     assert "2 done" in check_line(f"{built_in} colors.mov a.mov")

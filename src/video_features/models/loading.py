@@ -267,7 +267,7 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
     table = _get_segments_setting(settings)
     if table and table not in SEGMENTING_FEATURES and not is_remote(table):
         changes["segments"] = str(_resolve_existing(Path(table)))
-    model = read_raw(settings).model_name
+    model = "" if count_requests(settings) else read_raw(settings).model_name  # a server's name is no local path
     # `model_name` may be a checkpoint folder. If the family lists a model of that name, the listed model is meant.
     if model and feature in CONFIG_FILES:
         folder = find_library_folder(feature, model, registry.family(feature).list_models)

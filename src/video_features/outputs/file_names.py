@@ -147,7 +147,10 @@ def check_characters(name: str, storage: Storage) -> None:
 
 def get_model_folder(provenance: Provenance) -> str:
     """Return the folder of a model's outputs, relative to the output root: `clip/ViT-B_32`."""
-    return posixpath.join(provenance.feature, provenance.model_name.replace("/", "_").replace(":", "_")).rstrip("/")
+    name = provenance.model_name.replace("/", "_").replace(":", "_")
+    if provenance.measures and name.startswith("."):  # a server may list `./checkpoint`; readers skip hidden folders
+        name = f"_{name}"
+    return posixpath.join(provenance.feature, name).rstrip("/")
 
 
 @cache

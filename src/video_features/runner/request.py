@@ -352,7 +352,14 @@ def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: 
         overlaps = f"{setting}.".startswith(f"{given_setting}.") or f"{given_setting}.".startswith(f"{setting}.")
         return overlaps and given_owner in ("", owner)  # a setting without a prefix ("") applies to all features
 
-    kept = {name: value for name, value in base.items() if not any(overrides(other, name) for other in given)}
+    kept = {}
+    for name, value in base.items():
+        others = [other for other in given if overrides(other, name)]
+        setting = split_setting_name(name, prefixes)[1]
+        if not others:
+            kept[name] = value
+        elif to_declared_name(setting) != setting and others[0].endswith(setting):
+            kept[name] = given[others[0]]  # a question keeps its place among the saved columns
     return {**kept, **given}
 
 

@@ -21,7 +21,7 @@ from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
 from .shared import is_recent, is_shared
 from .validation import list_choices
-from .vision_language_settings import SERVER, VisionLanguageSettings
+from .vision_language_settings import SERVER, VisionLanguageSettings, count_requests
 
 FEATURE_KEY = "feature"
 YAML_SUFFIXES = (".yaml", ".yml")
@@ -221,13 +221,16 @@ class ConfigSnapshot:
         for name, settings in by_name.items():
             chosen_by_fast = left_to_fast.get(name, ()) if left_to_fast else ()
             self._settings[name] = _to_yaml_section(settings, [*chosen_by_fast, *list_unused_settings(settings)])
-        digest = short_hash(json.dumps(self._settings, sort_keys=True), 8)
+        # The address is not saved. Without it, the command would load a local model of the same name.
+        self._server_option = " --server URL" if any(map(count_requests, by_name.values())) else ""
+        digest = short_hash(json.dumps(self._settings, sort_keys=True) + self._server_option, 8)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
 
     def as_text(self) -> str:
         import yaml
 
-        comment = "# The settings of a run. To repeat it: video-features extract --config THIS_FILE PATH…\n"
+        command = f"video-features extract --config THIS_FILE{self._server_option} PATH…"
+        comment = f"# The settings of a run. To repeat it: {command}\n"
         return comment + yaml.safe_dump(self._settings, sort_keys=False, allow_unicode=True, width=LINE_WIDTH)
 
 
@@ -238,6 +241,8 @@ def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
         return value is not None
     if field.name == SERVER and isinstance(settings, VisionLanguageSettings):  # an output folder names no server
         return False
+    if field.name == "steps" and isinstance(settings, VisionLanguageSettings) and value == 1:
+        return False  # it is the default, and would exclude `every`
     if field.name == "salvage" and is_shared(settings, field.name):  # a retry with it is the same run
         return False
     if is_recent(settings, field.name) and not field.metadata["is_recorded_by_default"]:

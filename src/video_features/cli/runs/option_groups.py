@@ -81,7 +81,7 @@ class QuestionsOption(AliasedOption):
         options = []
         for spelling in dict.fromkeys(spellings):
             option = click.Option([spelling, "value"], hidden=True)
-            option.name = spelling.removeprefix("--")
+            option.name = spelling.removeprefix("--").replace("-", "_")  # as in a config file, whose value it overrides
             options.append(option)
         return options
 

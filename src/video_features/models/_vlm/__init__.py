@@ -28,7 +28,13 @@ from ...outputs.provenance import Provenance
 from ...results import Features
 from ...runtimes.base import Placement
 from ...runtimes.devices import Device, is_allocation_failure
-from ...settings.vision_language_settings import DEFAULT_MODEL, VisionLanguageSettings, count_requests
+from ...settings.vision_language_settings import (
+    COLUMN_ORDER,
+    DEFAULT_MODEL,
+    SERVED,
+    VisionLanguageSettings,
+    count_requests,
+)
 from ...weights import Weights
 from .._transformers.checkpoint import TOKENIZER_FILES, TransformersCheckpoint, TransformersModel
 from ..base import ModelFamily
@@ -72,7 +78,6 @@ CHAT_FILES = ("chat_template.jinja", "chat_template.json", "generation_config.js
 
 STEPS_PER_REQUEST = 4  # segments end in order, so a slow reply holds up the finished segments behind it
 LOCAL_SETTINGS = ("precision", "tf32", "runtime", "weights_key")
-SERVED = "served"  # the `configuration` of outputs from a server, which therefore never match a local model's
 
 # The loaded models of this process, so that `caption` and `ask` share one copy.
 _loaded_hosts: WeakValueDictionary[tuple[object, ...], ModelHost] = WeakValueDictionary()
@@ -96,8 +101,8 @@ class VisionLanguageExtractor(Extractor):
     def provenance(self, *arguments: Any, **keywords: Any) -> Provenance:
         provenance = super().provenance(*arguments, **keywords)
         settings = dict(provenance.settings)
-        if len(self.measures) > 1:  # mappings are compared without their order, but the columns must line up
-            settings["column_order"] = ",".join(self.measures)
+        if len(self.measures) > 1:
+            settings[COLUMN_ORDER] = ",".join(self.measures)
         return replace(provenance, settings=settings, measures=self.measures)
 
     def placement(self, device: Device) -> Placement:

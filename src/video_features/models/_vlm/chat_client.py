@@ -132,23 +132,26 @@ class ChatClient:
             raise
 
     def _complete_without_thinking(self, content: Content, options: dict[str, Any]) -> Completion:
+        thinking_off = self._thinking_off
         while True:
-            thinking_off = self._thinking_off
             try:
-                return self._complete_or_blame(content, thinking_off | options)
+                completion = self._complete_or_blame(content, thinking_off | options)
             except _RefusedError as error:
                 refused = [name for name in thinking_off if name in error.reason]
                 if error.status == 422 and not refused:  # a strict schema, whose error need not name the field
                     refused = list(thinking_off)
                 if refused:
                     log.debug("Continuing without %s: %s", refused[0], error)
-                    self._thinking_off = {name: thinking_off[name] for name in thinking_off if name != refused[0]}
+                    thinking_off = {name: thinking_off[name] for name in thinking_off if name != refused[0]}
                 elif "logprobs" in options and "logprobs" in error.reason and error.status != 413:
                     raise self.explain_missing_logprobs(f" ({self._quote(error.reason)})") from None
                 else:
                     hints = [Hint("lower {stack_size} or {max_side}, or enlarge the server's context")]
                     is_too_large = error.status == 413 or any(word in error.reason for word in ("context", "length"))
                     raise MediaError(str(error), hints=hints if is_too_large else []) from None
+            else:
+                self._thinking_off = thinking_off  # only now is it known that the fields were at fault, not the clip
+                return completion
 
     def explain_missing_logprobs(self, detail: str = "") -> ServerError:
         cause = f"{self.address} returns no log probabilities (logprobs), which ask needs{detail}"
@@ -282,6 +285,8 @@ class ChatClient:
         hint: AnyHint = ADDRESS_HINT if self._url.path.strip("/") else Hint("the path in {server} is usually /v1")
         if reply.status in (401, 403):
             hint = f"set {KEY_VARIABLE} to the server's key"
+            if self._url.username is not None:
+                hint = Hint("correct the login in {server}, or remove it and {}", hint)
         elif 300 <= reply.status < 400:
             hint = Hint("redirects are not followed, so give the final address as {server}")
         raise ServerError(cause, hints=[hint])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import io
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any
@@ -44,9 +44,17 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
             for key, array in video.as_dict().items():
                 _add_dataset(group, key, array)
             if video.texts is not None:
-                h5py.Group(group).create_dataset(TEXTS_KEY, data=np.array(video.texts, h5py.string_dtype()))
+                h5py.Group(group).create_dataset(TEXTS_KEY, data=_to_string_array(video.texts))
             for key in VIDEO_ATTRIBUTES:
                 _add_attribute(group, key, getattr(video, key))
+
+
+def _to_string_array(texts: Sequence[str]) -> npt.NDArray[Any]:
+    """Return variable-length strings or, since those cannot hold a NUL, fixed-length strings."""
+    if not any("\0" in text for text in texts):
+        return np.array(texts, h5py.string_dtype())
+    encoded = [text.encode() for text in texts]
+    return np.array(encoded, h5py.string_dtype(length=max(map(len, encoded))))
 
 
 # For small arrays, the low-level API is twice as fast as h5py's high-level API.
@@ -96,7 +104,7 @@ class Hdf5Reader(ShardReader):
     def read_video(self, name: str, start: int, count: int) -> dict[str, npt.NDArray[Any]]:
         with _reading(self._file):
             group = self._hdf5[f"{VIDEOS_GROUP}/{_escape_group_name(name)}"]
-            return {key: (array.asstr() if array.dtype.hasobject else array)[()] for key, array in group.items()}
+            return {key: (array.asstr() if array.dtype.kind in "OS" else array)[()] for key, array in group.items()}
 
     def has_additions(self, num_videos: int, num_rows: int) -> bool:
         with _reading(self._file):

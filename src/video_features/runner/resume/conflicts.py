@@ -24,6 +24,7 @@ from ...outputs.readers.videos.saved_videos import FileState, get_file_state, ge
 from ...settings import FeatureSettings
 from ...settings.column_map import NO_ID_HINT
 from ...settings.reference_config import IGNORE_CLONE_HINT
+from ...settings.vision_language_settings import COLUMN_ORDER, SERVED
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.spellings import StoredSpellings, fold_name
 from ...weights.resolve import RAFT_ORIGINALS
@@ -212,6 +213,15 @@ def describe_settings_conflict(
         )
     if old == new:  # a user's model may give other results even with equal settings
         return _describe_other_behavior(stored.provenance, provenance)
+    if stored.provenance.measures and provenance.measures:
+        other_source = _describe_other_source(old, new)
+        if other_source is not None:
+            return other_source
+        order = old.pop(COLUMN_ORDER, None)  # which is no option
+        new.pop(COLUMN_ORDER, None)
+        if old == new:
+            hint = either("give them in that order to resume", *CONFLICT_HINTS)
+            return Message("was extracted with the questions in another order ({})", order, hints=[hint])
     changed_model_parts = _describe_changed_parts(stored.provenance, provenance)
     hints: list[AnyHint] = [CONFLICT_HINTS]
     if _has_other_tensors(stored.provenance, provenance):  # these may differ again at every start of the script
@@ -244,6 +254,20 @@ def describe_settings_conflict(
         if OTHER_WEIGHTS in changes:
             hints += _suggest_original_raft(stored.provenance, provenance)
     return Message("was extracted with other settings ({})", join_messages(", ", changes), hints=hints)
+
+
+def _describe_other_source(old: dict[str, Any], new: dict[str, Any]) -> Message | None:
+    """Return a message if only one of two sets of captions or answers comes from a server."""
+    was_served, is_served = (settings.get("configuration") == SERVED for settings in (old, new))
+    if was_served == is_served:
+        return None
+    if was_served:
+        return Message(
+            "was extracted through a server", hints=[either(Hint("give {server} to resume"), *CONFLICT_HINTS)]
+        )
+    return Message(
+        "was extracted with a local model", hints=[either(Hint("remove {server} to resume"), *CONFLICT_HINTS)]
+    )
 
 
 def _may_have_collapsed_rate(stored: OutputMetadata) -> bool:

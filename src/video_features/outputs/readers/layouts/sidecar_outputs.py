@@ -16,7 +16,7 @@ from ....storage.paths.locations import Location, join_location
 from ....storage.paths.spellings import fold_name
 from ...file_names import ExtraFiles, OutputPaths, get_model_folder, list_array_endings
 from ...formats import SIDECAR_SUFFIX, Format, list_array_formats
-from ...provenance import OutputMetadata, Provenance
+from ...provenance import OutputMetadata
 from ..base import PREDICTIONS, PREVIEW, CatalogedOutput
 from ..caching.cached_folder import CachedFolder
 from ..caching.catalog import hash_file_states, make_key
@@ -123,12 +123,11 @@ def _list_endings(kind: OutputKind, format: Format) -> list[str]:
 
 
 @lru_cache(maxsize=1024)
-def _get_name_prefix(folder: str, parts: tuple[str, ...], feature: str, model_name: str) -> str:
+def _get_name_prefix(folder: str, parts: tuple[str, ...], model_folder: str) -> str:
     """Return the part of a folder's path below the model's folder: `2023/` for `clip/ViT-B_32/2023`.
 
     `folder` is relative to the folder that the user opened. `parts` are the components of the absolute path.
     """
-    model_folder = get_model_folder(Provenance(feature, {"model_name": model_name}, {}, {}))
     # Try the start of the path first, because a mirrored video folder may also be named like the model's folder.
     if f"{folder}/".startswith(f"{model_folder}/"):
         return f"{folder}/".removeprefix(f"{model_folder}/")
@@ -185,7 +184,7 @@ def _parse_sidecar(folder: CachedFolder, name: str, key: int) -> CatalogEntry | 
     suffix = f"_{provenance.feature}{SIDECAR_SUFFIX}"
     if not name.endswith(suffix) or not metadata.shapes:
         return None
-    prefix = _get_name_prefix(folder.name, folder.parts, provenance.feature, provenance.model_name)
+    prefix = _get_name_prefix(folder.name, folder.parts, get_model_folder(provenance))
     output_name = prefix + name.removesuffix(suffix)
     return CatalogEntry.from_metadata(key, output_name, metadata)
 
