@@ -255,6 +255,12 @@ def test_option_overrides_a_question_of_a_config_in_its_place(server, questions)
     assert [chat.prompt for chat in server.questions] == ["C Answer yes or no.", "B Answer yes or no."]
 
 
+def test_sparse_frames_of_a_given_window_name_the_window(server, caplog):
+    write_video(Path("slow.mkv"), gray_frames(30), fps=Fraction(1))
+    caption(server, "slow.mkv", window="30s")
+    assert_warnings(get_warnings(caplog), "shorten window")
+
+
 def test_caption_with_a_nul_is_saved_in_hdf5(server):
     pytest.importorskip("h5py")
     server.edit = lambda completion: completion["choices"][0]["message"].update(content="caf\u00e9\0bar")

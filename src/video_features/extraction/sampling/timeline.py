@@ -303,6 +303,11 @@ class StepGrid:
     def steps_per_second(self) -> Fraction:
         return self.timeline.fps / self._step.amount if self._step.in_frames else 1 / self._step.amount
 
+    @property
+    def has_own_windows(self) -> bool:
+        """Whether the windows have a given length, instead of being the steps themselves."""
+        return self._window is not None
+
     def is_settled(self, step: int) -> bool:
         """Return whether a step and its window would be the same if the source were longer."""
         length = len(self.frames) if self._step.in_frames else self.end - self.start

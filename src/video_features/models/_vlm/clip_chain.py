@@ -121,6 +121,8 @@ class ClipChain:
                 f"{self._stream.key}: the frames of a time step lie {gap:.3g} s apart, and the model misses the rest"
             )
             hint = either(Hint("for shorter steps, give {segments}", segments="shots"), Hint("{every}", every="10s"))
+            if self._grid.has_own_windows:  # which shorter steps would leave as long
+                hint = either(Hint("shorten {window}"), Hint("raise {stack_size}"))
             warn_once(self._stream, "sparse frames", Message("{}", cause, hints=[hint]))
 
 
