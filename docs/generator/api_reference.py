@@ -22,7 +22,7 @@ MEMBERS = {
     "Video": ["location"],
     "OutputIndex": ["videos", "features", "outputs", "find", "load"],
 }
-INTERNAL_MEMBERS = ("with_name", "with_warnings", "file_key", "get_spellings")
+INTERNAL_MEMBERS = ("with_name", "with_warnings", "file_key", "get_spellings", "find_changed_path")
 CONSTRUCTED_CLASSES = ("Video", "SegmentRow", "SegmentTable")  # by users; the others are only returned
 STARS = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}
 

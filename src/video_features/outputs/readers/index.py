@@ -433,7 +433,7 @@ class OutputIndex:
         differs.
         """
         candidates = self.listing.iter_possibly_changed_videos() if videos is None else videos
-        changed = (video.vf_find_changed_path(in_full=videos is not None) for video in candidates)
+        changed = (video.find_changed_path(in_full=videos is not None) for video in candidates)
         paths = {path for path in changed if path is not None}
         if paths:
             log.warning(CHANGED_WARNING, describe_paths(paths))

@@ -120,14 +120,14 @@ class SavedVideo:
 
         If the modification time has changed, the file is hashed once to compare its content.
         """
-        return self.vf_find_changed_path(in_full=True) is not None
+        return self.find_changed_path(in_full=True) is not None
 
     @property
     def looks_changed(self) -> bool:
         """A faster `is_changed`, which compares only the file's size and a hash of a few kilobytes."""
-        return self.vf_find_changed_path(in_full=False) is not None
+        return self.find_changed_path(in_full=False) is not None
 
-    def vf_find_changed_path(self, *, in_full: bool) -> str | None:
+    def find_changed_path(self, *, in_full: bool) -> str | None:
         """Return the file that has other content now, if any. In a copy of a project, this may not be `path`."""
         for source in self._list_sources_in_use():
             state = source.verified_state if in_full else source.state
