@@ -34,6 +34,7 @@ nav:
       - shots.md
       - speech.md
       - quality.md
+      - captions.md
       - duplicates.md
       - evaluate.md
   - Reproduce:

@@ -2,7 +2,7 @@
 
     python benchmarks/model_choices.py [NAME ...] [--first-run]
 
-Run it on an idle machine. It downloads 3 GB of weights, and needs the Debian packages of speech_recordings.py.
+Run it on an idle machine. It downloads 5 GB of weights, and needs the Debian packages of speech_recordings.py.
 The models of original_models.py get synthetic weights. Optical flow is extrapolated from the video's first second.
 """
 
@@ -23,7 +23,7 @@ FLOW_SECONDS = (0.12, 0.6)  # two lengths, whose difference leaves out the start
 WARM_UP_SECONDS = 3  # enough for one clip of S3D
 OPTIONS = {
     **dict.fromkeys(FRAME_MODELS, ("--fps", 1)),
-    **dict.fromkeys(("s3d", "r21d", "vggish", "speech"), ()),
+    **dict.fromkeys(("s3d", "r21d", "vggish", "speech", "caption"), ()),
     "i3d": ("--streams", "rgb"),
     **dict.fromkeys(FLOW_MODELS, ("--side-size", 256)),
 }

@@ -198,6 +198,7 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
     yield info.card.embedding
     if info.name in VISION_LANGUAGE_FEATURES:
         yield f"Output: `{info.name}` float32 {info.symbolic_shape}. `features.measures` has its columns by name."
+        yield "See [Caption and question videos](../captions.md)."
         return
     if info.card.step_shape is not None:
         yield f"Output: `{info.name}` float32 {info.symbolic_shape}. See [{info.name}](../{info.name}.md)."

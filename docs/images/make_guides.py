@@ -1,6 +1,6 @@
 """Run the guides' commands on real footage and speech: print their output for the pages, and save their figures.
 
-    PYTHONPATH=tests python docs/images/make_guides.py [classify compare duplicates speech table]
+    PYTHONPATH=tests python docs/images/make_guides.py [captions classify compare duplicates speech table]
 
 Needs the environment of `make test-all`, with ffmpeg, chromium and the recordings of
 tests/support/media/spoken_audio.py.
@@ -53,6 +53,24 @@ def copy_footage(*samples: str) -> None:
     Path("footage").mkdir()
     for sample in samples:
         shutil.copy(packaged_video(sample), "footage")
+
+
+def captions() -> None:
+    copy_footage(*NUM_FRAMES)
+    questions = '--questions.cartoon "Is this an animated cartoon?" --questions.indoors "Is this scene indoors?"'
+    run(f"video-features extract caption,ask footage/ --segments shots -o run {questions}")
+    run("video-features search run --said bicycle")
+    run("video-features table run --per shot")
+    run('video-features table run --per shot --where "cartoon < 0.5" -o keep.csv')
+    run("video-features cut keep.csv -o clips/")
+    with serving(Path("run")) as address:
+        save_screenshot("captions.png", f"{address}#/videos/bikes.mp4", seconds=9.8, height=860)
+    run("video-features extract shots,quality footage/ -o measured --quiet")
+    run('video-features table measured --per shot --where "seconds > 2 and sharpness > 0.3" -o sharp.csv')
+    run("video-features cut sharp.csv -o dataset/ --fps 16 --frames 33 --quiet")
+    run("video-features extract caption dataset/ -o described --quiet")
+    run("video-features convert described --format txt -o dataset/")
+    run("tail dataset/*.txt")
 
 
 def classify() -> None:
@@ -132,7 +150,7 @@ def table() -> None:
 
 
 def main() -> None:
-    guides = {guide.__name__: guide for guide in (classify, compare, duplicates, speech, table)}
+    guides = {guide.__name__: guide for guide in (captions, classify, compare, duplicates, speech, table)}
     for name in sys.argv[1:] or guides:
         with tempfile.TemporaryDirectory() as folder:
             os.chdir(folder)

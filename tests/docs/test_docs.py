@@ -34,6 +34,9 @@ from PIL import Image
 from support.media.media_files import gray_frames, write_video
 from support.running import check_line
 from video_features.cli.runs.config import CLI_DEFAULTS
+from video_features.models._vlm.base import Reply, YesOrNo
+from video_features.models._vlm.local_stream import LocalStream
+from video_features.settings.vision_language_settings import DEFAULT_MODEL
 
 __all__ = ["fake_models", "videos", "workdir"]
 
@@ -154,6 +157,15 @@ def save_hub_models(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
+def save_chat_model(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Save a tiny chat model in place of the default of `caption` and `ask`, and give it constant replies."""
+    from support.models.tiny_vlm import save_vlm
+
+    save_vlm(Path(DEFAULT_MODEL))
+    monkeypatch.setattr(LocalStream, "generate_text", lambda *_: Reply("A bicycle by a wall.", is_truncated=False))
+    monkeypatch.setattr(LocalStream, "score_answers", lambda _, clip, prompts: [YesOrNo(0.2, 0.8)] * len(prompts))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("page", WITH_EXAMPLES, ids=get_page_id)
 @pytest.mark.filterwarnings("ignore:This DataLoader will create")  # each test process keeps to one core
@@ -161,6 +173,8 @@ def test_examples_run(page: Path, workdir: Path, fake_models: None, monkeypatch:
     text = page.read_text(encoding="utf-8")
     if "extract siglip" in text or page.name == "inputs.md":
         save_hub_models(monkeypatch)
+    if "extract caption" in text:
+        save_chat_model(monkeypatch)
     if page.name == "troubleshooting.md":  # starts after a video has failed, and has been copied again
         Path("d.mp4").write_text("damaged")
         check_line("extract clip a.mp4 d.mp4 --fps 1 -o shared/features", exit_code=1)
