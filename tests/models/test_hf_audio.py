@@ -279,9 +279,12 @@ def test_w2v_bert_matches_library(runtime: str, seconds: float, layer: int | Non
     assert features.record["runtime"]["hf_audio"].startswith(runtime)
 
 
-@pytest.mark.parametrize(("name", "count"), [("clap", 1), ("ast", 0), ("whisper", 0), ("wav2vec2", 0)])
+@pytest.mark.parametrize(
+    ("name", "warnings"),
+    [("clap", ["only 0.1 s of audio"]), ("ast", []), ("whisper", ["continuous"]), ("wav2vec2", ["continuous"])],
+)
 def test_short_windows_are_reported_unless_the_model_expects_them(
-    name: str, count: int, checkpoint: Callable[[str], Path], tmp_path: Path, caplog: pytest.LogCaptureFixture
+    name: str, warnings: list[str], checkpoint: Callable[[str], Path], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     list(plan(write_audio(tmp_path / "a.wav", tones(2)), str(checkpoint(name)), every="0.1s"))
-    assert_warnings(get_warnings(caplog), *["only 0.1 s of audio"] * count)
+    assert_warnings(get_warnings(caplog), *warnings)
