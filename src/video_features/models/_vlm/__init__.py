@@ -246,7 +246,7 @@ def _check_folder_name(model_name: str, address: str) -> None:
     has_windows_separator = sys.platform == "win32" and "\\" in model_name
     if not model_name.strip(". ") or not model_name.isprintable() or has_windows_separator:
         cause = f"{address}: the outputs cannot be saved under its model's name, {short_repr(model_name)}"
-        raise ServerError(cause, hints=["give the model a plain name, as with the --alias of llama-server"])
+        raise ServerError(cause, hints=["restart the server with a plain name, or alias, for the model"])
 
 
 def shrink(rgb: RGB, max_side: int) -> RGB:
