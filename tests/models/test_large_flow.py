@@ -114,6 +114,7 @@ def test_tiles_are_used_only_beyond_the_memory_limit(small_raft: Any, limit: str
 def test_each_tiled_update_counts_as_progress(small_raft: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     events: list[Any] = []
     monkeypatch.setattr("video_features.runtimes.conversion_status._listener", events.append)
+    monkeypatch.setattr("video_features.runtimes.conversion_status.MIN_REPORT_SECONDS", 0)
     assert count_tiled_pairs(small_raft, memory_limit="12MB") == 2 and len(events) >= 4
 
 
