@@ -23,10 +23,16 @@ def paths(request, tmp_path_factory, carphone, bigbuckbunny):
 
 
 def compare_frames(video, features, start_seconds):
-    expected = features.embeddings
-    np.testing.assert_array_equal([mean_and_size(frame) for frame in video], expected)
+    frames = [mean_and_size(frame) for frame in video]
     # `extract` gives the start of the range to a frame that is already on screen then.
-    np.testing.assert_allclose(np.maximum(video.frame_seconds, start_seconds), features.start_seconds, atol=1e-6)
+    seconds = np.maximum(video.frame_seconds, start_seconds)
+    steps = np.arange(len(features))
+    if features.record["source"].get("losses") and len(frames) > len(features):
+        # In MP4 and Matroska, a packet that fails keeps its index, and gives the frame before it.
+        steps = np.searchsorted(features.start_seconds, seconds + 1e-6) - 1
+    expected = features.embeddings[steps]
+    np.testing.assert_array_equal(frames, expected)
+    np.testing.assert_allclose(seconds[np.diff(steps, prepend=-1) > 0], features.start_seconds, atol=1e-6)
     middle = len(expected) // 2
     np.testing.assert_array_equal(mean_and_size(video.get_frames_at([middle])[0]), expected[middle])
 

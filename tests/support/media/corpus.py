@@ -324,14 +324,17 @@ def truncated(folder: Path, video: Path, sound: Path) -> Items:
 
 def flipped(folder: Path, seeds: range) -> Items:
     """Write small videos, most of them with audio, in which random bytes are changed."""
+    exact = {"options": {"fflags": "+bitexact"}}  # or Matroska's random IDs would change what the damage does
     bases = [
         write_audio(folder / "base.mp4", tones(0.5), codec="aac", pictures=gray_frames(12, 32, 48)),
-        write_audio(folder / "base.mkv", tones(0.5), codec="libopus", rate=16_000, pictures=gray_frames(12, 32, 48)),
+        write_audio(
+            folder / "base.mkv", tones(0.5), codec="libopus", rate=16_000, pictures=gray_frames(12, 32, 48), **exact
+        ),
         write_audio(folder / "base.ts", tones(0.5), codec="aac", pictures=gray_frames(12, 32, 48)),
         write_audio(folder / "base.avi", tones(0.5), codec="libmp3lame", pictures=gray_frames(12, 32, 48)),
         write_video(folder / "mpeg4.avi", gray_frames(12, 32, 48), codec="mpeg4"),
-        write_video(folder / "ffv1.mkv", gray_frames(4, 32, 48), codec="ffv1", pix_fmt="bgr0"),
-        write_video(folder / "vp9.webm", gray_frames(12, 32, 48), codec="libvpx-vp9"),
+        write_video(folder / "ffv1.mkv", gray_frames(4, 32, 48), codec="ffv1", pix_fmt="bgr0", **exact),
+        write_video(folder / "vp9.webm", gray_frames(12, 32, 48), codec="libvpx-vp9", **exact),
     ]
     items: Items = {}
     for seed in seeds:

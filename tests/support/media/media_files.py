@@ -89,13 +89,14 @@ def write_audio(
     pictures: Pictures = (),
     picture_pts: Callable[[int], int] = lambda k: k,
     fps: Fraction = Fraction(25),
+    options: dict[str, str] | None = None,
 ) -> Path:
     """Encode samples, int16 (n, channels), beside pictures at `fps` if there are any.
 
     pts(k): the time of sample k in ticks of 1/rate; picture_pts(k): the time of picture k in ticks of 1/fps
     """
     layout = {1: "mono", 2: "stereo"}[samples.shape[1]]
-    with av.open(str(path), "w") as container:
+    with av.open(str(path), "w", options=options or {}) as container:
         stream = container.add_stream(codec, rate=rate, layout=layout)
         stream.time_base = Fraction(1, rate)
         frames = [av.VideoFrame.from_ndarray(rgb, format="rgb24") for rgb in pictures]
