@@ -85,3 +85,10 @@ def test_reader_agrees_with_extract(paths, feature, monkeypatch):
             except (AssertionError, MediaError) as error:
                 differences.append(f"{path.name} {time_range}: {error}")
     assert not differences, "\n".join(differences)
+
+
+def test_range_that_starts_during_the_last_frame_has_that_frame(tmp_path):
+    path = corpus.write_video(tmp_path / "a.mp4", corpus.gray_frames(3))  # the last frame lasts from 0.08 to 0.12 s
+    with open_video(path, start_seconds=0.1, end_seconds=0.3) as video:
+        assert [round((frame.mean() - 16) / 6) for frame in video] == [2]
+    assert is_refused(path, "colour", {"start_seconds": 0.12, "end_seconds": 0.3})

@@ -133,7 +133,11 @@ class FrameLocator:
         self.indices = self._find_indices(times)
 
     def _find_indices(self, times: FrameTimes) -> range:
-        return FrameRange(self._segment, self._track.fps).indices(len(times.starts), times.start_of)
+        count = len(times.starts)
+        indices = FrameRange(self._segment, self._track.fps).indices(count, times.start_of)
+        if count and not indices and times.start_of(count - 1) <= self._segment.start < times.start_of(count):
+            return range(count - 1, count)  # the segment starts during the video's last frame
+        return indices
 
     def _read_frame_times(self) -> ReadableFrames:
         source, track = self._handle.get(), self._track
