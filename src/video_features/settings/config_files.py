@@ -222,14 +222,16 @@ class ConfigSnapshot:
             chosen_by_fast = left_to_fast.get(name, ()) if left_to_fast else ()
             self._settings[name] = _to_yaml_section(settings, [*chosen_by_fast, *list_unused_settings(settings)])
         # The address is not saved. Without it, the command would load a local model of the same name.
-        self._server_option = " --server URL" if any(map(count_requests, by_name.values())) else ""
-        digest = short_hash(json.dumps(self._settings, sort_keys=True) + self._server_option, 8)
+        self._has_server = any(map(count_requests, by_name.values()))
+        digest = short_hash(json.dumps(self._settings, sort_keys=True) + (SERVER if self._has_server else ""), 8)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
 
     def as_text(self) -> str:
         import yaml
 
-        command = f"video-features extract --config THIS_FILE{self._server_option} PATH…"
+        command = "video-features extract --config THIS_FILE PATH…"
+        if self._has_server:
+            command = "video-features extract --config THIS_FILE --server URL PATH…"
         comment = f"# The settings of a run. To repeat it: {command}\n"
         return comment + yaml.safe_dump(self._settings, sort_keys=False, allow_unicode=True, width=LINE_WIDTH)
 
