@@ -19,6 +19,8 @@ TIME_RANGES = [{}, {"start_seconds": 0.08, "end_seconds": 0.3}]
 def paths(request, tmp_path_factory, carphone, bigbuckbunny):
     arguments = {"truncated": (carphone, bigbuckbunny), "flipped": (range(80),)}.get(request.param, ())
     files = list(getattr(corpus, request.param)(tmp_path_factory.mktemp(request.param), *arguments))
+    if request.param == "flipped":  # the pixels of a damaged FFV1 frame differ from one decode to the next
+        files = [file for file in files if not file.name.endswith("ffv1.mkv")]
     return files[::3] if request.param == "truncated" else files  # these take longest, and differ only in length
 
 
