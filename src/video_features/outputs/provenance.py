@@ -151,7 +151,7 @@ class Provenance:
             code count as one model. None omits a setting. See `code_versions`.
         linked_versions: For a run, the versions of the code whose outputs count as done. They are not saved.
         measures: The names of the array's columns, if the array holds measures from 0 to 1 instead of embeddings. Only
-            the built-in `caption` and `ask` have them, which tells them apart from a user's model of the same name.
+            the built-in `caption` and `ask` have them, unlike a user's model of the same name.
     """
 
     feature: str

@@ -77,7 +77,7 @@ class ClipChain:
                 with timed("waiting for the model"):
                     step = wait_for_result(self._running.popleft())
                 yield step
-        except BaseException:  # such as Ctrl-C, after which the model must not go on for minutes
+        except BaseException:  # such as Ctrl-C, after which the model must not keep running
             self.cancel()
             raise
 
@@ -121,7 +121,7 @@ class ClipChain:
                 f"{self._stream.key}: the frames of a time step lie {gap:.3g} s apart, and the model misses the rest"
             )
             hint = either(Hint("for shorter steps, give {segments}", segments="shots"), Hint("{every}", every="10s"))
-            if self._grid.has_own_windows:  # which shorter steps would leave as long
+            if self._grid.has_own_windows:  # shorter steps would not shorten a given window
                 hint = either(Hint("shorten {window}"), Hint("raise {stack_size}"))
             warn_once(self._stream, "sparse frames", Message("{}", cause, hints=[hint]))
 

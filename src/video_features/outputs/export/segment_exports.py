@@ -172,7 +172,7 @@ def _choose_model_texts(
     by_label = _group_by(with_texts, lambda output: output.model_label)
     if len(by_label) <= 1:
         return next(iter(by_label.values()), [])
-    if feature in by_label:  # a user's model named `caption` has no other name that tells it from the built-in feature
+    if feature in by_label:  # the only name of a user's `caption` model also matches the built-in feature
         others = name_choices("feature", [label for label in by_label if label != feature])
         log.warning(Message("converting your own model {}", feature, hints=[Hint("for other texts, use {}", others)]))
         return by_label[feature]

@@ -236,7 +236,7 @@ def describe_settings_conflict(
         other_source = _describe_other_source(old, new)
         if other_source is not None:
             return other_source
-        order = old.pop(COLUMN_ORDER, None)  # which is no option
+        order = old.pop(COLUMN_ORDER, None)  # not an option, so the message must not list it as one
         new.pop(COLUMN_ORDER, None)
         if old == new:
             hint = either("give them in that order to resume", *CONFLICT_HINTS)

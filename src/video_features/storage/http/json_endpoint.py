@@ -63,7 +63,7 @@ def send_request(
             raise http.client.IncompleteRead(data, response.length)
         return HttpReply(response.status, response.headers, data)
     finally:
-        connection.close()  # which also tells the server to stop working on an abandoned request
+        connection.close()  # this also lets the server cancel an abandoned request
 
 
 class _PollingReader(io.RawIOBase):
