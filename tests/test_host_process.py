@@ -177,7 +177,7 @@ def run_script(folder: Path, text: str, *arguments: object) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.skipif(sys.platform != "linux", reason="forking is safe only on Linux")
 @pytest.mark.parametrize("choice", ["torch", "auto"])
 def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_path: Path) -> None:
@@ -187,7 +187,6 @@ def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_worker_loads_a_replaced_checkpoint_and_segment_table(tmp_path: Path, bikes: Path) -> None:
     run_script(tmp_path, REPLACED_FILES, tmp_path / "latest.pth", bikes)
 

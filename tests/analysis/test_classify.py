@@ -323,7 +323,6 @@ def test_missing_extra_is_named(events, monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.downloads
-@pytest.mark.sweep
 def test_planted_events_are_found_in_real_videos(bikes, bigbuckbunny, carphone):
     """An inset of a man on the phone appears in excerpts of two other videos. The last excerpt has no labels."""
 

@@ -373,7 +373,6 @@ def test_remote_folder_and_file(run: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
     peaks = []
     for videos in (2, 10):
@@ -388,7 +387,6 @@ def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_only_the_shot_with_a_moving_object_is_kept(tmp_path: Path) -> None:
     options: dict[str, Any] = {"seconds": 2.4, "fps": 10, "size": (320, 180)}
     frames = np.concatenate([film(photo("bikes", 160), pan=0.2, **options), film(box_speed=0.3, **options)])

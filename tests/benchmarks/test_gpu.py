@@ -117,7 +117,7 @@ def create_offline_python(folder: Path) -> Path:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("extent", ["one model", "every model"])
 @pytest.mark.skipif(sys.platform != "linux", reason="the folder is for Linux")
 def test_packed_folder_runs_offline(extent: str, tmp_path: Path) -> None:
@@ -142,7 +142,6 @@ def test_packed_folder_runs_offline(extent: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_long_run_is_compared_with_fp32(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(gpu_parts.TIMES_FOR_RUNS, "video", 1)
     exact, rounded = gpu_parts.measure_modes(TINY, tmp_path, "cpu", ["TF32", "bf16"], run_seconds=0.2)
@@ -163,7 +162,6 @@ def test_model_time_assumes_full_batches(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_results_are_saved_and_resumed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -205,7 +203,7 @@ def samples_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("count", "offset", "error"),
     [
@@ -239,7 +237,6 @@ def test_wrong_embeddings_are_an_error(difference: float, tmp_path: Path, monkey
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_wheels_are_installed_or_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gpu, "WHEELS", tmp_path)
     monkeypatch.setattr(gpu, "PACKAGES", tmp_path / "packages")

@@ -41,7 +41,6 @@ def test_cpu_without_bf16_is_reported(runtime: str, tmp_path: Path, monkeypatch:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.skipif("BF16" not in openvino.cpu_capabilities(), reason="this CPU has no bf16 instructions")
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_case_is_measured(runtime: str, tmp_path: Path) -> None:

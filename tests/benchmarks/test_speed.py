@@ -30,7 +30,6 @@ def test_slides_and_cuts_are_counted_once() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
 def test_peak_memory_includes_orphaned_workers() -> None:
     worker = "import os; os.fork() or b'x' * (200 << 20)"  # the parent does not wait for the child

@@ -282,7 +282,6 @@ def test_ctrl_c_while_the_first_line_is_being_printed(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_the_reference_command_line_writes_the_same_files(
     video: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

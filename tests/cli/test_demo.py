@@ -109,7 +109,7 @@ def test_second_demo_ignores_other_videos_and_suggests_commands_that_work(joined
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("started", "suggested"),
     [
@@ -129,7 +129,6 @@ def test_next_commands_start_the_program_as_the_user_did(started, suggested, joi
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_without_matplotlib_the_demo_prints_its_hits(joined, tmp_path, monkeypatch):
     monkeypatch.setattr(demo_runner, "is_installed", lambda package: package != "matplotlib")
     run = run_demo(tmp_path / "out")
@@ -164,7 +163,6 @@ def assert_within(hit, video, start, end):
 # The shots of bikes.mp4 start at 0, 1.2, 3.04, 5.48, 7.48 and 9.68 s. What they show is model-labelled.
 @pytest.mark.slow
 @pytest.mark.downloads
-@pytest.mark.sweep
 def test_clip_finds_each_sentence(tmp_path):
     done = run_demo_command(tmp_path, {"TORCH_HOME": str(tmp_path / "empty")})
     hits = parse_hits(done.stdout)
@@ -177,7 +175,6 @@ def test_clip_finds_each_sentence(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.downloads
-@pytest.mark.sweep
 def test_resnet_finds_the_shot_of_each_example(tmp_path):
     hub = {"HF_HUB_CACHE": str(tmp_path / "hub")}
     fetch = [sys.executable, "-m", "video_features", "weights", "fetch", "timm", "--model", "resnet18.a1_in1k"]

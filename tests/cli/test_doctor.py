@@ -95,7 +95,6 @@ def test_a_model_runs_on_a_generated_clip():
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_the_clip_is_long_enough_for_video_and_audio_models(small_r21d, vggish_weights):
     assert "r21d (1, 512)" in doctor("r21d", "--weights", small_r21d).output
     assert "vggish (1, 128)" in doctor("vggish", "--weights", vggish_weights).output
@@ -112,7 +111,6 @@ def test_a_fallback_from_openvino_is_a_failure(monkeypatch, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_fallbacks_of_preprocessing_and_tokenizer_are_reported(tmp_path):
     transformers = pytest.importorskip("transformers")
@@ -131,7 +129,6 @@ def test_fallbacks_of_preprocessing_and_tokenizer_are_reported(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_the_other_models_are_checked_after_one_has_failed(monkeypatch, tmp_path):
     monkeypatch.setenv("TORCH_HOME", str(tmp_path))
     damaged = tmp_path / "hub" / "checkpoints" / "resnet50-0676ba61.pth"
@@ -183,7 +180,7 @@ def whisper():
 
 @pytest.mark.slow
 @pytest.mark.downloads
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("method", ["encode", "step"])
 def test_speech_fails_if_the_encoder_or_the_decoder_does(whisper, monkeypatch, method):
     def fail(self, inputs):
@@ -346,7 +343,6 @@ def test_apples_gpu_is_compared_too(gpu, small_r21d):
 
 @pytest.mark.slow
 @pytest.mark.downloads
-@pytest.mark.sweep
 def test_whisper_is_compared_although_it_finds_no_words(gpu, whisper, monkeypatch):
     def create_inexact_runtime(spec, placement):
         runtime = gpu.create_runtime(spec, placement)

@@ -216,7 +216,6 @@ def test_logits(resnet, offset, status):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_table_shows_which_gpu_mode_is_wrong(resnet, monkeypatch):
     def create_runtime(spec, placement, *_):
         model = spec.build()

@@ -178,7 +178,6 @@ sys.addaudithook(record)
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_pytorch_is_imported_once_by_the_first_command_and_never_later(tmp_path: Path, carphone: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(RECORD_IMPORTS)
     imports = tmp_path / "imports.txt"

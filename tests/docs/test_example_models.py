@@ -74,7 +74,6 @@ def tiny_detector(tmp_path):
 
 
 @pytest.mark.downloads
-@pytest.mark.sweep
 def test_objects(bikes, detr):
     import open_clip
 
@@ -102,7 +101,7 @@ def pad_to_square(image):
     return square
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("fixture", "threshold", "people_in_blank"),
     [("tiny_detector", 0, 3), pytest.param("detr", 0.7, 0, marks=[pytest.mark.downloads, pytest.mark.sweep])],
@@ -139,7 +138,6 @@ def render_slide(text):
     return np.array(image)
 
 
-@pytest.mark.sweep
 def test_on_screen_text(tmp_path):
     rapidocr = pytest.importorskip("rapidocr")
     first, second = SLIDES
@@ -194,7 +192,6 @@ def tiny_qwen(tmp_path):
     return save_random(tmp_path / "qwen", transformers.Qwen3VLModel(config), processor)
 
 
-@pytest.mark.sweep
 def test_any_encoder(tiny_qwen, bikes, caplog):
     library = pytest.importorskip("sentence_transformers")
     features, blank = run_twice("any_encoder.py", bikes, "--model", tiny_qwen, "--clip-seconds", 5, "--clip-frames", 2)
@@ -216,7 +213,6 @@ def test_any_encoder(tiny_qwen, bikes, caplog):
 
 
 @pytest.mark.downloads
-@pytest.mark.sweep
 def test_guide(bikes, detr, tmp_path, capsys):
     shutil.copytree(EXAMPLES, "examples")
     shutil.copy(bikes, "bikes.mp4")

@@ -22,7 +22,6 @@ STABLE_LINE = re.compile(r"^(?:\d+ done.* failed|(?:videos:|hits\.csv:|Saved|  c
 LAST_SHOTS_SECONDS = 7.48  # in bikes.mp4, the bicycle leans against a wall from here on (model-labelled)
 
 
-@pytest.mark.sweep
 def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     try:
         load("clip", device="cpu", runtime="torch")

@@ -102,7 +102,6 @@ def test_extraction_stops_after_five_non_finite_steps(wrong: Wrong, video: Path)
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_other_features_and_videos_still_complete(wrong: Wrong, video: Path, tmp_path: Path) -> None:
     wrong.values[29] = float("inf")
     names = {"wrong": {}, "timm": {"model": "tf_efficientnet_lite0"}}

@@ -2,7 +2,6 @@
 
 import io
 import os
-import shutil
 import subprocess
 import threading
 from functools import cache
@@ -10,13 +9,14 @@ from functools import cache
 import numpy as np
 import pytest
 
+from support.media.ffmpeg_cli import needs_ffmpeg
 from support.mocks.servers import serving
 from support.models import transparent_models
 from video_features import MediaError, SegmentRow, Video, cut, extract, load
 from video_features._utils import logs
 from video_features.media.sources import memory_sources, remote_files
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")]
+pytestmark = [pytest.mark.slow, needs_ffmpeg]
 
 DEADLOCK_SECONDS = 20
 VIDEO = "-f lavfi -i testsrc2=s=64x48:r=10:d=20"
@@ -170,7 +170,6 @@ def test_placeholder_length_is_ignored(model, arguments):
     assert not whole.warnings
 
 
-@pytest.mark.sweep
 def test_live_quality_equals_the_quality_of_a_file():
     pytest.importorskip("cv2")
     cuts = "negate=enable='between(n,20,21)+between(n,50,90)+between(n,110,117)*lt(mod(n,4),2)'"

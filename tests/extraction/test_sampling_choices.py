@@ -377,7 +377,7 @@ def test_frame_step_decodes_no_more_than_a_rate(suffix: str, tmp_path: Path, mon
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("feature", "settings"), [("frames", {"steps": 1}), ("pairs", {"every": "1f", "window": "1s"})]
 )

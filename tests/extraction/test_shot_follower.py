@@ -87,7 +87,7 @@ def extract_with_saved_shots(video: Path | Video, folder: Path, **settings: Any)
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("settings", "time_range"),
     [
@@ -108,7 +108,6 @@ def test_video_is_decoded_once(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_loaded_clip_model_decodes_once(
     film: Path, passes: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,7 +118,7 @@ def test_loaded_clip_model_decodes_once(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("max_held", [10, 140, 200])
 def test_overflow_resumes_in_a_second_pass(
     max_held: int, passes: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

@@ -3,7 +3,6 @@
 import io
 import itertools
 import os
-import shutil
 import subprocess
 import threading
 import tracemalloc
@@ -20,6 +19,7 @@ from hypothesis import strategies as st
 from starlette.testclient import TestClient
 
 import video_features
+from support.media.ffmpeg_cli import needs_ffmpeg
 from support.media.media_files import write_audio
 from support.media.numbered_frames import numbered
 from support.models import transparent_models
@@ -30,7 +30,6 @@ from video_features._utils.read_ahead import ReadAhead
 GUIDE = Path(__file__).parents[2] / "docs" / "streaming.md"
 DEADLOCK_SECONDS = 60
 FRAMES = np.stack(list(numbered(40)))
-needs_ffmpeg = pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")
 
 
 @pytest.fixture(autouse=True)
@@ -262,7 +261,6 @@ def test_gray_frames(convert):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_memory_is_flat():
     sizes = []
     tracemalloc.start()

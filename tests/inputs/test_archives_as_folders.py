@@ -135,7 +135,7 @@ def pack_tree(name: str, seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("seed", range(5))
 def test_random_tree_equals_its_archives(seed: int, caplog: pytest.LogCaptureFixture) -> None:
     names = build_tree(seed)

@@ -363,7 +363,6 @@ def test_invalid_shard_is_rejected(shard: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_segments_are_extracted_under_their_ids(tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(30))
     settings = {"model": "tf_efficientnet_lite0", "device": "cpu"}

@@ -457,7 +457,6 @@ def test_estimated_duration_does_not_count_as_truncation(tmp_path: Path, small_v
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_damaged_audio_does_not_fail_video_features(tmp_path: Path, small_vggish: Load, vggish_weights: Path) -> None:
     path = write_audio(
         tmp_path / "a.mp4", tones(3, 48_000), rate=48_000, codec="aac", pictures=(p for p in gray_frames(40))

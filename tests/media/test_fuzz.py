@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -14,6 +13,7 @@ import numpy as np
 import pytest
 
 import video_features
+from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.media.mutations import Packets, boxes, mutated, packets_of, write_sources
 from video_features import extract
@@ -36,7 +36,6 @@ def fuzz(*words: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
 
 
-@pytest.mark.sweep
 def test_damaged_files_give_features_or_a_reason(tmp_path: Path) -> None:
     ended = fuzz("--files", FILES, "--keep", tmp_path)
     assert ended.returncode == 0, f"{ended.stdout}\n{ended.stderr[-3000:]}"
@@ -80,17 +79,34 @@ def test_packets_bound_the_number_of_embeddings(tmp_path: Path) -> None:
     assert packets_of(Path(av.__file__)) == Packets()
 
 
-@pytest.mark.parametrize(("frame_index", "codec"), [(1, "mpeg4"), (7, "libvpx-vp9"), (18, "ffv1")])
-def test_frame_with_a_far_too_late_timestamp_is_treated_as_a_clock_reset(
-    tmp_path: Path, frame_index: int, codec: str, installed_families: None
-) -> None:
-    video = write_video(tmp_path / "a.mkv", gray_frames(20), codec=codec)
+LATE_FRAMES = [(1, "mpeg4"), (7, "libvpx-vp9"), (18, "ffv1")]
+
+
+def write_video_with_late_frame(path: Path, frame_index: int, codec: str) -> Path:
+    """Write 20 frames at 25 fps, of which one has the timestamp 2 s."""
+    video = write_video(path, gray_frames(20), codec=codec)
     data, cluster = bytearray(video.read_bytes()), boxes(video.read_bytes(), ".mkv")
     blocks = [box for box in cluster if box.name == "a3"]
     at = blocks[frame_index].body + 1  # after the number of the track: the time in milliseconds
     assert int.from_bytes(data[at : at + 2], "big") == 40 * frame_index
     data[at : at + 2] = (2000).to_bytes(2, "big")
     video.write_bytes(data)
+    return video
+
+
+@pytest.mark.parametrize(("frame_index", "codec"), LATE_FRAMES)
+def test_ffmpeg_holds_the_frame_before_a_far_too_late_timestamp(tmp_path: Path, frame_index: int, codec: str) -> None:
+    video = write_video_with_late_frame(tmp_path / "a.mkv", frame_index, codec)
+    output = ffmpeg("-i", video, "-vf fps=25 -pix_fmt rgb24 -f rawvideo -")
+    means = np.frombuffer(output, np.uint8).reshape(-1, 48 * 64 * 3).mean(axis=1)
+    assert [round((mean - 16) / 6) for mean in means] == [*range(frame_index), *[frame_index - 1] * (50 - frame_index)]
+
+
+@pytest.mark.parametrize(("frame_index", "codec"), LATE_FRAMES)
+def test_frame_with_a_far_too_late_timestamp_is_treated_as_a_clock_reset(
+    tmp_path: Path, frame_index: int, codec: str, installed_families: None
+) -> None:
+    video = write_video_with_late_frame(tmp_path / "a.mkv", frame_index, codec)
     # FFmpeg's filter holds the previous frame until 2 s and ends there. We continue with the remaining frames.
     frames = [*range(frame_index), *[frame_index - 1] * (50 - frame_index), *range(frame_index, 20)]
     packets = packets_of(video)
@@ -99,8 +115,3 @@ def test_frame_with_a_far_too_late_timestamp_is_treated_as_a_clock_reset(
     assert outcome.features is not None, outcome.reason
     assert [round((embedding[:3].mean() - 16) / 6) for embedding in outcome.features.values["colour"]] == frames
     assert len(frames) <= packets.most_rows(25) <= len(frames) + 1
-    if shutil.which("ffmpeg") is not None:
-        command = ["ffmpeg", "-v", "error", "-i", video, "-vf", "fps=25", "-pix_fmt", "rgb24", "-f", "rawvideo", "-"]
-        output = subprocess.run(command, capture_output=True, check=True).stdout
-        means = np.frombuffer(output, np.uint8).reshape(-1, 48 * 64 * 3).mean(axis=1)
-        assert [round((mean - 16) / 6) for mean in means] == frames[:50]

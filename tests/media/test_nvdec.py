@@ -89,7 +89,7 @@ def test_a_real_gpu(name: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("rate", [{}, {"extraction_fps": 2}], ids=str)
 def test_gpu_embeddings_match_cpu_embeddings(
     bikes: Path,

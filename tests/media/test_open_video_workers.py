@@ -113,7 +113,6 @@ def test_pickled_reader_refuses_a_changed_file(path):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @needs_fork
 def test_forked_processes_read_and_free_inherited_readers(path, tmp_path):
     content = write_audio(tmp_path / "a.mkv", tones(4), pictures=numbered(100)).read_bytes()
@@ -122,7 +121,6 @@ def test_forked_processes_read_and_free_inherited_readers(path, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @needs_fork
 def test_dataset_of_the_manual_gives_equal_batches_in_any_worker(path, tmp_path):
     blocks = re.findall(r"```python\n(.*?)```", MANUAL.read_text(encoding="utf-8"), flags=re.DOTALL)

@@ -208,7 +208,6 @@ def test_wrong_header_is_reported(tmp_path: Path, name: str, warning: str, caplo
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_correct_header_gives_no_warning(bikes: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert extracted(bikes).warnings == extracted(bikes, extraction_total=3).warnings == ()
     assert not caplog.messages

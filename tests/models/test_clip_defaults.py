@@ -43,7 +43,6 @@ def test_first_run_finds_the_default_weights_without_pytorch(tmp_path, monkeypat
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_only_a_run_of_every_frame_is_batched(runtime, carphone, synthetic_checkpoint, tmp_path, caplog, monkeypatch):
     caplog.set_level(logging.INFO, "video_features")

@@ -276,7 +276,6 @@ def test_mismatched_key_is_reported_by_its_published_name(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_predictions_are_kinetics_classes_with_their_time_span(
     bikes: Path, synthetic_checkpoint: CheckpointFactory
 ) -> None:
@@ -335,7 +334,6 @@ def test_torchvision_models_match_torchvision(tmp_path: Path, name: str, stack_s
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_every_torchvision_model_is_listed_with_its_clip_length() -> None:
     architectures = torchvision.models.list_models(module=torchvision.models.video)
     family = torchvision_video.TorchvisionVideo

@@ -342,7 +342,6 @@ def test_real_speech_matches_transformers(name, tmp_path):
 
 
 @pytest.mark.downloads
-@pytest.mark.sweep
 def test_ctc_head_reads_the_steps_of_a_long_recording(tmp_path):
     folder = download_or_skip(WAV2VEC2)
     recording = Recording().say(*TEXTS)

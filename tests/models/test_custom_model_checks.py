@@ -435,7 +435,6 @@ def test_what_a_run_leaves_in_globals_is_no_change(statement):
     assert save(model).status == "failed"
 
 
-@pytest.mark.sweep
 def test_worker_does_not_run_with_another_config(monkeypatch):
     Path("color_net.py").write_text("GAIN = 1")
     monkeypatch.syspath_prepend(Path.cwd())
@@ -445,7 +444,6 @@ def test_worker_does_not_run_with_another_config(monkeypatch):
         save(model, isolate=True)
 
 
-@pytest.mark.sweep
 def test_model_of_transformers_that_has_run_works_in_a_worker_with_its_processor():
     import transformers
 

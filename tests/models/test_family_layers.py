@@ -74,7 +74,7 @@ def test_video_layers_and_modules_are_what_layer_gives(name, pool, hf_video):
     assert_close(compute("hf_video", 16, modules=block, **settings).values[block], single)
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("runtime", "name"),
     [*(("torch", name) for name in ("wavlm", "hubert", "whisper", "ast")), ("openvino", "wav2vec2")],
@@ -130,7 +130,7 @@ def test_timm_layers_and_classifier(tmp_path):
     assert_close(values["head"], model(pixels))
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("feature", "checkpoint", "settings", "frames", "last_module", "shape"),
     [
@@ -159,7 +159,7 @@ def test_torchvision_classifier_is_a_module(synthetic_checkpoint):
 
 
 @pytest.mark.downloads
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("feature", "name", "padding"),
     [("hf_image", "google/siglip-base-patch16-224", "max_length"), ("hf_video", "microsoft/xclip-base-patch32", False)],

@@ -354,7 +354,6 @@ def test_tvl1_has_no_weights() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.usefixtures("light_pwc")
 def test_i3d_predicts_classes_for_each_stream(synthetic_checkpoint: CheckpointFactory) -> None:
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}

@@ -64,7 +64,7 @@ def checkpoint(synthetic_checkpoint: Callable[[str, str], Path]) -> Path:
     return synthetic_checkpoint("i3d", "i3d_rgb")
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("name", "frames", "runtime", "matches"),
     [
@@ -118,7 +118,7 @@ def pytorch_i3d(checkpoint: Path, tmp_path: Path) -> Path:
     return tmp_path / "charades.pt"
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("settings", "epsilon"), [({}, 1e-3), ({"epsilon": 1e-5}, 1e-5), ({"checkpoint": "tfhub"}, 1e-5)]
 )

@@ -167,7 +167,6 @@ def test_pwc_names_side_size_if_memory_runs_out(pwc: Any, monkeypatch: pytest.Mo
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.skipif(sys.platform != "linux", reason="imitates Linux's out-of-memory killer")
 def test_killed_flow_worker_names_side_size(pwc: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def kill_worker(relay: LogRelay, worker: str, entry: LogMessage) -> None:

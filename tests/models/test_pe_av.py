@@ -84,7 +84,7 @@ def test_collate_keeps_frames_on_their_device(checkpoint: Path) -> None:
     assert stream.collate(frames).shape == (5, 3, 32, 32)
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("modality", ["both", "video"])
 def test_text_embeddings_and_predictions_match_library(modality: str, checkpoint: Path, video: Path) -> None:
     settings: dict[str, Any] = {"model": str(checkpoint), "modality": modality}

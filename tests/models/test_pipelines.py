@@ -105,7 +105,6 @@ def test_timm_at_another_rate(bikes: Path, rate: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"), fps=5)
     features = extractor.extract(bikes, end_seconds=2)
@@ -115,7 +114,6 @@ def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: CheckpointFacto
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("resnet", model="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"), fps=3)
     features = extractor.extract(bigbuckbunny)
@@ -127,7 +125,7 @@ def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Chec
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("runtime", "count"), [("torch", 2), ("preparing", 1)], indirect=["runtime"])
 def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: CheckpointFactory, count: int) -> None:
     extractor = load("r21d", weights=synthetic_checkpoint("r21d", "r2plus1d_18_16_kinetics"), batch_size=1)
@@ -141,7 +139,7 @@ def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: CheckpointFactor
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("feature", "fps", "stack", "seconds"), [("r21d", 10, 16, 3.3), ("s3d", 25, 64, 2.6)])
 def test_clips_at_another_rate(
     bikes: Path, synthetic_checkpoint: CheckpointFactory, feature: str, fps: int, stack: int, seconds: float

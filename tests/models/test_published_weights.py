@@ -55,7 +55,6 @@ def largest_error(actual: npt.NDArray[Any], expected: torch.Tensor) -> float:
     return float(np.abs(actual - expected.numpy()).max() / expected.abs().max())
 
 
-@pytest.mark.sweep
 def test_timm_resnet18(
     bigbuckbunny: Path,
     images: list[Any],
@@ -75,7 +74,7 @@ def test_timm_resnet18(
     assert largest_error(actual, expected) < 1e-5
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", [DINO, "facebook/dinov2-base"])
 def test_dinov2(name: str, bigbuckbunny: Path, images: list[Any]) -> None:
     download_or_skip(name)
@@ -103,7 +102,6 @@ def test_clip(bigbuckbunny: Path, images: list[Any]) -> None:
     assert torch.cosine_similarity(torch.tensor(fast.embeddings), expected).min() > 0.999
 
 
-@pytest.mark.sweep
 def test_xclip(bigbuckbunny: Path) -> None:
     download_or_skip(X_CLIP)
     with av.open(str(bigbuckbunny)) as container:  # eight frames, far enough apart that their order matters
@@ -120,7 +118,6 @@ def test_xclip(bigbuckbunny: Path) -> None:
     assert largest_error(embed_text("xclip", TEXTS), expected_texts) < 1e-5
 
 
-@pytest.mark.sweep
 def test_whisper(tmp_path: Path) -> None:
     audio = tones(3.0, 16_000)
     inputs = transformers.AutoFeatureExtractor.from_pretrained(WHISPER)(

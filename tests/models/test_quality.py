@@ -143,7 +143,6 @@ def test_dark_content_is_not_a_bar() -> None:
     assert not measure(np.stack([moon, moon * 0])[..., None].repeat(3, axis=-1))["borders"].any()
 
 
-@pytest.mark.sweep
 def test_order_of_real_clips_is_independent_of_resolution_and_codec(
     tmp_path: Path, bikes: Path, bigbuckbunny: Path, carphone: Path
 ) -> None:
@@ -242,7 +241,6 @@ def test_missing_opencv_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None
         load("quality")
 
 
-@pytest.mark.sweep
 def test_pytorch_is_not_imported(tmp_path: Path) -> None:
     path = write_tone(tmp_path / "a.mov", "sine=d=2")
     code = (

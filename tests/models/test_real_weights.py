@@ -49,7 +49,7 @@ def frames(carphone):
         return np.stack([frame.to_ndarray(format="rgb24") for frame in islice(container.decode(video=0), 0, 61, 60)])
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("runtime", ["torch", "openvino"], indirect=True)
 def test_siglip_embeddings_texts_and_probabilities(frames, runtime):
     extractor = load_published("hf_image", SIGLIP, show_pred=True, pred_texts=TEXTS)
@@ -69,7 +69,6 @@ def test_siglip_embeddings_texts_and_probabilities(frames, runtime):
         assert prediction.classes[0].label == "a man in a car" and actual["an elephant"].probability < 1e-4
 
 
-@pytest.mark.sweep
 @on_openvino
 def test_dinov2(frames):
     name = "facebook/dinov2-small"
@@ -81,7 +80,6 @@ def test_dinov2(frames):
     assert_close(features.values["hf_image"], expected, 1e-2)
 
 
-@pytest.mark.sweep
 @on_openvino
 def test_timm_resnet(frames):
     name = "resnet18.a1_in1k"
@@ -93,7 +91,6 @@ def test_timm_resnet(frames):
     assert_close(features.values["timm"], expected)
 
 
-@pytest.mark.sweep
 @on_openvino
 def test_whisper(tmp_path):
     name, samples = "openai/whisper-tiny", tones(4)

@@ -88,7 +88,6 @@ def hero_frames() -> npt.NDArray[np.uint8]:
     return synthetic_weights.network_input("hero", (HERO_FRAMES, 224, 224, 3), 0, 256).astype(np.uint8)
 
 
-@pytest.mark.sweep
 @slow
 def test_features_match_hero(hero: Extractor) -> None:
     """The last clip, which is padded. test_recipe_parity.py has a full one."""
@@ -126,7 +125,6 @@ def test_slowfast_preprocessing_matches_pytorchvideo(shape: tuple[int, int]) -> 
     assert np.abs(actual - expected).max() < 1e-3  # PyTorch versions round positions differently; one level is 0.017
 
 
-@pytest.mark.sweep
 @slow
 def test_i3d_resnet50_matches_pytorch_conversion(caffe2: Caffe2) -> None:
     weights = caffe2("i3d_nonlocal")
@@ -181,7 +179,6 @@ def test_i3d_resnet50_loads_converted_checkpoint(tmp_path: Path, caffe2: Caffe2)
     assert torch.equal(converted["trunk.layer2.1.nl.phi.weight"], state["layer2.1.nl.phi.weight"])
 
 
-@pytest.mark.sweep
 @slow
 def test_error_names_the_variant_that_fits_the_checkpoint(caffe2: Caffe2) -> None:
     message = r'i3d_nonlocal\.pkl: not the weights of this model, but of nonlocal; .*give model="nonlocal"'

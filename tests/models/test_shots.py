@@ -68,7 +68,6 @@ def test_probabilities_match_pytorch_port(port: Any, runtime: str) -> None:
     assert actual.values["shots"][:, 0] == pytest.approx([cuts[2], cuts[48], 0], abs=1e-5)
 
 
-@pytest.mark.sweep
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_real_videos_and_an_edited_film(runtime: str) -> None:
     extractor = load("shots", transitions="drop")
@@ -83,7 +82,6 @@ def test_real_videos_and_an_edited_film(runtime: str) -> None:
         assert frames == pytest.approx([edit.first, edit.stop], abs=0 if edit.kind == "cut" else 1), edit
 
 
-@pytest.mark.sweep
 def test_fast_finds_the_same_cuts_and_shares_a_folder(bikes: Path, tmp_path: Path) -> None:
     (outcome,) = extract(bikes, "shots", fast=True, output=tmp_path)
     assert in_frames(outcome.features) == [[first, last + 1] for first, last in SCENES["bikes"]]
@@ -115,7 +113,6 @@ def film(tmp_path: Path, installed_families: None, monkeypatch: pytest.MonkeyPat
     return write_video(tmp_path / "film.mp4", frames, fps=Fraction(30000, 1001))
 
 
-@pytest.mark.sweep
 def test_shots_export_to_csv_edl_and_otio(film: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     passes, samples = [], MediaFile.samples
     monkeypatch.setattr(MediaFile, "samples", lambda *args, **kwargs: passes.append(1) or samples(*args, **kwargs))
@@ -155,12 +152,10 @@ def test_per_shot_gives_one_embedding_per_shot(format: str, film: Path, tmp_path
     assert next(plan(film, "colour", **run)).shapes == {"shots": {"shots": (2, 2)}, "colour": {"colour": (2, 5)}}
 
 
-@pytest.mark.sweep
 def test_loaded_extractor_detects_shots_itself(film: Path) -> None:
     assert in_frames(load("colour", per="shot").extract(film, start_seconds=0.3)) == [[9, 20], [20, 49]]
 
 
-@pytest.mark.sweep
 def test_no_clip_of_any_family_crosses_a_cut(
     tmp_path: Path, hf_video: Any, pe_av: Path, embeddinggemma: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -32,7 +32,6 @@ def split(samples: Any, chunk: int, *, overlap: bool) -> list[tuple[int, int]]:
     return windows
 
 
-@pytest.mark.sweep
 @settings(max_examples=60, deadline=None, derandomize=True)
 @given(st.lists(st.tuples(PAUSES, SPEECH), min_size=1, max_size=12), st.integers(0, 9 * RATE), st.booleans())
 def test_windows_cover_the_speech(lengths: list[tuple[int, int]], tail: int, overlap: bool) -> None:

@@ -23,7 +23,6 @@ def test_features_match_original_code(synthetic_checkpoint: Callable[[str, str],
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_pooling_keeps_unit_length(
     synthetic_checkpoint: Callable[[str, str], Path], bikes: Path, tmp_path: Path
 ) -> None:

@@ -30,7 +30,7 @@ def checkpoint(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 # `SAME` padding depends on the number of frames. The epsilon of batch norm is 1e-3 in TensorFlow and 1e-5 in VideoGPT.
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("frames", "epsilon", "expected"), [(30, 1e-3, 151.392), (16, 1e-5, 153.274)])
 def test_fvd_of_black_against_white(checkpoint: Path, frames: int, epsilon: float, expected: float) -> None:
     extractor = load("i3d", recipe="fvd", weights=checkpoint, stack_size=frames, epsilon=epsilon, device="cpu")
@@ -40,7 +40,6 @@ def test_fvd_of_black_against_white(checkpoint: Path, frames: int, epsilon: floa
     assert float(((black - white) ** 2).sum()) == pytest.approx(expected, abs=0.05)
 
 
-@pytest.mark.sweep  # test_i3d_padding.py converts this architecture with synthetic weights
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_openvino_matches_pytorch(checkpoint: Path, bikes: Path, runtime: str) -> None:
     settings = {"recipe": "fvd", "weights": checkpoint, "device": "cpu"}

@@ -153,7 +153,6 @@ def test_warm_run_imports_no_model_library(feature: str, name: str, tmp_path: Pa
         assert_close(np.load(tmp_path / "texts.npy"), embed_text(feature, TEXTS, runtime="torch", **model))
 
 
-@pytest.mark.sweep
 def test_warm_run_needs_no_cached_metadata(
     vggish_weights: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -166,7 +165,6 @@ def test_warm_run_needs_no_cached_metadata(
     assert_close(load_features(tmp_path / "out", video=clip).embeddings, first.embeddings)
 
 
-@pytest.mark.sweep
 def test_long_texts_are_not_cut_short(tmp_path: Path) -> None:
     text_config = {**tiny_hf_audio.TEXT, "max_position_embeddings": 122, "pad_token_id": 0}
     config = transformers.ClapConfig(text_config=text_config, audio_config=tiny_hf_audio.clap().audio_config.to_dict())

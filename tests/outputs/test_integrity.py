@@ -311,7 +311,6 @@ def test_old_pylance_asks_for_an_upgrade_to_add_to_a_newer_dataset(tmp_path: Pat
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_damaged_preview_is_recomputed(tmp_path: Path) -> None:
     root = shutil.copytree(legacy_outputs.FOLDER / "saved", tmp_path / "out")
     *_, (paths, feature, settings) = legacy_outputs.calls(tmp_path)

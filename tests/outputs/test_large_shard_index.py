@@ -29,7 +29,7 @@ SUMS: dict[str, Callable[[Path], float]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", SUMS)
 def test_index_may_exceed_the_header_limit(name: str, tmp_path: Path) -> None:
     format, path, index = find_format(f"save_{name}"), tmp_path / f"clip{SUFFIXES[name]}", '"é' * 51_000_000

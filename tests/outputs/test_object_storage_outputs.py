@@ -166,7 +166,6 @@ def test_copied_outputs_are_compared_too(videos: list[Path], tmp_path: Path, out
     assert statuses(extract_colour(videos[0], out)) == ["done"]
 
 
-@pytest.mark.sweep
 def test_concurrent_writes_are_seen(videos: list[Path], tmp_path: Path, out: str) -> None:
     extract_colour(videos[0], out)
     assert [state.done for state in status(out)] == [1]

@@ -70,7 +70,6 @@ def test_crash_fails_one_video_and_redirected_output_is_utf8(environment, tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_two_commands_share_the_videos_of_one_folder(environment, tmp_path):
     levels = {str(level): level for level in range(50, 62)}
     for name, level in levels.items():
@@ -180,7 +179,6 @@ def test_loaded_features_do_not_block_the_next_run(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_two_viewers_serve_their_own_folders(environment, tmp_path):
     viewers, addresses = [], {}
     try:

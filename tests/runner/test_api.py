@@ -187,7 +187,6 @@ def test_extraction_total(bikes: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_several_features_decode_each_video_once(
     tmp_path: Path, synthetic_checkpoint: Callable[[str, str], Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -95,7 +95,7 @@ def count_tokens() -> int:
     return Path("tokens").stat().st_size if Path("tokens").exists() else 0
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("isolation", ["--isolate", "--no-isolate"])
 def test_slow_answer_is_no_stall(isolation, start):
     process = start("a.mov", isolation, "--max-tokens", 100, "--stall-limit-seconds", 4)
@@ -117,7 +117,6 @@ def test_ctrl_c_stops_within_an_answer(isolation, start):
 
 
 @needs_signals
-@pytest.mark.sweep
 def test_killed_run_resumes(start, checkpoint):
     process = start("a.mov", "b.mov", "--no-isolate", "--max-tokens", 30)
     wait_until(lambda: list(Path("out").rglob("a_slow_caption.json")) or process.poll() is not None)
@@ -130,7 +129,6 @@ def test_killed_run_resumes(start, checkpoint):
         assert load_features("out", video=video).texts == load_features("whole", video=video).texts
 
 
-@pytest.mark.sweep
 def test_several_devices_give_the_same_results(checkpoint, caplog):
     settings = {"model": checkpoint("smolvlm"), "max_tokens": 3, "questions": QUESTIONS}
     extract_all(["a.mov", "b.mov"], "caption,ask", "one", **settings)

@@ -48,7 +48,6 @@ def test_the_number_of_frames_is_known_before_they_are_decoded(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_plan_matches_the_extraction(bikes: Path, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     features: dict[str, dict[str, Any]] = {
         "r21d": {"tail": "pad", "fps": 3},

@@ -128,7 +128,6 @@ def test_each_item_of_a_list_has_its_own_settings(video: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_extractors_of_one_feature_are_named_after_their_models(
     video: Path, synthetic_checkpoint: Callable[[str, str], Path]
 ) -> None:

@@ -164,7 +164,6 @@ def test_usage_error_exposes_no_secret(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_urls_that_differ_in_their_query_are_two_videos(server: str, tmp_path: Path) -> None:
     urls = [f"{server}/watch?v={k}&sig=S3CR3T" for k in (1, 2)]
     settings = {"model": "tf_efficientnet_lite0", "device": "cpu", "output": tmp_path / "out"}

@@ -69,7 +69,6 @@ def test_the_command_shows_and_clears_the_cache_but_keeps_weights():
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_new_prompts_reuse_the_converted_model_and_cached_prompts_need_no_pytorch(tmp_path, monkeypatch):
     vision = {"layers": 1, "width": 64, "patch_size": 32, "image_size": 64}
     model = open_clip.CLIP(32, vision, {"width": 64, "heads": 1, "layers": 1}, quick_gelu=True).eval()

@@ -159,7 +159,6 @@ for model, settings in runs:
 """
 
 
-@pytest.mark.sweep
 def test_own_models_have_the_contexts_and_limits_of_a_built_in_model(tmp_path: Path, resnet: list[Any]) -> None:
     (tmp_path / "mine.py").write_text(OWN_MODEL)
     output, processes = run_python("-c", EXTRACT_ON_TWO_GPUS, resnet[-1], tmp_path / "mine.py", gpus=2)
@@ -169,14 +168,12 @@ def test_own_models_have_the_contexts_and_limits_of_a_built_in_model(tmp_path: P
     assert max(process.peak for process in processes) < 2 * GIB  # the file's model is never there twice
 
 
-@pytest.mark.sweep
-@pytest.mark.sweep
 def test_workers_share_a_named_gpu(extract, resnet):
     _, processes = extract(*resnet, "--device", "cuda:0", "--workers", 3, lengths=[5, 6, 7, 8])
     assert [process.gpus for process in processes] == [[0]] * 3
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("when", ["loading", "running"])
 def test_model_that_needs_the_whole_gpu_gets_one_worker(when, extract, tmp_path):
     code = OWN_MODEL.replace("2**30", "5 * 2**30")
@@ -187,7 +184,6 @@ def test_model_that_needs_the_whole_gpu_gets_one_worker(when, extract, tmp_path)
     assert output.count("continuing with one") == 1
 
 
-@pytest.mark.sweep
 def test_workers_return_after_a_video_that_never_fits(tmp_path):
     (tmp_path / "mine.py").write_text(LARGE_ACTIVATIONS.replace("5 * 2**30", "2**40 if inputs == 1 else 1"))
     videos = [write_video(tmp_path / f"{count}.mp4", np.zeros((count, 16, 16, 3), np.uint8)) for count in range(1, 30)]
@@ -202,13 +198,12 @@ def test_full_gpu_is_reported_once(extract: Any, resnet: list[Any]) -> None:
     assert output.count("less than 2GB free") == 1 and "--device cpu" in output
 
 
-@pytest.mark.sweep
 def test_doctor_rejects_a_gpu_that_returns_zeros(resnet: list[Any]) -> None:
     output, _ = run_python("-m", "video_features", "doctor", *resnet, status=1)
     assert "1.0e+00" in output, output
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("option", "wsl"), [("--isolate", 0), ("--no-isolate", 1)])
 def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: Any, option: str, wsl: int) -> None:
     raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--device", "cuda", option]
@@ -216,7 +211,7 @@ def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: A
     assert process.peak < 12 * GIB
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("size", "machine"),
     [
@@ -232,7 +227,7 @@ def test_raft_uses_tiles_on_a_small_gpu(extract: Any, synthetic_checkpoint: Any,
     assert process.peak < machine["mib"] * 2**20 and "system RAM" not in output
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("size", "pairs", "mib", "remedy"),
     [((2160, 3840), 1, 143_000, "in tiles"), ((1080, 1920), 10, 81_920, "batch size 10; using 5")],
@@ -247,7 +242,7 @@ def test_raft_volume_beyond_32_bits_counts_as_too_large(
     assert remedy in output
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("options", "level"),
     [
@@ -271,14 +266,12 @@ def test_allocator_logs_recovered_errors_only_on_request(
     assert process.ooms and ("allocation failed with OOM" in output) == bool(options or level)
 
 
-@pytest.mark.sweep
 def test_queued_frames_of_tiled_raft_do_not_fill_the_gpu(extract: Any, synthetic_checkpoint: Any) -> None:
     raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--num-flow-updates", 1, "--batch-size", 128]
     _, (process,) = extract(*raft, "--device", "cuda", lengths=[48], size=(1080, 1920), mib=4096)
     assert process.peak < 4 * GIB
 
 
-@pytest.mark.sweep
 @on_stub()
 def test_tiled_lookup_at_4k_waits_once_and_has_bounded_memory() -> None:
     maps = torch.empty(1, 256, 270, 480, device="cuda")
@@ -300,7 +293,7 @@ def test_tiled_lookup_at_4k_waits_once_and_has_bounded_memory() -> None:
     assert count_kernels(still) < 1000 < count_kernels(scattered)
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("machine", [{"mib": 4096}, {**WSL, "mib": 1024}], ids=["fits", "spills"])
 def test_large_crops_of_small_frames(extract: Any, resnet: list[Any], machine: dict[str, int]) -> None:
     crops = ["--crops", 10, "--resize", 512, "--crop-size", 448]  # 24 MB per frame
@@ -333,7 +326,7 @@ SYNTHETIC_CHECKPOINTS = {
 }
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("capability", [75, 80], ids=["T4", "A100"])
 def test_precision_of_the_original_models(capability: int, synthetic_checkpoint: Any, tmp_path: Path) -> None:
     checkpoints = {model: str(synthetic_checkpoint(*name)) for model, name in SYNTHETIC_CHECKPOINTS.items()}
@@ -385,7 +378,6 @@ def extract_with_lite0(num_frames: int, **settings: Any) -> Any:
     return outcome
 
 
-@pytest.mark.sweep
 @on_stub(capability=80)
 def test_error_in_an_optimization_names_plain_pytorch_which_avoids_it() -> None:
     assert extract_with_lite0(1).status == "done"
@@ -512,7 +504,6 @@ def test_garbage_of_a_failed_video_does_not_fail_the_next() -> None:
         model([ROW])
 
 
-@pytest.mark.sweep
 @on_stub(**WSL)
 def test_memory_spills_only_if_a_single_input_does_not_fit() -> None:
     mark_as_own_process()
@@ -609,7 +600,6 @@ def test_model_that_views_its_feature_map_runs_in_half_precision() -> None:
     assert features.shape == (2, 4 * 6 * 6)
 
 
-@pytest.mark.sweep
 @on_stub(capability=80)
 def test_whisper_decodes_without_spinning_graphs_or_casts_in_fp16() -> None:
     from transformers import WhisperConfig, WhisperForConditionalGeneration

@@ -68,7 +68,6 @@ if multiprocessing.parent_process() and os.path.exists(FOLDER + "/small_node"):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGKILL")
 def test_run_continues_in_pytorch_if_a_cached_model_does_not_fit(tmp_path):
     model, videos = write_model_and_videos(tmp_path, while_converting="pass")

@@ -164,7 +164,6 @@ def test_second_command_uses_the_conversion_of_the_first(carphone, synthetic_che
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_loaded_extractors_convert_in_one_announced_process(monkeypatch, caplog):
     caplog.set_level(logging.INFO, "video_features")
     monkeypatch.delattr(torch.export, "export")  # only another process can convert the model

@@ -29,7 +29,6 @@ def test_garbage_of_a_pause_is_collected_later(is_own, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_collector_runs_again_after_preloading_pytorch():
     code = (
         "import gc, sys, video_features.runner.engines.preload_pytorch; print(gc.isenabled(), 'torch' in sys.modules)"

@@ -385,7 +385,6 @@ def test_outputs_near_zero_may_differ(runtime: str, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere nothing is forked")
 def test_a_conversion_starts_no_process(tmp_path: Path) -> None:
     # `openvino.convert_model` forks a process that sends usage data over the network.
@@ -452,7 +451,6 @@ def test_features_agree_across_runtimes(runtime: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_openvino_caps_the_batch_size(runtime: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     video = write_video(tmp_path / "a.mp4", textures(9))

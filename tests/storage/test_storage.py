@@ -119,7 +119,6 @@ def test_special_characters_in_names_are_literal(storage: Storage) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_listing_is_paginated(s3: str) -> None:
     storage, names = open_storage(f"{s3}/large"), [f"f/{number}" for number in range(1100)]
     put_all(f"{s3}/large", dict.fromkeys(names, b"x"))
@@ -129,7 +128,6 @@ def test_listing_is_paginated(s3: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_object_storage_requests_are_concurrent(s3: str, tmp_path: Path) -> None:
     """Each video costs one request, for its sidecar, and a listing returns up to 1,000 files."""
     given: dict[str, Any] = {f"v{k}": np.full((1, 4, 6, 3), k % 251, np.uint8) for k in range(120)}

@@ -65,7 +65,6 @@ def test_duplicates_play_side_by_side(open_page: Any, run: Path, tmp_path: Path)
         page.close()
 
 
-@pytest.mark.sweep
 def test_thresholds_without_duplicates_share_a_line(open_page: Any, run: Path, tmp_path: Path) -> None:
     axes = np.eye(16, dtype=np.float32)
     write_features(tmp_path, run.parent / "videos" / "a.mp4", "net", axes[:8])
@@ -120,7 +119,6 @@ def test_open_seek_select_export_and_go_back(open_page: Any, run: Path, tmp_path
     assert page.locator(".videos li").count() == 1
 
 
-@pytest.mark.sweep
 def test_everything_can_be_done_with_the_keyboard(open_page: Any) -> None:
     page = open_page("#/videos/a.mp4")
     page.locator("video[src]").wait_for()
@@ -149,7 +147,6 @@ def test_everything_can_be_done_with_the_keyboard(open_page: Any) -> None:
     page.wait_for_url("**/#/videos/*?t=2.00&*")
 
 
-@pytest.mark.sweep
 def test_kept_segments_tray_stays_small(open_page: Any) -> None:
     page = open_page("#/videos/a.mp4", size="phone")
     page.locator(".lane canvas").first.wait_for()
@@ -165,7 +162,6 @@ def test_kept_segments_tray_stays_small(open_page: Any) -> None:
             )
 
 
-@pytest.mark.sweep
 def test_text_search_links_to_the_matching_time(open_page: Any) -> None:
     page = open_page()
     page.locator("#text:enabled").wait_for()
@@ -181,7 +177,6 @@ def test_text_search_links_to_the_matching_time(open_page: Any) -> None:
     wait_for(page, lambda: 1.5 <= page.evaluate(POSITIONS)[0] < 2)
 
 
-@pytest.mark.sweep
 def test_late_response_does_not_replace_the_page(open_page: Any) -> None:
     page = open_page()
     page.locator("#text:enabled").wait_for()
@@ -198,7 +193,6 @@ def test_late_response_does_not_replace_the_page(open_page: Any) -> None:
     assert page.locator(".videos li").count() == 3 and page.locator(".spans").count() == 0
 
 
-@pytest.mark.sweep
 def test_same_query_image_can_be_chosen_twice(open_page: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "video_features.analysis.search.queries.embed_image_query",
@@ -214,7 +208,6 @@ def test_same_query_image_can_be_chosen_twice(open_page: Any, monkeypatch: pytes
         page.locator(".videos li").first.wait_for()
 
 
-@pytest.mark.sweep
 def test_urls_are_stable_and_state_survives_a_reload(
     open_page: Any, run: Path, tmp_path: Path, text_encoder: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -261,7 +254,6 @@ def test_urls_are_stable_and_state_survives_a_reload(
         page.close()
 
 
-@pytest.mark.sweep
 def test_near_duplicate_hits_are_marked_on_the_curve(open_page: Any, tmp_path: Path, text_encoder: None) -> None:
     rows = np.eye(8, 32, dtype=np.float32)[[0, 1, 2, 3, 0, 5, 6, 7]]
     write_features(tmp_path, tmp_path / "a.mp4", "clip", rows, "ViT-B_32")
@@ -273,7 +265,6 @@ def test_near_duplicate_hits_are_marked_on_the_curve(open_page: Any, tmp_path: P
         page.close()
 
 
-@pytest.mark.sweep
 def test_unknown_route_shows_an_error(open_page: Any) -> None:
     page = open_page("#/elsewhere/abc")
     playwright.expect(page.locator("main")).to_contain_text("Page not found.")
@@ -281,7 +272,6 @@ def test_unknown_route_shows_an_error(open_page: Any) -> None:
     page.locator(".videos li").first.wait_for()
 
 
-@pytest.mark.sweep
 def test_canvases_follow_color_scheme_and_width(open_page: Any) -> None:
     page = open_page("#/videos/a.mp4")
     page.get_by_role("button", name="Self-similarity").first.click()
@@ -297,7 +287,6 @@ def test_canvases_follow_color_scheme_and_width(open_page: Any) -> None:
     wait_for(page, lambda: curve.evaluate("canvas => canvas.width == canvas.clientWidth"))
 
 
-@pytest.mark.sweep
 def test_flow_shows_the_latest_position(open_page: Any) -> None:
     page = open_page("#/videos/a.mp4")
     requests: list[Any] = []
@@ -310,7 +299,6 @@ def test_flow_shows_the_latest_position(open_page: Any) -> None:
     playwright.expect(page.locator(".flow img")).to_have_attribute("src", re.compile("seconds=3.00"))
 
 
-@pytest.mark.sweep
 def test_similar_moments_are_played_together(open_page: Any) -> None:
     page = open_page("#/videos/a.mp4")
     page.get_by_role("button", name="Self-similarity").first.click()
@@ -322,7 +310,6 @@ def test_similar_moments_are_played_together(open_page: Any) -> None:
     wait_for(page, lambda: {round(2 * seconds) / 2 for seconds in page.evaluate(POSITIONS)} <= {1, 1.5, 3.5, 4})
 
 
-@pytest.mark.sweep
 def test_a_video_that_browsers_do_not_play_gets_a_preview(open_page: Any) -> None:
     page = open_page("#/videos/old.mkv")
     page.route("**/preview", lambda route: route.fulfill(json={"share": 0.5, "is_ready": False, "problem": ""}))
@@ -380,7 +367,6 @@ def test_original_that_this_browser_cannot_play_gets_a_preview(has_audio: bool, 
         page.close()
 
 
-@pytest.mark.sweep
 def test_duplicates_that_this_browser_cannot_play_get_previews(open_page: Any, tmp_path: Path) -> None:
     for name, has_audio in (("a.mp4", False), ("b.mp4", True)):
         path = write_av1(tmp_path / name, has_audio=has_audio)
@@ -395,7 +381,6 @@ def test_duplicates_that_this_browser_cannot_play_get_previews(open_page: Any, t
         page.close()
 
 
-@pytest.mark.sweep
 def test_static_export_has_a_preview_of_av1(open_page: Any, tmp_path: Path) -> None:
     path = write_av1(tmp_path / "a.mp4", has_audio=True)
     write_features(tmp_path / "out", path, "net", np.eye(8, dtype=np.float32))
@@ -407,7 +392,7 @@ def test_static_export_has_a_preview_of_av1(open_page: Any, tmp_path: Path) -> N
     wait_for_frames(page, page.locator("video[src='preview.mp4']"))
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("size", "scheme"), [("desktop", "dark"), ("phone", "light")])
 def test_contrast_labels_and_width(size: str, scheme: str, open_page: Any) -> None:
     page = open_page(size=size, scheme=scheme, bypass_csp=True)
@@ -424,7 +409,6 @@ def test_contrast_labels_and_width(size: str, scheme: str, open_page: Any) -> No
         check_accessibility(page)
 
 
-@pytest.mark.sweep
 def test_static_export_opens_without_a_server(open_page: Any, run: Path, tmp_path: Path) -> None:
     page = open_page(export_viewer(run, tmp_path / "page", "a").as_uri())
     page.locator(".videos a").click()
@@ -455,7 +439,6 @@ def saved_list(page: Any, button: str, path: Path) -> list[Any]:
     return read_list(str(path))
 
 
-@pytest.mark.sweep
 def test_overview_finds_outliers_near_duplicates_and_mislabeled_videos(open_page: Any, tmp_path: Path) -> None:
     """Cats point one way and dogs another; each video has a little of a direction of its own."""
     out, axes = tmp_path / "out", np.eye(32, dtype=np.float32)
@@ -501,7 +484,6 @@ def test_overview_finds_outliers_near_duplicates_and_mislabeled_videos(open_page
         page.close()
 
 
-@pytest.mark.sweep
 def test_map_hover_shows_a_frame_and_playback_does_not_wait_for_lanes(open_page: Any) -> None:
     page = open_page()
     page.get_by_label("Status").select_option("Without audio")
@@ -516,7 +498,6 @@ def test_map_hover_shows_a_frame_and_playback_does_not_wait_for_lanes(open_page:
     wait_for(page, lambda: page.locator("video").evaluate("video => video.readyState && video.currentTime >= 1.25"))
 
 
-@pytest.mark.sweep
 def test_timeline_of_a_three_hour_video(open_page: Any, tmp_path: Path) -> None:
     classes = [{"road": 0.25}] * 10_800
     classes[5001] = {"road": 1.0}
@@ -551,7 +532,6 @@ def test_timeline_of_a_three_hour_video(open_page: Any, tmp_path: Path) -> None:
         page.close()
 
 
-@pytest.mark.sweep
 def test_open_page_reloads_after_a_server_restart(browser: Any, tmp_path: Path) -> None:
     write_features(tmp_path, tmp_path / "b.mp4", "net", np.eye(4))
     with browser.new_page() as page:
@@ -578,7 +558,7 @@ def talk(dictation: None, tmp_path: Path) -> Path:
     return tmp_path / "out"
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("is_exported", [False, True])
 def test_transcript_and_lanes_follow_the_playhead(is_exported: bool, open_page: Any, talk: Path) -> None:
     tables, expect = [talk.parent / "labels.csv"], playwright.expect
@@ -612,7 +592,6 @@ def test_transcript_and_lanes_follow_the_playhead(is_exported: bool, open_page: 
         page.close()
 
 
-@pytest.mark.sweep
 def test_page_with_a_transcript_is_accessible_on_a_phone(open_page: Any, talk: Path) -> None:
     with serving(talk, segments=[talk.parent / "labels.csv"]) as address:
         page = open_page(f"{address}#/videos/talk.mkv", size="phone", scheme="dark", bypass_csp=True)

@@ -120,7 +120,6 @@ def test_boxes_alone_are_drawn_as_their_time_ranges(tmp_path: Path) -> None:
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_video_opens_paused_at_its_first_box(open_page: Any, tmp_path: Path) -> None:
     with serve_result({**LATE_BOX, "score": [np.nan, 0.25]}, tmp_path) as url:
         page = open_page(url + "#/videos/a.mp4")
@@ -175,7 +174,7 @@ def test_player_draws_on_the_rectangle(kind: str, open_page: Any, tmp_path: Path
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("kind", ["rotated", "preview"])
 def test_exported_page_draws_while_playing(kind: str, open_page: Any, tmp_path: Path) -> None:
     page = open_page(export_viewer(extract_painted(kind, tmp_path), tmp_path / "page").as_uri() + "#/videos/a.mp4")
@@ -187,7 +186,6 @@ def test_exported_page_draws_while_playing(kind: str, open_page: Any, tmp_path: 
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_find_similar_starts_from_a_clicked_box(open_page: Any, tmp_path: Path) -> None:
     with serving(extract_painted("plain", tmp_path)) as url:
         page = open_page(url + "#/videos/a.mp4")

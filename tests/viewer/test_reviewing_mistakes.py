@@ -162,7 +162,6 @@ def test_keyboard_leads_through_every_mistake(open_page: Any, run: Path, tmp_pat
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_quick_keys_lead_beyond_the_rendered_cards(open_page: Any, run: Path, tmp_path: Path) -> None:
     rows = [f"a.mp4,0,1,sit,class {k},,1" for k in range(200)]  # all with the same range
     with serving(run, segments=[write_table(tmp_path, rows)]) as url:
@@ -179,7 +178,6 @@ def test_quick_keys_lead_beyond_the_rendered_cards(open_page: Any, run: Path, tm
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_next_follows_search_hits_and_the_grid(open_page: Any, tmp_path: Path) -> None:
     for name, angle in {"a": 1.2, "b": 0.0, "c": 0.6}.items():  # to the query, which is the first unit vector
         embedding = np.pad([[np.cos(angle), np.sin(angle)]], [(0, 0), (0, 30)]).astype(np.float32)
@@ -220,7 +218,6 @@ def test_next_follows_search_hits_and_the_grid(open_page: Any, tmp_path: Path) -
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_exported_lane_draws_true_labels_above_hatched_mistakes(open_page: Any, run: Path, tmp_path: Path) -> None:
     file = export_viewer(run, tmp_path / "page", "a.mp4", segments=[write_table(tmp_path, ROWS)])
     canvas = open_page(f"{file.as_uri()}#/videos/a.mp4").get_by_role("img", name="differ in 2 time ranges")
@@ -237,7 +234,6 @@ def test_exported_lane_draws_true_labels_above_hatched_mistakes(open_page: Any, 
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_label_filter_is_part_of_the_url(open_page: Any, run: Path, tmp_path: Path) -> None:
     with serving(run, segments=[write_table(tmp_path, ["a.mp4,R&D #1?", "old.mkv,other"], "path,label")]) as url:
         page = open_page(url)
@@ -255,7 +251,7 @@ def test_label_filter_is_part_of_the_url(open_page: Any, run: Path, tmp_path: Pa
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("size", "scheme"), [("laptop", "light"), ("laptop", "dark"), ("phone", "dark")])
 def test_400_classes_are_accessible(size: str, scheme: str, open_page: Any, run: Path, tmp_path: Path) -> None:
     rows = [

@@ -64,7 +64,7 @@ def read_curve(canvas: Any, share: float) -> tuple[float, float]:
     return 1 - blueness.argmax() / len(pixels), np.median(pixels[:, 3]) / 255
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("offset", [0, -0.4], ids=["positive", "negative"])
 def test_curves_share_the_scale_of_the_search(offset: float, open_page: Any, tmp_path: Path) -> None:
     write_scores(tmp_path, tmp_path / "a.mp4", [0.22 + offset, 0.30 + offset])
@@ -94,7 +94,6 @@ def test_scores_without_a_range_are_drawn(scores: list[float], open_page: Any, t
         page.close()
 
 
-@pytest.mark.sweep
 def test_opened_hit_shows_its_best_frame_range_and_curve(open_page: Any) -> None:
     def check(page: Any) -> None:
         playwright.expect(page.locator(".hit-lane")).to_contain_text("Hit 0:01.5–0:02.0")
@@ -122,7 +121,6 @@ def test_opened_hit_shows_its_best_frame_range_and_curve(open_page: Any) -> None
     playwright.expect(page.get_by_role("heading", level=1)).to_have_text("3")
 
 
-@pytest.mark.sweep
 def test_long_details_do_not_push_the_curve_out_of_the_window(open_page: Any) -> None:
     search_for(page := open_page(), "3")
     page.locator(".spans > li > a").first.click()
@@ -136,7 +134,6 @@ def test_long_details_do_not_push_the_curve_out_of_the_window(open_page: Any) ->
     assert curve["y"] + curve["height"] <= page.viewport_size["height"]
 
 
-@pytest.mark.sweep
 def test_hit_on_a_keyframe_does_not_open_on_the_frame_before(open_page: Any, tmp_path: Path) -> None:
     """Frame 1 of 30 per second starts at 0.0333 s, which rounding puts into frame 0."""
     video = tmp_path / "a.mp4"
@@ -152,7 +149,6 @@ def test_hit_on_a_keyframe_does_not_open_on_the_frame_before(open_page: Any, tmp
         page.close()
 
 
-@pytest.mark.sweep
 def test_near_duplicate_in_a_long_video_is_opened_in_detail(open_page: Any, tmp_path: Path) -> None:
     axes = np.eye(32, dtype=np.float32)
     embeddings = np.tile(axes[1], (3600, 1))
@@ -169,7 +165,6 @@ def test_near_duplicate_in_a_long_video_is_opened_in_detail(open_page: Any, tmp_
         page.close()
 
 
-@pytest.mark.sweep
 def test_hit_of_an_image_search(open_page: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "video_features.analysis.search.queries.embed_image_query",
@@ -187,7 +182,7 @@ def test_hit_of_an_image_search(open_page: Any, monkeypatch: pytest.MonkeyPatch)
     playwright.expect(shared.locator(".hit-lane")).to_contain_text("Hit 0:01.5–0:02.0")
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("presses", "best"), [(0, "0:00.0–0:00.5"), (2, "0:02.0–0:02.5"), (5, "0:03.5–0:04.0")])
 def test_find_similar_uses_the_current_frame(presses: int, best: str, open_page: Any) -> None:
     """Each key press seeks by a second, and five go past the end."""
@@ -212,7 +207,6 @@ def test_saved_results_equal_those_of_search(open_page: Any, run: Path, tmp_path
     assert [float(row.score) for row in saved] == pytest.approx([hit.score for hit in expected], abs=1e-4)
 
 
-@pytest.mark.sweep
 def test_only_the_checked_hits_are_saved(open_page: Any, tmp_path: Path) -> None:
     def save() -> list[tuple[int, float]]:
         file = download(page, page.get_by_role("button", name="JSON"), tmp_path / "hits.json")
@@ -272,13 +266,11 @@ def test_improbable_hits_are_set_apart_and_not_saved(
         page.close()
 
 
-@pytest.mark.sweep
 def test_link_with_the_extractor_name_before_the_model_still_works(open_page: Any) -> None:
     page = open_page("#/search?feature=name%20clip%20ViT-B_32&text=3")
     page.get_by_text("Ranked by cosine similarity").wait_for()
 
 
-@pytest.mark.sweep
 def test_choices_outlast_updates_and_cover_hits_that_are_not_rendered(open_page: Any, tmp_path: Path) -> None:
     """While the folder is being read, the results are partial, and the viewer requests them again."""
     is_final = False
@@ -303,7 +295,6 @@ def test_choices_outlast_updates_and_cover_hits_that_are_not_rendered(open_page:
         page.close()
 
 
-@pytest.mark.sweep
 def test_the_query_survives_opening_a_hit(open_page: Any) -> None:
     search_for(page := open_page(), "3")
     page.locator(".spans > li > a").first.click()
@@ -317,7 +308,6 @@ def test_the_query_survives_opening_a_hit(open_page: Any) -> None:
     playwright.expect(page.locator("#text")).to_have_value("")
 
 
-@pytest.mark.sweep
 def test_a_search_is_not_lost_when_the_player_pauses(open_page: Any) -> None:
     page = open_page("#/videos/a.mp4")
     page.locator("video[src]").wait_for()
@@ -328,7 +318,7 @@ def test_a_search_is_not_lost_when_the_player_pauses(open_page: Any) -> None:
     page.get_by_text("Ranked by cosine similarity").wait_for()
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("has_embeddings", [True, False])
 def test_spoken_words_are_found_and_escaped(has_embeddings: bool, open_page: Any, run: Path, tmp_path: Path) -> None:
     if has_embeddings:

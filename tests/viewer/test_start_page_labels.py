@@ -117,7 +117,6 @@ def test_two_clicks_open_a_mistake(size: str, open_page: Any, run: Path, evaluat
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_grid_is_filtered_by_path_and_label(open_page: Any, nested: Path, tmp_path: Path) -> None:
     table = write_table(tmp_path / "t.csv", "2.mp4,0,4,cat,", "south/run/1.mp4,0,4,bobcat,")
     with serving(nested, segments=[table]) as url:
@@ -135,7 +134,6 @@ def test_grid_is_filtered_by_path_and_label(open_page: Any, nested: Path, tmp_pa
 
 @needs_chromium
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_export_has_only_the_labels_of_its_video(open_page: Any, run: Path, evaluated: Path, tmp_path: Path) -> None:
     file = export_viewer(run, tmp_path / "page", "a.mp4", segments=[evaluated])
     playwright.expect(open_page(file.as_uri()).locator(".card-labels > span")).to_have_text([f"{MARKUP} → run", "run"])

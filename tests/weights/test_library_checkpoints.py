@@ -382,7 +382,7 @@ def test_warning_about_what_a_clip_checkpoint_cannot_tell(settings, is_nested, r
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.downloads
 @pytest.mark.parametrize("runtime", ["torch", "openvino"], indirect=True)
 @pytest.mark.parametrize("library", ["timm", "open_clip"])

@@ -137,7 +137,6 @@ def test_open_clip_variants_keep_their_tag(monkeypatch: pytest.MonkeyPatch) -> N
     )
 
 
-@pytest.mark.sweep
 def test_timm(monkeypatch: pytest.MonkeyPatch) -> None:
     with torch.device("meta"):
         state = timm.create_model("resnet50").state_dict()

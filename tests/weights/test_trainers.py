@@ -1,4 +1,4 @@
-"""Real trainers run for a step, and the manual's command gives their model's values. `make test-all` installs them."""
+"""Real trainers run for a step, and the manual's command gives their values. `make test-tools` installs them."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from support.models.tuned_models import ARCHITECTURES, transformers
 from support.warning_lists import get_warnings
 from video_features import WeightsError
 
-pytestmark = [pytest.mark.slow, pytest.mark.sweep]
+pytestmark = [pytest.mark.slow, pytest.mark.sample(ci=1)]
 LEARNING_RATE = 0.05  # one step changes the embeddings by far more than the tolerance
 
 

@@ -123,7 +123,7 @@ def test_classifier_matters_only_if_its_output_is_used(check_loads, head):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("feature", ["resnet", "timm"])
 def test_fine_tuned_resnet(feature, tmp_path):
     models = {key: torchvision.models.resnet18(num_classes=7).eval() for key in ("student", "teacher")}
@@ -142,7 +142,7 @@ def test_fine_tuned_resnet(feature, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("feature", "checkpoint", "classifier", "settings"),
     [

@@ -137,7 +137,6 @@ def test_unexpected_key_is_rejected(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_timm_accepts_wrapped_checkpoints_but_no_missing_keys(tmp_path: Path) -> None:
     name = "test_vit"
     state = timm.create_model(name).state_dict()
@@ -153,7 +152,6 @@ def test_timm_accepts_wrapped_checkpoints_but_no_missing_keys(tmp_path: Path) ->
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_timm_models_that_it_loads_loosely_need_every_key_too(tmp_path: Path) -> None:
     name = "vit_base_patch16_siglip_gap_224"  # timm loads these with strict=False
     torch.save({"visual.trunk.nothing": torch.zeros(1)}, tmp_path / "other.pth")
@@ -235,7 +233,6 @@ def test_every_published_model_has_a_weights_location() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_timm_model_without_weights_is_reported() -> None:
     with_weights = {name.partition(".")[0] for name in timm.list_pretrained()}
     name = next(name for name in timm.list_models() if name not in with_weights)

@@ -106,7 +106,6 @@ def test_identical_vectors_are_not_compared_pairwise() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_one_of_many_static_videos_is_kept() -> None:
     for number, row in enumerate(np.random.default_rng(0).normal(1, 0.05, (500, 64))):
         write(f"{number:03}", [row] * 100)

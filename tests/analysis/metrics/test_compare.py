@@ -159,7 +159,6 @@ def test_texts_are_matched_to_their_videos(content: bytes, monkeypatch: pytest.M
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_inception_score_uses_the_classifier_head() -> None:
     torch.manual_seed(0)
     model = torchvision.models.resnet18().eval()
@@ -174,7 +173,6 @@ def test_inception_score_uses_the_classifier_head() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_memory_does_not_grow_with_the_set_size() -> None:
     embeddings, peaks = np.random.default_rng(0).standard_normal((3000, 64), np.float32), []
     for videos in (16, 160):

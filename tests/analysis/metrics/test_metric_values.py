@@ -139,7 +139,6 @@ def test_symmetry_permutation_invariance_and_closed_forms(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_intervals_match_the_variation_between_sets(monkeypatch: pytest.MonkeyPatch) -> None:
     """A video's ten embeddings are nearly equal: an interval over embeddings would be a third as wide."""
     # The baselines would take most of the time, and no interval depends on them.

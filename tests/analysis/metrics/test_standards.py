@@ -134,7 +134,6 @@ def test_i3d_windows_of_the_rgb_stream_alone(
     assert planned.shapes["i3d"]["rgb"] == features.values["rgb"].shape == (len(ends), 1024)
 
 
-@pytest.mark.sweep
 def test_i3d_reads_only_the_tensors_of_torchscript(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     write_torchscript(synthetic_weights.state_dict("i3d", "i3d_rgb"), tmp_path / "whole.pt")
 

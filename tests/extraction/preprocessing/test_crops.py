@@ -53,7 +53,6 @@ def test_three_crops_lie_along_the_longer_side() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_each_crop_is_a_separate_input_to_the_same_model(synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     model = resnet18()
     model.load_state_dict(synthetic_weights.state_dict("resnet", "resnet18"))

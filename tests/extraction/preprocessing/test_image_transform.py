@@ -70,7 +70,6 @@ def timm_transforms() -> dict[str, dict[str, Any]]:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_every_evaluation_transform_of_timm() -> None:
     configs = timm_transforms()
     assert len(configs) > 100
@@ -103,7 +102,6 @@ def test_timm_transforms_on_all_sizes(options: dict[str, Any]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_every_evaluation_transform_of_open_clip() -> None:
     seen = {}
     for name in listed.list_open_clip_models()[len(listed.OPENAI_ARCHITECTURES) :]:

@@ -234,7 +234,7 @@ def test_late_video_that_needs_most_of_the_card(synthetic_checkpoint):
 
 
 @needs_stub
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("signal_number", [signal.SIGINT, getattr(signal, "SIGKILL", None)], ids=["ctrl-c", "kill"])
 def test_stopping_while_workers_load_leaves_none_behind(resnet, signal_number):
     process = start_on_stub(*resnet, environment={"HANG": "1"})

@@ -58,7 +58,7 @@ def test_workers_killed_at_random_moments_lose_nothing_and_do_nothing_twice(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.skipif(sys.platform != "linux", reason="relies on SIGKILL")
 @pytest.mark.usefixtures("installed_families")
 @pytest.mark.parametrize("format", ["numpy", "parquet"])

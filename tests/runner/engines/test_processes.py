@@ -242,7 +242,6 @@ def test_two_commands_on_one_folder_share_the_videos(environment: dict[str, str]
     assert sorted(red for _, red, _ in lines) == sorted(str(50 + k) for k in range(20)), "each video must be read once"
 
 
-@pytest.mark.sweep
 def test_two_commands_embed_moved_and_identical_videos_once(environment: dict[str, str], tmp_path: Path) -> None:
     def run_both(*options: str) -> list[int]:
         """Return the red level, which identifies the content, of each frame that the model saw."""

@@ -183,7 +183,7 @@ def test_model_file_and_module_are_sent_to_the_workers(videos: list[Path], clust
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("isolate", [False, True])
 def test_run_continues_in_pytorch_if_converting_kills_a_worker(isolate, cluster, tmp_path, caplog):
     model, videos = write_model_and_videos(tmp_path, while_converting="os._exit(9)")
@@ -224,7 +224,6 @@ def test_video_model_gets_its_columns_and_resumes(videos: list[Path], cluster: C
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_streamed_list_survives_the_replacement_of_a_node(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, s3: str
 ) -> None:
@@ -285,7 +284,6 @@ def test_two_models_of_one_feature(cluster: Cluster, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_with_isolate_a_crash_does_not_kill_the_actor(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     white = [np.full((16, 16, 3), 255, np.uint8)] * 5
     killer = write_video(tmp_path / "killer.avi", white, codec="rawvideo", pix_fmt="bgr24")
@@ -348,7 +346,6 @@ def test_workers_that_cannot_start_stop_the_run(videos: list[Path], cluster: Clu
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_workers_that_crash_while_starting_stop_the_run(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     weights = tmp_path / "weights.pth"
     weights.write_text("crash")
@@ -358,7 +355,6 @@ def test_workers_that_crash_while_starting_stop_the_run(videos: list[Path], clus
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_sick_worker_is_retired_and_fails_no_video(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -370,7 +366,6 @@ def test_sick_worker_is_retired_and_fails_no_video(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_worker_warnings_are_logged_once(
     videos: list[Path], cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -383,7 +378,6 @@ def test_worker_warnings_are_logged_once(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_through_ray_client(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, client_address: str, tmp_path: Path
 ) -> None:
@@ -393,7 +387,6 @@ def test_through_ray_client(
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_command_starts_a_local_cluster(videos: list[Path], environment: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "list.txt").write_text("".join(f"{path}\n" for path in videos[:5]) + f"{tmp_path}/missing.mp4\n")
     args = ["extract", "trouble", "--file-with-video-paths", tmp_path / "list.txt", "--output-path", tmp_path / "out"]
@@ -425,7 +418,6 @@ def documented(environment: dict[str, str], tmp_path: Path) -> Iterator[dict[str
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_documented_cluster_requires_its_token(videos: list[Path], documented: dict[str, str], tmp_path: Path) -> None:
     def run_command(video: Path, *options: str, **changed: str) -> tuple[int, str]:
         args = ["extract", "trouble", video, "--output-path", tmp_path / "out", "--engine", "ray", *options]
@@ -452,7 +444,6 @@ def test_a_cluster_that_does_not_answer_is_not_replaced_silently(caplog: pytest.
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_a_failed_video_does_not_fail_the_kuberay_job(tmp_path: Path) -> None:
     """KubeRay pastes the entry point into a shell command, and `ray job submit` rejoins it for another shell."""
     text = (DOCS / "cluster" / "kuberay.yaml").read_text(encoding="utf-8")
@@ -485,7 +476,6 @@ def test_a_failed_video_does_not_fail_the_kuberay_job(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_an_interrupted_command_leaves_nothing_half_written(
     videos: list[Path],
     cluster: Cluster,
@@ -579,7 +569,6 @@ def test_worker_resources_and_slots(
 
 @pytest.mark.slow
 @pytest.mark.downloads
-@pytest.mark.sweep
 def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
     folder = download_whisper_tiny()  # a folder, because the workers' home has no Hub cache
     recording = Recording().say("conf-getpin")

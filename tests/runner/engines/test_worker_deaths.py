@@ -117,7 +117,6 @@ def test_death_is_noticed_while_a_child_of_the_worker_lives(start_child):
         kill_and_wait(int(Path("child").read_text()))
 
 
-@pytest.mark.sweep
 def test_hanging_worker_is_killed_after_the_death_of_its_fork_server():
     trouble = "os.kill(os.getppid(), 9); ctypes.PyDLL(None).sleep(600)"  # holds the GIL
     assert extract_two_videos(trouble, stall_limit_seconds=8) == ["failed", "done"]

@@ -128,7 +128,6 @@ def test_thumos14_i3d(
     assert errors(features[::-1, :1024], f"thumos14-i3d/{name}/rgb").min() > 1e-3  # an embedding is 4 frames later
 
 
-@pytest.mark.sweep
 @pytest.mark.usefixtures("recorded_tvl1")
 def test_thumos14_i3d_flow(
     run_recipe: Callable[..., Path], i3d_weights: dict[str, Path], monkeypatch: pytest.MonkeyPatch
@@ -142,7 +141,6 @@ def test_thumos14_i3d_flow(
     assert errors(flow, f"thumos14-i3d/{name}/flow_jpeg").max() < 3e-3
 
 
-@pytest.mark.sweep
 def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "bikes"
     small = "vit_small_patch16_224"
@@ -154,7 +152,6 @@ def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint
     assert errors(features[::-1], f"openTAD-videomae/{name}/videomae_v2").min() > 1e-3
 
 
-@pytest.mark.sweep
 def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "carphone_pristine"
     weights = synthetic_checkpoint("caffe2", "i3d_baseline")
@@ -168,7 +165,6 @@ def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoin
     assert apart.diagonal().max() < 1e-4 < apart[~np.eye(10, dtype=bool)].min()
 
 
-@pytest.mark.sweep
 @pytest.mark.usefixtures("light_i3d")
 def test_xdviolence(
     run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory, vggish_weights: Path
@@ -195,7 +191,6 @@ def slowfast_weights(synthetic_checkpoint: CheckpointFactory) -> Path:
 ROUNDED = 1e-3  # more than float16 rounds by
 
 
-@pytest.mark.sweep
 def test_qvhighlights_slowfast(run_recipe: Callable[..., Path], slowfast_weights: Path) -> None:
     """The last clip is shorter than a second."""
     name = "bikes"
@@ -204,7 +199,6 @@ def test_qvhighlights_slowfast(run_recipe: Callable[..., Path], slowfast_weights
     assert found.dtype == np.float16 and errors(found, f"qvhighlights/{name}/slowfast").max() < ROUNDED
 
 
-@pytest.mark.sweep
 def test_qvhighlights_clip(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "bikes"
     folder = run_recipe("qvhighlights", name, feature="clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"))
@@ -212,7 +206,6 @@ def test_qvhighlights_clip(run_recipe: Callable[..., Path], synthetic_checkpoint
     assert found.dtype == np.float16 and errors(found, f"qvhighlights/{name}/clip").max() < ROUNDED
 
 
-@pytest.mark.sweep
 def test_mmaudio(run_recipe: Callable[..., Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     name = "bikes"
     torch.save(small_clip(), tmp_path / "clip.pth")
@@ -233,7 +226,7 @@ def test_mmaudio(run_recipe: Callable[..., Path], tmp_path: Path, monkeypatch: p
         assert (own < other).all()
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("key", "name"), [("rgb", "bikes"), ("flow", "bigbuckbunny")])
 def test_activitynet_bmt(
     key: str, name: str, run_recipe: Callable[..., Path], i3d_weights: dict[str, Path], monkeypatch: pytest.MonkeyPatch
@@ -256,7 +249,6 @@ def test_activitynet_bmt_audio(run_recipe: Callable[..., Path], vggish_weights: 
     assert errors(embeddings[::-1], "activitynet-bmt/bigbuckbunny/vggish")[0] > 1e-2
 
 
-@pytest.mark.sweep
 def test_specvqgan(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "bikes"
     weights = synthetic_checkpoint("resnet", "resnet50")

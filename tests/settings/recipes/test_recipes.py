@@ -109,7 +109,6 @@ def test_only_missing_files_are_written_again(recipe: Path, video: Path, tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_damaged_or_stale_files_are_rewritten(recipe: Path, video: Path, tmp_path: Path) -> None:
     path = tmp_path / "out" / "mine" / "a.npy"
 
@@ -134,7 +133,6 @@ def test_damaged_or_stale_files_are_rewritten(recipe: Path, video: Path, tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
 def test_files_are_removed_when_the_features_no_longer_fit(recipe: Path, video: Path, tmp_path: Path) -> None:
     recipe.write_text(RECIPE.replace("rows: 4", "rows: 3"))
     folder = tmp_path / "out" / "mine"
