@@ -33,6 +33,10 @@ ACTIONLINT := .venv-actionlint
 POSTGRES := .venv-postgres
 WORKFLOWS := .venv-workflows
 SERVERS := .venv-servers
+SERVER_TESTS := tests/models/test_real_servers.py
+LIBRARIES := $(VENV)/.libraries
+# The quick tests that the last `make test` skipped for lack of a program.
+SKIPPED := build/skipped.txt
 # The oldest systems that docs/reference/platforms.md names, and each supported Python.
 PLATFORMS := x86_64-manylinux_2_28 aarch64-manylinux_2_35 x86_64-pc-windows-msvc aarch64-apple-darwin
 OLDEST_MACOS := 14.0
@@ -56,7 +60,7 @@ export GLIBC_TUNABLES := glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_
 # The scripts call uv.
 export PATH := $(PATH):$(CURDIR)/$(BIN)
 
-.PHONY: demo test test-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
+.PHONY: demo test test-skipped test-tools test-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
 .PHONY: debian-packages smoke-newest smoke-pyav test-nfs test-servers test-images smoke-image lint-workflows doctor test-published docs dist clean
 
 demo: $(DEMO)
@@ -64,18 +68,22 @@ demo: $(DEMO)
 
 # One folder or file: make test TESTS=tests/media
 test: $(READY)
-	$(PYTEST) $(QUICK) $(TESTS)
+	$(PYTEST) $(QUICK) --list-skipped $(SKIPPED) $(TESTS)
 
-# A fixed sample of the tests that `make test` leaves out.
+test-skipped: $(READY)
+	test -f $(SKIPPED)
+	test ! -s $(SKIPPED) || $(PYTEST) @$(SKIPPED)
+
+# At least one case of each test that `make test` leaves out.
 test-slow: $(READY)
 	$(PYTEST) -m "(slow or downloads) and not sweep" $(TESTS)
 
-# With real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
-# Without micromamba, the tests with PostgreSQL, Snakemake and DVC are skipped.
-test-all: lint $(if $(shell command -v micromamba),$(POSTGRES) $(WORKFLOWS))
-	$(INSTALL) accelerate lightning peft sentence-transformers onnxruntime colorlog omegaconf pyclipper shapely 'dask[dataframe]' 'psycopg[binary]'
-	$(INSTALL) --no-deps rapidocr
-	$(PYTEST)
+# Without micromamba, the tests with PostgreSQL, Snakemake and DVC are skipped, and the summary says so.
+test-all: lint $(LIBRARIES) $(if $(shell command -v micromamba),$(POSTGRES) $(WORKFLOWS))
+	$(PYTEST) --ignore $(SERVER_TESTS)
+
+# What some slow tests need, and are skipped without.
+test-tools: $(LIBRARIES) $(POSTGRES) $(WORKFLOWS)
 
 lint: $(READY)
 	$(BIN)/ruff check .
@@ -96,7 +104,7 @@ test-nfs: $(READY)
 
 # Real llama-server and Ollama, which must not reach the internet.
 test-servers: $(SERVERS)/.ready
-	MODEL_SERVERS=$(CURDIR)/$(SERVERS) scripts/loopback_only.sh $(BIN)/pytest $(JUNIT) tests/models/test_real_servers.py
+	MODEL_SERVERS=$(CURDIR)/$(SERVERS) scripts/loopback_only.sh $(BIN)/pytest $(JUNIT) $(SERVER_TESTS)
 
 # What a new user gets today. `doctor` fails if a model falls back from OpenVINO.
 test-newest: | $(UV)
@@ -193,12 +201,19 @@ $(READY): pyproject.toml constraints.txt | $(BIN)/python
 	$(BIN)/python -c 'import matplotlib.figure, moto.server, open_clip, sklearn.linear_model, transformers.modeling_utils'
 	touch $(DEMO) $@
 
+# Real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
+$(LIBRARIES): $(READY)
+	$(INSTALL) accelerate lightning peft sentence-transformers onnxruntime colorlog omegaconf pyclipper shapely 'dask[dataframe]' 'psycopg[binary]'
+	$(INSTALL) --no-deps rapidocr
+	touch $@
+
 # The python3 of Apple's developer tools is 3.9.
 OLD_PYTHON = video_features needs Python 3.10 or newer, and $(PYTHON) is %d.%d. Install a newer one \
 	(on macOS: brew install python@3.13), then run: make $(or $(MAKECMDGOALS),demo) PYTHON=python3.13
+# A virtual environment links to the Python that has created it, which must not be a link that may disappear.
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 10) else "$(OLD_PYTHON)" % sys.version_info[:2])'
-	$(PYTHON) -m venv $(VENV)
+	"$$($(PYTHON) -c 'import os, sys; print(os.path.realpath(sys.executable))')" -m venv --clear $(VENV)
 	$(BIN)/python -m pip install --upgrade pip
 
 $(UV): | $(BIN)/python

@@ -28,11 +28,13 @@ import torch
 from filelock import FileLock
 
 from plugins import install
-from support.case_samples import mark_cases
+from support.caches import Caches
+from support.case_samples import check_ci_runs_a_case, mark_cases
 from support.media.x86_colors import convert_as_on_x86
 from support.models import published_forms
 from support.models.light_video_model import Means
 from support.platforms import IS_X86, SYMLINKS_NEED_PRIVILEGE, require
+from support.programs import describe_missing_programs, find_missing_programs
 from support.startup import hidden_gpus, network_guard
 from video_features import Extractor, load
 from video_features._installation import explain_unsupported
@@ -58,6 +60,7 @@ CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 NETWORK_LOG = Path(tempfile.gettempdir(), f"video_features_network_{os.getpid()}.log")
 PRIVILEGE_NOT_HELD_ERROR = 1314  # of Windows
 STARTUP_FOLDER = Path(network_guard.__file__).parent
+CACHES = pytest.StashKey[Caches]()
 
 # The slowest test files, slowest first. pytest-xdist distributes the tests of these files individually. The I3D tests
 # of test_pipelines.py stay together because they share flow, and those of Ray because they mostly wait: one process
@@ -96,8 +99,15 @@ def unit_of_work(nodeid: str) -> tuple[int, str]:
     return LONGEST.index(file) + 1, nodeid
 
 
-def pytest_configure() -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
+    description = "write the IDs of the tests that lack an optional program to FILE, for `pytest @FILE`"
+    parser.addoption("--list-skipped", metavar="FILE", type=Path, help=description)
+
+
+def pytest_configure(config: pytest.Config) -> None:
     """Prepare what child processes inherit."""
+    config.stash[CACHES] = Caches()
+    config.stash[CACHES].select(has_downloads=False)  # libraries read their variables when test modules import them
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job
         signal.signal(signal.SIGINT, signal.default_int_handler)
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(STARTUP_FOLDER)]))
@@ -116,6 +126,18 @@ def pytest_unconfigure(config: pytest.Config) -> None:
         # On a busy machine, pytest's last collections take over 5 s, after which execnet interrupts its own process.
         signal.signal(signal.SIGINT, signal.SIG_IGN)
     gc.unfreeze()
+    config.stash[CACHES].remove()
+
+
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
+    """Name the optional programs for lack of which tests were skipped."""
+    missing = find_missing_programs(terminalreporter.stats.get("skipped", []))
+    if missing:
+        terminalreporter.write_line(describe_missing_programs(missing), yellow=True)
+    file = config.getoption("list_skipped")
+    if file is not None and not hasattr(config, "workerinput"):
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text("".join(f"{test}\n" for test in sorted(missing)), encoding="utf-8")
 
 
 @contextmanager
@@ -144,9 +166,11 @@ def pytest_runtest_call() -> Generator[None, None, None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
-    """Turn the network guard on or off, before fixtures of any scope are set up."""
+    """Select the caches and turn the network guard on or off, before fixtures of any scope are set up."""
     require_libraries_of_formats(item)
-    if item.get_closest_marker("downloads"):
+    has_downloads = item.get_closest_marker("downloads") is not None
+    item.config.stash[CACHES].select(has_downloads=has_downloads)
+    if has_downloads:
         os.environ.pop(network_guard.LOG_VARIABLE, None)
     else:
         os.environ[network_guard.LOG_VARIABLE] = str(NETWORK_LOG)
@@ -170,6 +194,7 @@ def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
         sample = cases[0].get_closest_marker("sample")
         if sample is not None:
             mark_cases(cases, *sample.args, **sample.kwargs)
+        check_ci_runs_a_case(cases)
     return cases
 
 
@@ -345,12 +370,11 @@ def shared_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-@pytest.fixture(scope="session", autouse=True)
-def cache(shared_folder: Path) -> Iterator[None]:
-    """Keep the checkpoints and converted models of the tests apart from the user's cache."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("TORCH_HOME", str(shared_folder / "torch"))
-        yield
+@pytest.fixture(autouse=True)
+def empty_hub_cache(pytestconfig: pytest.Config) -> Iterator[None]:
+    """Keep what a test has fetched from a mock of the Hub from the next test."""
+    yield
+    pytestconfig.stash[CACHES].empty_hub_cache()
 
 
 @pytest.fixture(scope="session", autouse=True)

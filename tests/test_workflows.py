@@ -3,7 +3,6 @@
 import json
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -12,15 +11,18 @@ import click
 import pytest
 import yaml
 
+from support.platforms import skip_on_windows
+from support.programs import needs_program, require_program
 from video_features.cli.main import cli
 from video_features.models import registry
 
 ROOT = Path(__file__).parents[1]
 WORKFLOWS = sorted(ROOT.glob(".github/workflows/*.yml"))
+BARE_MACHINE = "scripts/bare_machine.sh "
 INSTALLERS = ("python -m pip install ", "uv pip install ", "scripts/debian.sh ")
 
 pytestmark = pytest.mark.skipif(not WORKFLOWS, reason="the sdist has no workflows")
-needs_make = pytest.mark.skipif(sys.platform == "win32" or not shutil.which("make"), reason="needs make and POSIX")
+needs_posix = skip_on_windows("the Makefile assumes POSIX")
 
 
 def read_jobs(path):
@@ -47,13 +49,14 @@ def list_commands():
 
 
 def make(*arguments):
-    return subprocess.run(["make", *arguments], cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    command = [require_program("make"), *arguments]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
 
 
-@needs_make
+@needs_posix
 @pytest.mark.parametrize("command", list_commands())
 def test_step_calls_something_that_exists(command):
-    program, *arguments = shlex.split(command)
+    program, *arguments = shlex.split(command.removeprefix(BARE_MACHINE))
     assert program in ("make", "pytest", "python", "video-features")
     if program == "make":
         assert make("--dry-run", *arguments)
@@ -78,9 +81,32 @@ def test_what_ci_leaves_out_runs_weekly_and_before_a_release():
     for jobs in (weekly.values(), before_publishing):
         words = " ".join(iter_commands(jobs)).split()
         assert {"debian-packages", "test-all", "test-newest", "test-nfs", "smoke-image", "resolve"} <= set(words)
+        assert "test-servers" in words
 
 
-@needs_make
+@pytest.mark.parametrize("path", WORKFLOWS, ids=lambda path: path.name)
+def test_slow_tests_get_their_tools(path):
+    for job in read_jobs(path).values():
+        actions = [step.get("uses", "").partition("@")[0] for step in job.get("steps", [])]
+        for words in (command.split() for command in iter_commands([job]) if "steps" in job):
+            if {"test-slow", "test-all"} & set(words):
+                assert "test-tools" in words
+            if {"test-tools", "test-servers"} & set(words):
+                assert "mamba-org/setup-micromamba" in actions
+
+
+@needs_posix
+@needs_program("bash")
+def test_bare_machine_has_an_empty_home_and_no_optional_program(tmp_path, monkeypatch):
+    (tmp_path / "ffprobe").symlink_to(sys.executable)
+    (tmp_path / "python3").symlink_to(sys.executable)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    code = "import os, shutil; print(shutil.which('ffprobe'), os.listdir(os.environ['HOME']), os.getenv('HF_HOME'))"
+    output = subprocess.check_output([ROOT / BARE_MACHINE.strip(), "python3", "-c", code], text=True)
+    assert output == "None [] None\n"
+
+
+@needs_posix
 def test_release_needs_the_version_of_its_tag():
     assert "test -f dist/video_features-1.2.3.tar.gz" in make("--dry-run", "dist", "TAG=v1.2.3")
 

@@ -31,6 +31,20 @@ jobs:
       - run: python -m pip install uv
       - run: make lint resolve
 
+  # The README's `make test`, as a new user gets it.
+  bare:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    env:
+      INSTALLER: .venv/bin/python -m pip
+      PIP_NO_CACHE_DIR: "1"  # the disk has no room for a second copy of the CUDA libraries
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.13"
+      - run: scripts/bare_machine.sh make test
+
   linux:
     strategy:
       fail-fast: false
@@ -39,7 +53,7 @@ jobs:
           - {python: "3.10", targets: test}
           - {python: "3.13", targets: test}
           - {python: "3.15", targets: test}
-          - {python: "3.13", targets: test-slow}
+          - {python: "3.13", targets: test-tools test-slow}
           - {python: "3.13", targets: smoke-pyav}
           - {python: "3.15", targets: smoke-newest}
     runs-on: ubuntu-latest
@@ -50,6 +64,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: python -m pip install uv
+      - uses: mamba-org/setup-micromamba@v2
       - run: scripts/debian.sh ffmpeg
       - run: make ${{ matrix.targets }}
       - uses: actions/upload-artifact@v7

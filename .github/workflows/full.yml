@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        targets: [debian-packages test-all, test-nfs, smoke-image]
+        targets: [debian-packages test-tools test-all, test-servers, test-nfs, smoke-image]
     runs-on: ubuntu-latest
     container:
       image: python:3.11-bookworm
@@ -28,6 +28,7 @@ jobs:
       UV_NO_CACHE: "1"  # the disk has no room for a second copy of the CUDA libraries
     steps:
       - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v2
       - run: python -m pip install uv
       - run: make ${{ matrix.targets }}
       - uses: actions/upload-artifact@v7
@@ -42,8 +43,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {python: "3.10", targets: test-slow}
-          - {python: "3.15", targets: test-slow}
+          - {python: "3.10", targets: test-tools test-slow}
+          - {python: "3.15", targets: test-tools test-slow}
           - {python: "3.15", targets: test-newest}
           - {python: "3.13", targets: resolve}
     runs-on: ubuntu-latest
@@ -56,5 +57,6 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: python -m pip install uv
+      - uses: mamba-org/setup-micromamba@v2
       - run: scripts/debian.sh ffmpeg
       - run: make ${{ matrix.targets }}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 import timm
 from click.shell_completion import BashComplete, CompletionItem
 
+from support.programs import needs_program
 from video_features.cli import completion
 from video_features.cli.main import cli
 from video_features.models import clip, raft, registry, resnet
@@ -124,8 +124,7 @@ echo "${COMPREPLY[@]}"
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
-@pytest.mark.skipif(shutil.which("bash") is None, reason="needs bash")
+@needs_program("bash")
 def test_bash_completion_imports_no_model_libraries(tmp_path: Path) -> None:
     command = tmp_path / "video-features"
     libraries = "('torch', 'timm', 'open_clip', 'torchvision')"

@@ -102,7 +102,6 @@ def iter_template_calls() -> Iterator[tuple[str, ast.Call]]:
                 yield f"{name}:{node.lineno}", node
 
 
-@pytest.mark.slow
 def test_only_a_command_spells_options_by_hand_and_only_its_own() -> None:
     wrong = []
     for place, message in list_messages():
@@ -113,7 +112,6 @@ def test_only_a_command_spells_options_by_hand_and_only_its_own() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.slow
 def test_templates_are_literals_whose_fields_match_their_arguments() -> None:
     options = frozenset().union(*map(list_options, cli.commands))
     for place, call in iter_template_calls():
@@ -127,7 +125,6 @@ def test_templates_are_literals_whose_fields_match_their_arguments() -> None:
             assert options & {preferred_option(name), to_option(f"no_{name}")}, f"{place}: {name}"
 
 
-@pytest.mark.slow
 def test_quoted_commands_have_their_options() -> None:
     wrong = []
     for place, message in list_messages():

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import logging
-import shutil
 import subprocess
 from fractions import Fraction
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 import torch
 import yaml
 
+from support.media.ffmpeg_cli import needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.running import check_line
 from support.warning_lists import assert_warnings, get_warnings
@@ -226,7 +226,7 @@ def test_old_outputs_with_another_number_of_clips_conflict(feature, num_frames, 
     assert_warnings(get_warnings(caplog))
 
 
-@pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")
+@needs_ffmpeg
 def test_old_outputs_of_a_video_that_starts_after_its_audio_resume():
     write_video(Path("silent.mp4"), np.zeros((123, 32, 32, 3), np.uint8))
     command = "ffmpeg -y -f lavfi -i sine=d=5.2 -itsoffset 0.24 -i silent.mp4 -c:v copy a.mp4"

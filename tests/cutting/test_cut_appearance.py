@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import struct
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ import pytest
 
 from support.media.cut_files import H264, cut_one, probe, read_audio
 from support.media.ffmpeg_cli import ffmpeg
+from support.programs import needs_program, require_program
 from support.warning_lists import get_warnings
 
 pytestmark = pytest.mark.slow
@@ -20,7 +20,6 @@ pytestmark = pytest.mark.slow
 PATTERN = "-f lavfi -i testsrc=s=96x64:r=25:d=0.4"
 COLOR_TAGS = ("color_range", "color_space", "color_transfer", "color_primaries")
 HDR = "-color_range tv -colorspace bt2020nc -color_trc smpte2084 -color_primaries bt2020"
-CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 
 
 def displayed(path: Path, filters: str = "null", format: str = "rgb24") -> Any:
@@ -252,8 +251,7 @@ PLAY = """async () => {
 }"""
 
 
-@pytest.mark.sweep
-@pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")
+@needs_program("chromium")
 def test_chromium_plays_the_clips(tmp_path: Path) -> None:
     playwright = pytest.importorskip("playwright.sync_api")
     inputs = "-f lavfi -i testsrc=s=96x64:r=25:d=2 -f lavfi -i sine=d=2"
@@ -271,7 +269,8 @@ def test_chromium_plays_the_clips(tmp_path: Path) -> None:
     ]
     with playwright.sync_playwright() as started:
         is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
-        browser = started.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"] if is_root else [])
+        arguments = ["--no-sandbox"] if is_root else []
+        browser = started.chromium.launch(executable_path=require_program("chromium"), args=arguments)
         page = browser.new_page()
         for number, (name, options, expected) in enumerate(cases):
             clip = cut_one(tmp_path / name, tmp_path / str(number), 0.8, 1.2, **options)

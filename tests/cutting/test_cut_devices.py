@@ -6,6 +6,7 @@ import os
 import random
 from pathlib import Path
 
+import av
 import numpy as np
 import pytest
 
@@ -117,8 +118,9 @@ def test_frames_at_4000_fps_keep_their_times(codec: str, copy: bool, tmp_path: P
 def test_a_clip_of_a_cine_file_has_its_rate(fps: int, tmp_path: Path) -> None:
     source = write_cine(tmp_path / "a.cine", np.full((60, 16, 32), 30_000), fps)
     clip = cut_one(source, tmp_path / "clips", 20 / fps, 50 / fps)
-    assert read_times(clip) == pytest.approx(np.arange(30) / fps, abs=1e-7)
-    assert probe(clip)["streams"][0]["avg_frame_rate"] == f"{fps}/1"
+    with av.open(clip) as file:
+        assert [frame.time for frame in file.decode(video=0)] == pytest.approx(np.arange(30) / fps, abs=1e-7)
+        assert file.streams.video[0].average_rate == fps
 
 
 def test_fast_frames_keep_their_times_without_a_declared_rate(tmp_path: Path) -> None:

@@ -60,6 +60,7 @@ INLINE_EXAMPLE = re.compile(r"video-features (?:(?:extract|search|view) (?!FEATU
 PARSED_AS = {
     r"\bFEATURE\b": "resnet",
     r"extract \w+\.py": "extract resnet",
+    r"extract facebook/wav2vec2-base-960h": "extract hf_audio",
     r"(?<=[ ,-])siglip(?=[ ,.])": "clip",
     r"(?<=[ ,-])dinov2(?=[ ,.])": "resnet",
 }

@@ -1,4 +1,4 @@
-"""`examples/sync_pgvector.py` on a real PostgreSQL server with pgvector. `make test-all` installs both."""
+"""`examples/sync_pgvector.py` on a real PostgreSQL server with pgvector. `make test-tools` installs both."""
 
 import errno
 import os
@@ -14,12 +14,13 @@ import pytest
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.file_calls import fail_to_read
+from support.programs import require_program
 from support.running import extract_all, extract_colour
 from video_features import OutputError, iter_features, open_index, search
 from video_features.outputs.readers.layouts.sidecar_outputs import SidecarOutput
 
 psycopg = pytest.importorskip("psycopg")
-pytestmark = [pytest.mark.slow, pytest.mark.sweep]
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples/sync_pgvector.py"
@@ -29,8 +30,7 @@ PROGRAMS = ROOT / ".venv-postgres/bin"
 @pytest.fixture(scope="module")
 def server():
     """The folder of a server's socket. The server listens on no network address."""
-    if not (PROGRAMS / "initdb").exists():
-        pytest.skip("needs `make .venv-postgres`")
+    require_program("initdb", PROGRAMS)
     user = "nobody" if os.geteuid() == 0 else None  # PostgreSQL refuses to run as root
     with tempfile.TemporaryDirectory() as folder:  # pytest's folders are private, and too long for a socket
         if user:

@@ -1,4 +1,4 @@
-"""The files of "Workflow tools", run by the real Snakemake, make and DVC. `make test-all` installs the tools."""
+"""The files of "Workflow tools", run by the real Snakemake, make and DVC. `make test-tools` installs the tools."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import hashlib
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -17,9 +16,10 @@ import pytest
 from support.media.media_files import gray_frames, write_video
 from support.outputs.tracked_projects import copy_project
 from support.platforms import skip_on_windows
+from support.programs import needs_program, require_program
 from video_features import extract, iter_features
 
-pytestmark = [pytest.mark.slow, pytest.mark.sweep, skip_on_windows("the rules are for a POSIX shell")]
+pytestmark = [pytest.mark.slow, skip_on_windows("the rules are for a POSIX shell")]
 
 ROOT = Path(__file__).parents[2]
 PROGRAMS = ROOT / ".venv-workflows/bin"
@@ -35,12 +35,6 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DVC_GLOBAL_CONFIG_DIR", str(tmp_path / "config/dvc"))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     write("a", 5)
-
-
-def find_program(name: str) -> Path:
-    if not (PROGRAMS / name).exists():
-        pytest.skip("needs `make .venv-workflows`")
-    return PROGRAMS / name
 
 
 def save_file(name: str) -> None:
@@ -86,20 +80,21 @@ def add_replace_and_copy(*command: object) -> None:
 
 
 def test_snakemake() -> None:
-    snakemake = find_program("snakemake")
+    snakemake = require_program("snakemake", PROGRAMS)
     save_file("Snakefile")
     add_replace_and_copy(snakemake, "--cores", "2")
 
 
-@pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
+@needs_program("make")
 def test_make() -> None:
     save_file("Makefile")
     add_replace_and_copy("make")
     run("make", "--question")  # fails unless everything is up to date
 
 
+@needs_program("git")
 def test_dvc(tmp_path: Path) -> None:
-    dvc = find_program("dvc")
+    dvc = require_program("dvc", PROGRAMS)
 
     def reproduce() -> None:
         run(dvc, "repro")

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import ctypes
 import re
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, ProcessPoolExecutor, ThreadPoolExecutor
@@ -29,6 +28,7 @@ from support.media.encoded_videos import COUNT, MATRICES, with_matrix, written
 from support.media.media_files import gray_frames, write_video
 from support.media.yuv_frames import assert_equal, read
 from support.mocks.simulated_nvdec import GPU
+from support.programs import require_program
 
 pytestmark = pytest.mark.slow
 
@@ -42,8 +42,9 @@ CPU, CUDA = 1, 2  # in DLPack
 def with_driver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Executor]:
     """A process that loads the fake driver. The other functions that FFmpeg looks up are no-ops."""
     libraries = list(Path(av.__file__).parents[1].glob("av.libs/libavcodec*"))
-    if not (libraries and shutil.which("cc") and Path("/usr/include/ffnvcodec").exists()):
-        pytest.skip("needs PyAV's wheel for Linux, a C compiler and libffmpeg-nvenc-dev")
+    require_program("cc")
+    if not (libraries and Path("/usr/include/ffnvcodec").exists()):
+        pytest.skip("needs PyAV's wheel for Linux and libffmpeg-nvenc-dev")
     folder = tmp_path_factory.mktemp("driver")
     libraries += libraries[0].parent.glob("libavutil*")
     names = {name for file in libraries for name in re.findall(rb"cu(?:vid)?[A-Z]\w+", file.read_bytes())}

@@ -19,12 +19,15 @@ TIME_RANGES = [{}, {"start_seconds": 0.08, "end_seconds": 0.3}]
 def paths(request, tmp_path_factory, carphone, bigbuckbunny):
     arguments = {"truncated": (carphone, bigbuckbunny), "flipped": (range(80),)}.get(request.param, ())
     files = list(getattr(corpus, request.param)(tmp_path_factory.mktemp(request.param), *arguments))
-    if request.param == "flipped":  # the pixels of a damaged FFV1 frame differ from one decode to the next
-        files = [file for file in files if not file.name.endswith("ffv1.mkv")]
     return files[::3] if request.param == "truncated" else files  # these take longest, and differ only in length
 
 
-def compare_frames(video, features, start_seconds):
+def has_stable_pixels(path):
+    """The pixels of a damaged FFV1 frame differ from one decode to the next."""
+    return not path.match("seed * of ffv1.mkv")
+
+
+def compare_frames(video, features, start_seconds, *, compares_pixels):
     frames = [mean_and_size(frame) for frame in video]
     # `extract` gives the start of the range to a frame that is already on screen then.
     seconds = np.maximum(video.frame_seconds, start_seconds)
@@ -33,10 +36,12 @@ def compare_frames(video, features, start_seconds):
         # In MP4 and Matroska, a packet that fails keeps its index, and gives the frame before it.
         steps = np.searchsorted(features.start_seconds, seconds + 1e-6) - 1
     expected = features.embeddings[steps]
-    np.testing.assert_array_equal(frames, expected)
+    assert len(frames) == len(expected)
     np.testing.assert_allclose(seconds[np.diff(steps, prepend=-1) > 0], features.start_seconds, atol=1e-6)
-    middle = len(expected) // 2
-    np.testing.assert_array_equal(mean_and_size(video.get_frames_at([middle])[0]), expected[middle])
+    if compares_pixels:
+        np.testing.assert_array_equal(frames, expected)
+        middle = len(expected) // 2
+        np.testing.assert_array_equal(mean_and_size(video.get_frames_at([middle])[0]), expected[middle])
 
 
 def compare_audio(video, features, start_seconds):
@@ -68,8 +73,11 @@ def compare(extractor, path, time_range):
         refusal = str(error)
     else:
         with open_video(path, colors="bt601", **time_range) as video:
-            compare_values = compare_frames if extractor.feature == "colour" else compare_audio
-            compare_values(video, features, time_range.get("start_seconds", 0))
+            start_seconds = time_range.get("start_seconds", 0)
+            if extractor.feature == "colour":
+                compare_frames(video, features, start_seconds, compares_pixels=has_stable_pixels(path))
+            else:
+                compare_audio(video, features, start_seconds)
         return
     assert is_refused(path, extractor.feature, time_range), f"only extract refuses {refusal}"
 

@@ -2,7 +2,6 @@
 
 import json
 import shlex
-import shutil
 import subprocess
 from fractions import Fraction
 from pathlib import Path
@@ -11,6 +10,7 @@ import av
 import numpy as np
 import pytest
 
+from support.media.ffmpeg_cli import needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.running import check_line, extract_all
 from video_features import MediaError, open_video, plan
@@ -91,7 +91,7 @@ def test_rate_measured_from_collapsed_times_is_not_suggested():
     assert "read this raw stream incorrectly" in message and "88" not in message
 
 
-@pytest.mark.skipif(not shutil.which("ffmpeg"), reason="needs the ffmpeg command")
+@needs_ffmpeg
 def test_advice_for_raw_frames_works():
     Path("my clip.yuv").write_bytes(bytes(64 * 48 * 3 // 2) * 10)
     with pytest.raises(MediaError, match="no header") as raised:

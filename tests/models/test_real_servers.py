@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from support.programs import SKIP_PREFIX
 from support.running import extract_all
 from support.waiting import wait_until
 from video_features import ServerError, SettingsError, Video
@@ -20,8 +21,8 @@ from video_features.cli.demo import packaged_video
 FOLDER = Path(os.environ.get("MODEL_SERVERS", ""))
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.sweep,
-    pytest.mark.skipif("MODEL_SERVERS" not in os.environ, reason="make test-servers installs the servers"),
+    pytest.mark.sweep(reason="the servers need a network namespace of their own, which `make test-servers` creates"),
+    pytest.mark.skipif("MODEL_SERVERS" not in os.environ, reason=f"{SKIP_PREFIX}llama-server and ollama"),
 ]
 
 

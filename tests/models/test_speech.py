@@ -38,6 +38,7 @@ from support.media.spoken_audio import (
 from support.mocks.file_calls import fail_to_read
 from support.mocks.model_hub import Hub, serving_hub
 from support.models.memoized_models import memoize_by_input
+from support.programs import require_program
 from support.warning_lists import get_warnings
 from video_features import Extractor, Features, extract, load, load_features, plan
 from video_features.errors import MediaError, SettingsError
@@ -151,20 +152,17 @@ def add_non_speech(recording: Recording) -> Recording:
     return recording.pause(8).add(noise).add(tone).add(read_music(20)).pause(1)
 
 
-@pytest.mark.sweep
 def test_silence_noise_and_music_have_no_words(transcribe: Transcribe) -> None:
     recording = add_non_speech(Recording().pause(1).say(*SENTENCES[:2])).say(*SENTENCES[2:4])
     assert_matches(transcribe(recording), recording)
 
 
-@pytest.mark.sweep
 def test_music_that_deceives_the_detector_has_no_words(transcribe: Transcribe) -> None:
     music = read_music(4, "reno_project-system")
     assert detect_speech(music)
     assert transcribe(Recording().add(music)).texts == []
 
 
-@pytest.mark.sweep
 def test_video_without_speech_is_done(tmp_path: Path) -> None:
     video = add_non_speech(Recording()).write(tmp_path / "music.wav")
     run = partial(extract, video, "speech", model=TINY, output=tmp_path / "out")
@@ -173,7 +171,6 @@ def test_video_without_speech_is_done(tmp_path: Path) -> None:
     assert speech.texts == [] and speech.values["speech"].shape == (0, 1)
 
 
-@pytest.mark.sweep
 def test_repeated_sentences_are_neither_dropped_nor_multiplied(
     transcribe: Transcribe, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -182,7 +179,6 @@ def test_repeated_sentences_are_neither_dropped_nor_multiplied(
     assert get_warnings(caplog) == []
 
 
-@pytest.mark.sweep
 def test_model_that_never_ends_its_text_does_not_loop(
     transcribe: Transcribe, processor: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -201,7 +197,7 @@ def test_model_that_never_ends_its_text_does_not_loop(
     assert "words may be missing from 'Please try" in caplog.text
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("pause", [0, 0.5])
 def test_window_whose_text_ends_early_is_retried(
     transcribe: Transcribe, processor: Any, monkeypatch: pytest.MonkeyPatch, pause: float
@@ -222,14 +218,13 @@ def test_window_whose_text_ends_early_is_retried(
     assert get_words(transcribe(recording)) == recording.words and has_ended
 
 
-@pytest.mark.sweep
 def test_language_is_detected_from_speech_after_a_silent_start(transcribe: Transcribe) -> None:
     speech = transcribe(Recording().pause(35).say(*FRENCH, language="fr"))
     assert speech.record["source"]["languages"] == ["fr"]
     assert {"vous", "avez", "conférence", "numéro"} <= set(get_words(speech))
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("batch_size", [1, 8])
 def test_short_utterance_takes_the_language_of_the_recording(transcribe: Transcribe, batch_size: int) -> None:
     def say_six() -> Recording:
@@ -240,14 +235,13 @@ def test_short_utterance_takes_the_language_of_the_recording(transcribe: Transcr
     assert speech.record["source"]["languages"] == ["fr"] and speech.start_seconds[0] < 1
 
 
-@pytest.mark.sweep
 def test_language_may_change_within_a_recording(transcribe: Transcribe) -> None:
     speech = transcribe(Recording().say(*SENTENCES[:5]).pause(6).say(*FRENCH[:2], language="fr"))
     assert speech.record["source"]["languages"] == ["en", "fr"]
     assert {"please", "vous"} <= set(get_words(speech))
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("pause", [0.3, 3])
 def test_language_may_change_within_a_window(transcribe: Transcribe, pause: float) -> None:
     recording = Recording().say(*SENTENCES[:2], pause=pause).say(*FRENCH[:2], language="fr", pause=pause)
@@ -258,7 +252,6 @@ def test_language_may_change_within_a_window(transcribe: Transcribe, pause: floa
     assert (speech.end_seconds[:-1] <= speech.start_seconds[1:]).all()
 
 
-@pytest.mark.sweep
 def test_change_of_language_without_a_pause_is_reported(
     transcribe: Transcribe, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -266,13 +259,11 @@ def test_change_of_language_without_a_pause_is_reported(
     assert {"participant", "numéro"} <= set(get_words(speech)) and "is unclear" in caplog.text
 
 
-@pytest.mark.sweep
 def test_unclear_second_language_is_reported(
     transcribe: Transcribe, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Tiny recognizes that synthetic Spanish is not English, but not what it is."""
-    if shutil.which("espeak-ng") is None:
-        pytest.skip("needs espeak-ng")
+    require_program("espeak-ng")
     text = "Buenos días a todos. Hoy vamos a hablar de la historia de nuestra ciudad."
     subprocess.run(["espeak-ng", "-v", "es", "-s", "145", "-w", tmp_path / "es.wav", text], check=True)
     with wave.open(str(tmp_path / "es.wav")) as file:
@@ -308,7 +299,7 @@ def french_sentence(processor: Any) -> tuple[Recording, Any]:
         return recording, transformers.WhisperModel.from_pretrained(TINY).eval().encoder(inputs)
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("generation", "settings"),
     [
@@ -342,7 +333,7 @@ def test_generation_config_is_honored_as_by_transformers(
     assert speech.record["settings"].get("language") == settings.get("language")  # so that a rerun skips old outputs
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("settings", [{"language": "de"}, {"translate": True}])
 @pytest.mark.parametrize(
     ("generation", "config"),
@@ -356,7 +347,6 @@ def test_distilled_model_with_language_tokens_is_english_only(
         load("speech", model=folder, **settings)
 
 
-@pytest.mark.sweep
 def test_fine_tuned_model_with_the_older_tokenizer_files(tiny_folder: Path, tmp_path: Path) -> None:
     """Before transformers 4.34, only added_tokens.json listed the special tokens, and many have no tokenizer.json."""
     files = {path.name: path.read_bytes() for path in tiny_folder.iterdir() if path.suffix in (".json", ".txt")}
@@ -384,26 +374,23 @@ def test_legacy_transcript_in_another_language_than_declared_is_reported(tiny_fo
     assert outcomes == [("skipped", False), ("skipped", True)]
 
 
-@pytest.mark.sweep
 def test_language_can_be_set(transcribe: Transcribe) -> None:
     speech = transcribe(Recording().say("digits/6", language="fr"), language="French")
     assert speech.record["source"]["languages"] == ["fr"] and speech.record["settings"]["language"] == "fr"
 
 
-@pytest.mark.sweep
 def test_translate_gives_english(transcribe: Transcribe) -> None:
     words = get_words(transcribe(Recording().say(*FRENCH[:2], language="fr"), translate=True))
     assert {"you", "conference"} <= set(words) and "vous" not in words
 
 
-@pytest.mark.sweep
 def test_prompt_gives_the_spelling_of_a_name(transcribe: Transcribe) -> None:
     recording = Recording().say("demo-thanks")
     assert "asterix" not in get_words(transcribe(recording))
     assert "asterix" in get_words(transcribe(recording, prompt="Asterix, the Asterix open source PBX."))
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("first", [0, 2])  # moves the edge to other words
 def test_no_word_is_lost_or_doubled_in_speech_without_pauses(transcribe: Transcribe, first: int) -> None:
     recording = Recording().say(*SENTENCES[first:], *SENTENCES[:first], pause=0)
@@ -414,14 +401,12 @@ def test_no_word_is_lost_or_doubled_in_speech_without_pauses(transcribe: Transcr
     assert (speech.end_seconds[:-1] <= speech.start_seconds[1:]).all()
 
 
-@pytest.mark.sweep
 def test_no_word_is_lost_or_doubled_between_windows_that_end_in_pauses(transcribe: Transcribe) -> None:
     recording = Recording().say(*SENTENCES, pause=0.3)
     assert recording.seconds > 35
     assert_matches(transcribe(recording), recording)
 
 
-@pytest.mark.sweep
 def test_no_time_lies_past_the_end(transcribe: Transcribe) -> None:
     recording = Recording().add(read_prompt("conf-onlyone")[: 2 * RATE + 77])  # ends within a word
     speech = transcribe(recording)
@@ -429,7 +414,6 @@ def test_no_time_lies_past_the_end(transcribe: Transcribe) -> None:
     assert recording.seconds - TOLERANCE_SECONDS < speech.end_seconds.max() <= recording.seconds
 
 
-@pytest.mark.sweep
 def test_times_do_not_drift_and_memory_does_not_grow_in_an_hour(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -453,7 +437,6 @@ def test_times_do_not_drift_and_memory_does_not_grow_in_an_hour(
     assert peak_bytes < 60e6  # the samples alone take 230 MB
 
 
-@pytest.mark.sweep
 def test_audio_that_starts_late_is_on_the_clock_of_the_video(tmp_path: Path) -> None:
     recording = Recording().pause(0.5).say("transfer")
     samples = soxr.resample(recording.to_pcm(), RATE, 48_000)
@@ -481,7 +464,6 @@ def test_tokens_form_words_in_any_script(text: str, expected: list[str], process
     assert [word.text for word in group_tokens([vocabulary.get_bytes(token) for token in ids])] == expected
 
 
-@pytest.mark.sweep
 def test_language_without_spaces_has_timed_words(transcribe: Transcribe) -> None:
     """Debian has no Chinese prompts, but Whisper writes Chinese if it is told to."""
     speech = transcribe(Recording().say("please-try-call-later"), language="zh", prompt="请稍后再试。")
@@ -490,7 +472,6 @@ def test_language_without_spaces_has_timed_words(transcribe: Transcribe) -> None
     assert len(speech) >= 3 and (np.diff(speech.start_seconds) > 0).all()
 
 
-@pytest.mark.sweep
 def test_time_range_and_segments(tmp_path: Path) -> None:
     recording = Recording().say(*SENTENCES[:3], pause=1)
     video, (start, end) = recording.write(tmp_path / "a.wav"), recording.times[1]
@@ -501,7 +482,6 @@ def test_time_range_and_segments(tmp_path: Path) -> None:
     assert_matches(load_tiny(segments=str(table)).extract(video), expected)
 
 
-@pytest.mark.sweep
 def test_channels(tmp_path: Path) -> None:
     left, right = Recording().say("conf-getpin"), Recording().say("transfer", pause=1)
     samples = np.hstack([left.to_pcm(), right.to_pcm()[: len(left.samples)]])
@@ -515,7 +495,6 @@ def talks(tmp_path: Path) -> dict[Path, Recording]:
     return {write_audio(path, each.to_pcm(), pictures=gray_frames(10)): each for path, each in recordings.items()}
 
 
-@pytest.mark.sweep
 def test_windows_of_several_videos_share_a_batch(talks: dict[Path, Recording], monkeypatch: pytest.MonkeyPatch) -> None:
     sizes, step = set(), Whisper.step
     monkeypatch.setattr(Whisper, "step", lambda model, inputs: sizes.add(len(inputs[0])) or step(model, inputs))
@@ -525,7 +504,6 @@ def test_windows_of_several_videos_share_a_batch(talks: dict[Path, Recording], m
         assert_matches(outcomes[str(path)].features, recording)
 
 
-@pytest.mark.sweep
 def test_runs_beside_another_feature_and_records_both_checkpoints(
     talks: dict[Path, Recording], tiny_folder: Path, tmp_path: Path
 ) -> None:
@@ -546,7 +524,6 @@ def test_dry_run_estimates_the_words(tmp_path: Path) -> None:
     assert planned.shapes["speech"]["speech"] == (pytest.approx(len(recording.words), rel=0.25), 1)
 
 
-@pytest.mark.sweep
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_second_run_in_openvino_imports_no_pytorch(talks: dict[Path, Recording], tmp_path: Path) -> None:
     pytest.importorskip("openvino")
@@ -571,7 +548,6 @@ def test_overflow_fails_the_video(transcribe: Transcribe, monkeypatch: pytest.Mo
         transcribe(Recording().say("transfer"))
 
 
-@pytest.mark.sweep
 def test_folder_without_alignment_heads(tiny_folder: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Older fine-tuned checkpoints have neither generation_config.json nor tokenizer.json."""
     omitted = shutil.ignore_patterns("generation_config.json", "tokenizer.json")
@@ -581,7 +557,7 @@ def test_folder_without_alignment_heads(tiny_folder: Path, tmp_path: Path, caplo
     assert "alignment_heads" in caplog.text
 
 
-@pytest.mark.sweep
+@pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("config", "settings", "message"),
     [

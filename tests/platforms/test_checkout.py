@@ -7,6 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from support.platforms import skip_on_windows
+from support.programs import needs_program
+
 ROOT = Path(__file__).parents[2]
 # Reports the version of the Python in Apple's developer tools.
 OLD_PYTHON = """
@@ -17,7 +20,7 @@ exec(sys.argv[2])
 """
 
 
-@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
+@needs_program("git")
 def test_checkout_with_autocrlf_changes_no_file(tmp_path: Path) -> None:
     files = {
         "tests/plugins/colour.py": b"a = 1\nb = 2\n",
@@ -35,7 +38,8 @@ def test_checkout_with_autocrlf_changes_no_file(tmp_path: Path) -> None:
     assert {name: (tmp_path / "copy" / name).read_bytes() for name in files} == files
 
 
-@pytest.mark.skipif(sys.platform == "win32" or not shutil.which("make"), reason="needs make and POSIX")
+@skip_on_windows("the Makefile assumes POSIX")
+@needs_program("make")
 @pytest.mark.parametrize("target", ["demo", "test"])
 def test_make_with_python_3_9_names_the_next_step(target: str, tmp_path: Path) -> None:
     for name in ("Makefile", "pyproject.toml", "constraints.txt"):

@@ -2,13 +2,13 @@
 
 import errno
 import os
-import shutil
 import subprocess
 import sys
 
 import pytest
 
 from support.media.media_files import gray_frames, write_video
+from support.programs import require_program
 from support.running import run_cli
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="permissions and the fork server of Linux")
@@ -17,8 +17,8 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="permissions and
 @pytest.mark.slow
 def test_commands_work_without_the_cache(tmp_path):
     prefix = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
-    if prefix and not shutil.which("setpriv"):
-        pytest.skip("permissions do not apply to root")
+    if prefix:  # permissions do not apply to root
+        require_program("setpriv")
     (tmp_path / "home").mkdir(0)
     environment = os.environ | {"TORCH_HOME": str(tmp_path / "home" / "torch")}
     write_video(tmp_path / "a.mp4", gray_frames(2))

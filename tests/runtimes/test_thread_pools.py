@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 import torch
 
 import video_features
+from support.programs import needs_program
 from video_features.extraction.inference.batching import Batcher
 from video_features.runtimes import thread_pools
 
@@ -29,8 +29,7 @@ print(found, torch.get_num_threads())
 
 
 @pytest.mark.slow
-@pytest.mark.sweep
-@pytest.mark.skipif(shutil.which("taskset") is None, reason="taskset is not installed")
+@needs_program("taskset")
 def test_core_count_matches_pytorch() -> None:
     path = str(Path(video_features.__file__).parents[1])
     environment = {name: value for name, value in os.environ.items() if name not in VARIABLES}

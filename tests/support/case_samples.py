@@ -22,6 +22,13 @@ def mark_cases(
                 case.add_marker(marker)
 
 
+def check_ci_runs_a_case(cases: Sequence[pytest.Function]) -> None:
+    """Raise if all cases of a function are marked `sweep`, and the marker gives no reason."""
+    markers = [case.get_closest_marker("sweep") for case in cases]
+    if all(markers) and not any("reason" in marker.kwargs for marker in markers):
+        raise ValueError(f"CI runs no case of {cases[0].originalname}; use sample(ci=1), or give sweep a reason")
+
+
 def choose_by_id(cases: Sequence[pytest.Function], ids: list[str]) -> list[pytest.Function]:
     by_id = {case.callspec.id: case for case in cases}
     unknown = [name for name in ids if name not in by_id]

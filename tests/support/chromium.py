@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from support.programs import needs_program, require_program
 from support.waiting import wait_until
 
 playwright = pytest.importorskip("playwright.sync_api")
-CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
-needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="needs chromium on the PATH")
+needs_chromium = needs_program("chromium")
 SIZES = {
     "laptop": {"width": 1440, "height": 900},
     "desktop": {"width": 1280, "height": 800},
@@ -46,7 +45,7 @@ def browser() -> Iterator[Any]:
     is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
     with playwright.sync_playwright() as started:
         arguments = ["--no-sandbox"] if is_root else []
-        browser = started.chromium.launch(executable_path=CHROMIUM, args=arguments)
+        browser = started.chromium.launch(executable_path=require_program("chromium"), args=arguments)
         yield browser
         browser.close()
 

@@ -16,6 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.platforms import IS_WINDOWS
+from support.programs import needs_program
 from video_features import WeightsError
 from video_features.cli.resources.weights import weights
 from video_features.models import registry
@@ -172,11 +173,14 @@ def test_cached_hash_is_still_verified(file: Path) -> None:
     assert opens(file) == 1
 
 
+@needs_program("git")
+def test_git_blob_id_is_that_of_git(file: Path) -> None:
+    expected = subprocess.check_output(["git", "hash-object", "--no-filters", str(file)], text=True).strip()
+    assert get_file_digests(file, with_git_blob=True, reread=False) == Digests(sha256(CONTENT), expected)
+
+
 def test_git_blob_id_is_computed_on_demand(file: Path) -> None:
     expected = hashlib.sha1(b"blob %d\0" % len(CONTENT) + CONTENT).hexdigest()
-    if shutil.which("git"):
-        command = ["git", "hash-object", "--no-filters", str(file)]
-        assert subprocess.run(command, capture_output=True, text=True).stdout.strip() == expected
     assert get_file_digests(file, with_git_blob=False, reread=False) == Digests(sha256(CONTENT), "")
     for _ in range(2):
         assert get_file_digests(file, with_git_blob=True, reread=False) == Digests(sha256(CONTENT), expected)

@@ -23,6 +23,7 @@ from support.mocks.model_hub import Hub, files_in, serving_hub
 from support.mocks.servers import Clock, Request, serving
 from support.models import synthetic_weights
 from support.platforms import SYMLINKS_NEED_PRIVILEGE
+from support.programs import needs_program
 from video_features import WeightsError, load
 from video_features.cli.main import cli
 from video_features.models import registry
@@ -125,11 +126,14 @@ def test_folder_of_shards_and_one_of_them_lead_to_the_index(index: Path) -> None
             resolve_weights(Weights(path=path), model="net")
 
 
+@needs_program("sha256sum")
+def test_hash_of_shards_is_that_of_their_sha256sum_listing(index: Path) -> None:
+    shell = subprocess.run("sha256sum model-*.safetensors | sha256sum", shell=True, cwd=index.parent, stdout=-1)
+    assert verify_weights(index, Weights(path=index)) == shell.stdout.decode().split()[0]
+
+
 def test_hash_covers_all_shards(index: Path, tmp_path: Path) -> None:
     found = verify_weights(index, Weights(path=index))
-    if shutil.which("sha256sum"):
-        shell = subprocess.run("sha256sum model-*.safetensors | sha256sum", shell=True, cwd=index.parent, stdout=-1)
-        assert found == shell.stdout.decode().split()[0]
     assert found == digest_of_lines(index.parent)
     index.write_bytes(index.read_bytes().replace(b"\n", b"\r\n"))  # as git does on Windows
     assert verify_weights(index, Weights(path=index)) == found

@@ -147,6 +147,17 @@ def test_time_range_that_ends_in_skipped_bytes_is_filled():
     assert len(np.load(path)) == 75
 
 
+def test_time_range_that_starts_inside_a_gap_is_filled_from_its_start():
+    """Frames 50 to 99 are lost. The range has frames 75 to 124, of which the first 25 are missing."""
+    spoil_packets(write_numbered("a.mp4", 150), range(50, 100))
+    Path("list.csv").write_text("path,start,end\na.mp4,3,5\n")
+    run_recipe("--from-list list.csv", "")
+    (path,) = Path("out/mine").glob("a*.npy")
+    saved = load_features("out")
+    assert saved.start_seconds == pytest.approx(np.arange(100, 125) / 25)
+    assert np.array_equal(np.load(path), saved.embeddings[[*[0] * 25, *range(25)]])
+
+
 @pytest.mark.slow
 def test_step_that_reaches_into_a_gap_is_filled():
     """In a transport stream, the steps count only the frames that are left, so one step spans the gap."""

@@ -12,6 +12,7 @@ import numpy as np
 
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.numbered_frames import BITS, numbered, read_index
+from support.programs import require_program
 from video_features import SegmentRow, cut
 
 H264 = "-c:v libx264 -pix_fmt yuv420p -preset veryfast -threads 1 -x264opts cpu-independent=1"  # see make_reproducible
@@ -32,6 +33,7 @@ def read_numbers(path: Path | None) -> list[int]:
 
 
 def probe(path: Path | None, *options: str) -> Any:
+    require_program("ffprobe")
     words = ["ffprobe", "-v", "error", "-of", "json", "-show_streams", "-show_format", *options, str(path)]
     done = subprocess.run(words, capture_output=True, text=True, check=True)
     assert not done.stderr

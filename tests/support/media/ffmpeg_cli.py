@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from support.platforms import IS_WINE
+from support.programs import needs_program, require_program
 
-NO_FFMPEG = "Wine has no ffmpeg command" if IS_WINE else "the ffmpeg command is not installed"
-needs_ffmpeg = pytest.mark.skipif(shutil.which("ffmpeg") is None, reason=NO_FFMPEG)
+needs_ffmpeg = needs_program("ffmpeg")
 
 
 def ffmpeg(*arguments: str | Path, stdin: bytes = b"") -> bytes:
     """Run ffmpeg and return its standard output. Strings are split at spaces. Skips the test without ffmpeg."""
-    if shutil.which("ffmpeg") is None:
-        pytest.skip(NO_FFMPEG)
+    require_program("ffmpeg")
     words = [word for one in arguments for word in (one.split() if isinstance(one, str) else [str(one)])]
     done = subprocess.run(["ffmpeg", "-v", "error", "-y", *words], input=stdin, capture_output=True, check=False)
     if b"No such filter: 'zscale'" in done.stderr:
