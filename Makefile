@@ -68,7 +68,7 @@ demo: $(DEMO)
 
 # One folder or file: make test TESTS=tests/media
 test: $(READY)
-	$(PYTEST) $(QUICK) --list-skipped $(SKIPPED) $(TESTS)
+	$(PYTEST) $(QUICK) --list-skipped=$(SKIPPED) $(TESTS)
 
 test-skipped: $(READY)
 	test -f $(SKIPPED)
@@ -202,9 +202,11 @@ $(READY): pyproject.toml constraints.txt | $(BIN)/python
 	touch $(DEMO) $@
 
 # Real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
+$(LIBRARIES): HAS_OCR := python_version < "3.15"
 $(LIBRARIES): $(READY)
-	$(INSTALL) accelerate lightning peft sentence-transformers onnxruntime colorlog omegaconf pyclipper shapely 'dask[dataframe]' 'psycopg[binary]'
-	$(INSTALL) --no-deps rapidocr
+	$(INSTALL) accelerate lightning peft sentence-transformers 'dask[dataframe]' 'psycopg[binary]'
+	$(INSTALL) colorlog omegaconf shapely 'onnxruntime; $(HAS_OCR)' 'pyclipper; $(HAS_OCR)'
+	$(INSTALL) --no-deps 'rapidocr; $(HAS_OCR)'
 	touch $@
 
 # The python3 of Apple's developer tools is 3.9.
@@ -213,7 +215,7 @@ OLD_PYTHON = video_features needs Python 3.10 or newer, and $(PYTHON) is %d.%d. 
 # A virtual environment links to the Python that has created it, which must not be a link that may disappear.
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 10) else "$(OLD_PYTHON)" % sys.version_info[:2])'
-	"$$($(PYTHON) -c 'import os, sys; print(os.path.realpath(sys.executable))')" -m venv --clear $(VENV)
+	"$$($(PYTHON) -c 'import os, sys; print(os.path.realpath(sys.executable))')" -m venv $(VENV)
 	$(BIN)/python -m pip install --upgrade pip
 
 $(UV): | $(BIN)/python

@@ -14,23 +14,21 @@ import pytest
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.file_calls import fail_to_read
-from support.programs import require_program
+from support.programs import needs_program
 from support.running import extract_all, extract_colour
 from video_features import OutputError, iter_features, open_index, search
 from video_features.outputs.readers.layouts.sidecar_outputs import SidecarOutput
-
-psycopg = pytest.importorskip("psycopg")
-pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples/sync_pgvector.py"
 PROGRAMS = ROOT / ".venv-postgres/bin"
 
+pytestmark = [pytest.mark.slow, needs_program("initdb", PROGRAMS)]
+
 
 @pytest.fixture(scope="module")
 def server():
     """The folder of a server's socket. The server listens on no network address."""
-    require_program("initdb", PROGRAMS)
     user = "nobody" if os.geteuid() == 0 else None  # PostgreSQL refuses to run as root
     with tempfile.TemporaryDirectory() as folder:  # pytest's folders are private, and too long for a socket
         if user:
@@ -48,6 +46,7 @@ def server():
 
 @pytest.fixture
 def example():
+    pytest.importorskip("psycopg")
     return runpy.run_path(str(EXAMPLE))
 
 
@@ -55,7 +54,7 @@ def example():
 def database(server, example, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("v").mkdir()
-    with psycopg.connect(host=server, user="test", dbname="postgres", autocommit=True) as connection:
+    with example["psycopg"].connect(host=server, user="test", dbname="postgres", autocommit=True) as connection:
         connection.execute("DROP TABLE IF EXISTS moments, saved_videos")
         connection.execute(example["SCHEMA"])
         yield connection
@@ -119,7 +118,7 @@ def test_failures_lose_nothing(database, example, installed_families, monkeypatc
     write_video(Path("v/a.mp4"), gray_frames(5))
     extract_colour(overwrite=True)
     database.execute("ALTER TABLE moments ADD CHECK (step < 4)")  # stops the upload after some rows
-    with pytest.raises(psycopg.errors.CheckViolation):
+    with pytest.raises(example["psycopg"].errors.CheckViolation):
         example["sync"](database, example["list_outputs"]("out", None))
     assert database.execute("SELECT count(*) FROM moments WHERE name = 'a'").fetchone() == (3,)
 

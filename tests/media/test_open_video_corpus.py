@@ -82,7 +82,7 @@ def compare(extractor, path, time_range):
     assert is_refused(path, extractor.feature, time_range), f"only extract refuses {refusal}"
 
 
-@pytest.mark.sample(ci=4)
+@pytest.mark.sample(ci=["streams-colour", "pictures-loudness", "times-colour", "jumps-loudness", "flipped-colour"])
 @pytest.mark.parametrize("feature", ["colour", "loudness"])
 def test_reader_agrees_with_extract(paths, feature, monkeypatch):
     monkeypatch.setitem(registry._modules(), feature, f"plugins.{feature}")

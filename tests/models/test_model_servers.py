@@ -319,19 +319,20 @@ def test_larger_frames_are_checked_again(server):
 
 
 def test_dropped_frames_are_checked_again_after_a_lost_connection(server, clock):
-    """The server restarts with a smaller context, after the first step has passed the check."""
+    """The server restarts with a smaller context, after the first clip has passed the check."""
 
     def restart(chat, request):
-        if chat.number == 3:  # the second step, after the first step and its check
+        if chat.number == 3:  # after the first clip and its check
             server.max_frames = 3
             return True  # no reply
         return None
 
     server.intercept = restart
+    extractor = load("caption", server=server.address, stack_size=4)
+    extractor.extract("a.mkv")
     with pytest.raises(ServerError, match="drops frames"):
-        caption(server, steps=2, stack_size=4, batch_size=1)
+        extractor.extract("a.mkv")
     assert [chat.is_check for chat in server.chats] == [False, True, False, False, True]
-    assert not list_saved()
 
 
 def test_server_without_usage_gets_one_warning(server, caplog):

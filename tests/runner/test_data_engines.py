@@ -52,6 +52,7 @@ def test_escaped_url_keeps_its_meaning():
     assert len(outcome.features) == 2
 
 
+@pytest.mark.slow
 def test_extractor_in_dask(videos):
     dd = pytest.importorskip("dask.dataframe")
     from dask.base import tokenize

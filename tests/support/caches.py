@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import json
 import os
+import runpy
 import shutil
 import signal
 import sys
 import tempfile
 from pathlib import Path
-
-from video_features.weights.hub_cache import hub_cache_root
 
 # The processes of pytest-xdist inherit these two, since their environment is already that of the tests.
 FOLDER_VARIABLE = "TEST_CACHES"
@@ -29,6 +28,7 @@ HUB_VARIABLES = (
     "HF_HUB_OFFLINE",
     "HF_TOKEN",
 )
+HUB_CONSTANTS = ("HF_HOME", "HF_HUB_CACHE", "HF_XET_CACHE", "HF_TOKEN_PATH", "HF_HUB_OFFLINE")
 
 
 class Caches:
@@ -38,7 +38,7 @@ class Caches:
         self._owns_folder = FOLDER_VARIABLE not in os.environ
         if self._owns_folder:
             variables = {name: os.environ[name] for name in HUB_VARIABLES if name in os.environ}
-            os.environ[MACHINE_VARIABLE] = json.dumps([variables, str(hub_cache_root())])
+            os.environ[MACHINE_VARIABLE] = json.dumps(variables)
             os.environ[FOLDER_VARIABLE] = tempfile.mkdtemp(prefix="video_features_caches_")
         self._folder = Path(os.environ[FOLDER_VARIABLE])
         self._empty_home = self._folder / f"huggingface-{os.getpid()}"
@@ -50,17 +50,14 @@ class Caches:
             return
         self._has_downloads = has_downloads
         if has_downloads:
-            variables, hub_cache = json.loads(os.environ[MACHINE_VARIABLE])
+            variables = json.loads(os.environ[MACHINE_VARIABLE])
         else:
             variables = {"XDG_CACHE_HOME": str(self._folder), "HF_HOME": str(self._empty_home)}
-            hub_cache = str(self._empty_home / "hub")
         for name in HUB_VARIABLES:
             os.environ.pop(name, None)
         os.environ.update(variables)
         os.environ["TORCH_HOME"] = str(self._folder / ("torch-downloads" if has_downloads else "torch"))
-        constants = sys.modules.get("huggingface_hub.constants")
-        if constants is not None:
-            constants.HF_HUB_CACHE = hub_cache
+        _update_hub_constants()
         _stop_forkserver()
 
     def empty_hub_cache(self) -> None:
@@ -69,6 +66,14 @@ class Caches:
     def remove(self) -> None:
         if self._owns_folder:
             shutil.rmtree(os.environ.pop(FOLDER_VARIABLE), ignore_errors=True)
+
+
+def _update_hub_constants() -> None:
+    """`huggingface_hub` reads its variables only when it is imported."""
+    constants = sys.modules.get("huggingface_hub.constants")
+    if constants is not None:
+        current = runpy.run_path(constants.__file__)
+        vars(constants).update({name: current[name] for name in HUB_CONSTANTS if name in current})
 
 
 def _stop_forkserver() -> None:

@@ -59,8 +59,11 @@ def get_include_folders():
 
 def find_missing_requirement():
     """Return why the stub cannot be built here, or None if it can."""
-    if sys.platform != "linux" or not (shutil.which("cc") and shutil.which("nm")):
-        return "the CUDA stub needs Linux, cc and nm"
+    if sys.platform != "linux":
+        return "the CUDA stub needs Linux"
+    for name in ("cc", "nm"):
+        if shutil.which(name) is None:
+            return f"the CUDA stub needs the program {name}"  # as support/programs.py words it, which imports pytest
     for header in ("driver_types.h", "crt/host_defines.h"):
         if not any((folder / header).exists() for folder in get_include_folders()):
             return f"the CUDA stub needs {header} from PyTorch's CUDA 13 build, with Triton"
