@@ -6,6 +6,7 @@ Before a command replaces or removes such a file, it renames the file to `NAME.e
     the files of a recipe          the size, time and SHA-256 in the recipe's journal
     a video's files and copies     the size and checksum in the sidecar
     shards                         the videos, arrays and checksums in the shard's own index
+    text and subtitle files        the SHA-256 in the folder's journal; see export/editable_files.py
 """
 
 from __future__ import annotations

@@ -75,7 +75,7 @@ def convert(
             existing table or timeline is rewritten only if `convert` wrote it.
         output: The folder or URL to write to.
         overwrite: Replace outputs in `output` that come from other settings or another video, and subtitle or text
-            files with different content. An edited copy is renamed to `NAME.edited` before it is converted again.
+            files that you have edited or written. Such a file, or an edited copy, is first renamed to `NAME.edited`.
         verify: Read the outputs in `output` in full, and convert damaged ones again.
         per: Export one row or cue per "shot", "sentence" or "word". With `per`, "parquet" writes a segment table.
         feature: Convert only this feature or model. It chooses between several kinds of text. By default, transcripts

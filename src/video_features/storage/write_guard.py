@@ -215,12 +215,18 @@ class Journal(Generic[Entry]):
 
     def read(self) -> dict[str, list[Entry]]:
         """Return {file name: its entries, oldest first}. A file has one entry for each time that it was written."""
+        try:
+            with self.path.open("rb") as file:
+                return self.parse(file)
+        except FileNotFoundError:
+            return {}
+
+    def parse(self, lines: Iterable[bytes]) -> dict[str, list[Entry]]:
         versions = defaultdict(list)
-        with suppress(FileNotFoundError), self.path.open("rb") as file:
-            for line in file:
-                with suppress(ValueError, TypeError):  # a line that a crash left unfinished
-                    entry = self.entry_type(**json.loads(line))
-                    versions[entry.file].append(entry)
+        for line in lines:
+            with suppress(ValueError, TypeError):  # a line that a crash left unfinished
+                entry = self.entry_type(**json.loads(line))
+                versions[entry.file].append(entry)
         return dict(versions)
 
     def add(self, entry: Entry, finished: Path) -> Entry:

@@ -76,7 +76,8 @@ class _FormatOption(AliasedOption):
 @click.option(
     "--overwrite",
     is_flag=True,
-    help="Replace converted outputs whose settings differ, and subtitle or text files whose content differs.",
+    help="Replace converted outputs whose settings differ, and subtitle or text files that you have edited, after "
+    "renaming those to NAME.edited.",
 )
 @click.option("--verify", is_flag=True, help="Read converted outputs in full, and convert damaged ones again.")
 def convert(

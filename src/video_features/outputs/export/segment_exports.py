@@ -9,14 +9,17 @@ from __future__ import annotations
 
 import logging
 import os
+import posixpath
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Literal, TypeVar
 
-from ..._utils.logs import log_traceback
+from ..._utils.logs import log_and_ignore, log_traceback
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
+from ...media.file_kinds import DATA_SUFFIXES, IGNORED_SUFFIXES, VIDEO_SUFFIXES
 from ...media.identification.identity import get_stem
 from ...messages import Hint, Message, name_choices, to_message
 from ...results import Features, LazyFeatures, Outcome
@@ -31,8 +34,9 @@ from ..formats import SEGMENT_FORMATS, SUBTITLE_FORMATS, TABLE_FORMATS, TEXT_FOR
 from ..readers.base import SavedOutput
 from ..readers.feature_set import name_text_models, report_other_texts
 from ..readers.videos.saved_videos import get_file_key
-from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, split_printable_lines, write_segments
+from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, write_segments
 from ..segments.edl import MAX_EDL_EVENTS, render_edls
+from .editable_files import EditableFiles, render_text_file
 
 log = logging.getLogger(__name__)
 Key = TypeVar("Key")
@@ -40,6 +44,7 @@ Key = TypeVar("Key")
 Per = Literal["shot", "sentence", "word"]
 TIMELINE_TITLES = {"edl": b"TITLE: video_features", "otio": b'"name": "video_features"'}
 TITLE_BYTES = 1024  # the title is within this many bytes of the file's start
+MAX_SEARCHED_FOLDERS = 100  # for videos in the output folder, which may be a whole disk
 SPEECH_COLUMNS = {"text": str, "probability": float}
 
 
@@ -146,11 +151,12 @@ def _start_export(
         units = [unit for unit in units if unit.feature in saved_features]
         folder.check(*(f"{unit.name}.{format}" for unit in units))
         return _write_tables(outputs, units, format, folder)
-    write = folder.write_bytes
-    if format in TEXT_FORMATS:
-        write = partial(_write_editable_file, folder.storage, guard, overwrite=overwrite)
     groups = _group_by(outputs, lambda output: _name_text_file(output, target) if format == "txt" else output.name)
-    return _write_video_files(groups, units[0], format, folder.storage, write)
+    if format not in TEXT_FORMATS:
+        return _write_video_files(groups, units[0], format, folder.storage, folder.write_bytes)
+    if format == "txt":
+        _warn_if_no_video_gets_a_file(folder.storage, groups)
+    return _write_editable_files(groups, units[0], format, folder.storage, guard, overwrite=overwrite)
 
 
 def _takes_model_texts(format: str, per: str | None) -> bool:
@@ -276,6 +282,34 @@ def _name_text_file(output: SavedOutput, target: Location) -> str:
     return output.name
 
 
+def _warn_if_no_video_gets_a_file(storage: Storage, stems: Collection[str]) -> None:
+    """Warn if a folder has videos, but none of them has one of these stems, as when it holds clips of the videos."""
+    folders = list(dict.fromkeys(["", *map(posixpath.dirname, stems)]))  # those that get a file
+    num_with_files = len(folders)
+    video = None
+    for index, folder in enumerate(folders):
+        if index >= num_with_files and (video is not None or index >= MAX_SEARCHED_FOLDERS):
+            break
+        entries = {}
+        with log_and_ignore(OutputError, log, "Cannot list %s", storage.location(folder)):
+            entries = storage.list_folder(folder)
+        for name, is_folder in sorted(entries.items()):
+            path = posixpath.join(folder, name)
+            stem = path if is_folder else posixpath.join(folder, get_stem(name))
+            if stem in stems and not name.lower().endswith((*IGNORED_SUFFIXES, *DATA_SUFFIXES)):
+                return
+            if name.startswith("."):
+                continue
+            if is_folder and len(folders) < MAX_SEARCHED_FOLDERS:
+                folders.append(path)
+            elif video is None and name.lower().endswith(VIDEO_SUFFIXES):
+                video = path
+    if video is not None:
+        cause = f"{display_location(storage.root)} has videos, such as {video}, but no text file has the name of one"
+        hint = "to write a text file beside each clip of a table, use `video-features cut --text-column COLUMN`"
+        log.warning(to_message(escape_unprintable(cause), hints=[hint]))
+
+
 def _write_tables(
     outputs: Sequence[SavedOutput], units: Sequence[_Unit], format: str, folder: GuardedFolder
 ) -> Iterator[Outcome]:
@@ -291,6 +325,19 @@ def _write_tables(
             write_segments(rows, temporary, unit.columns, format=format)
         files.setdefault(unit.feature, []).append(folder.storage.location(name))
     yield from (_make_outcome(output, files[output.feature], errors.get(output)) for output in outputs)
+
+
+def _write_editable_files(
+    outputs_by_stem: Mapping[str, Sequence[SavedOutput]],
+    unit: _Unit,
+    format: str,
+    storage: Storage,
+    guard: WriteGuard,
+    *,
+    overwrite: bool,
+) -> Iterator[Outcome]:
+    with closing(EditableFiles(storage, guard, overwrite=overwrite)) as files:
+        yield from _write_video_files(outputs_by_stem, unit, format, storage, files.write)
 
 
 def _write_video_files(
@@ -358,8 +405,7 @@ def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, b
     """Return {file name: content}."""
     if format == "txt":  # not the segment table's format of this name, which lists paths
         in_order = sorted(rows, key=lambda row: row.start_seconds or 0)
-        lines = (" ".join(split_printable_lines(row.columns["text"])) for row in in_order)
-        return {f"{stem}.txt": "".join(f"{line}\n" for line in lines).encode()}
+        return {f"{stem}.txt": render_text_file(row.columns["text"] for row in in_order)}
     if format != "edl":
         return {f"{stem}.{format}": render_segments(rows, format)}
     texts = render_edls(rows)
@@ -368,21 +414,6 @@ def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, b
         first, rest = escape_unprintable(names[0]), escape_unprintable(", ".join(names[1:]))
         log.warning("%s: an EDL holds %d events; the list continues in %s", first, MAX_EDL_EVENTS, rest)
     return dict(zip(names, texts, strict=True))
-
-
-def _write_editable_file(storage: Storage, guard: WriteGuard, name: str, content: bytes, *, overwrite: bool) -> None:
-    """Write a subtitle or text file.
-
-    An existing file with other content may have been edited by hand, so replacing it requires `overwrite`.
-    """
-    location = storage.location(name)
-    guard.check(location)
-    if not overwrite and storage.size(name) is not None and storage.read(name) != content:
-        raise OutputError(
-            f"{display_location(location)} exists with other content, and was kept",
-            hints=[Hint("{overwrite} replaces it", overwrite=True)],
-        )
-    guard.write_bytes(location, content)
 
 
 def _make_outcome(output: SavedOutput, files: Iterable[Location], error: VideoFeaturesError | None) -> Outcome:
