@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Literal
@@ -10,12 +11,15 @@ from typing import Any, Literal
 from .._utils.hints import make_plain, render
 from ..errors import SettingsError, short_repr
 from ..media import Identity
+from ..media.rendering.box import Box
 from ..media.source import PLAYBACK_READ_OPTIONS, ReadOptions
 from ..media.timeline.segments import Segment
 from ..media.video_spec import Video
 from ..messages import Message, Setting, join_messages
 from ..outputs.segments import SegmentRow
+from ..settings import VisualSettings
 from ..settings.feature_settings import check_stream_selector
+from ..settings.parsing import parse_settings
 from ..settings.validation import FPS_BOUNDS, check_number
 from ..settings.visual_settings import check_background
 from ..storage.paths.locations import canonical_location, display_location, is_remote
@@ -137,6 +141,8 @@ class CutSettings:
     video_stream: int | str | None = None
     deinterlace: bool = False
     background: str | None = None
+    box: Sequence[int] | str | None = None
+    tone_map: str | None = None
 
     def __post_init__(self) -> None:
         for name in ("fps", "source_fps"):
@@ -153,6 +159,7 @@ class CutSettings:
                 Message("{preset} must be one of {}, got {}", ", ".join(PRESETS), short_repr(self.preset))
             )
         self._check_stream_selectors()
+        self._check_box_and_tone_map()
         if self.background is not None:
             check_background(str(self.background))
         if self.copy:
@@ -169,8 +176,14 @@ class CutSettings:
                 Message("{audio_stream} selects audio that {audio} drops", audio=False), hints=["remove one"]
             )
 
+    def _check_box_and_tone_map(self) -> None:
+        """Validate both as `extract` does. The box becomes a list, as which a clip's journal stores it."""
+        parsed = parse_settings(VisualSettings, {"box": self.box, "tone_map": self.tone_map}, owner="cut")
+        object.__setattr__(self, "box", None if parsed.box is None else list(parsed.box))
+        object.__setattr__(self, "tone_map", parsed.tone_map)
+
     def _reject_encoding_settings(self) -> None:
-        encoding = ("fps", "size", "frames", "crf", "preset", "deinterlace", "background")
+        encoding = ("fps", "size", "frames", "crf", "preset", "deinterlace", "background", "box", "tone_map")
         changed = [Setting(name) for name in encoding if getattr(self, name) != getattr(CutSettings, name)]
         if changed:
             raise SettingsError(
@@ -192,6 +205,10 @@ class CutSettings:
         return (int(width), int(height)) if height else int(width)
 
     @property
+    def region(self) -> Box | None:
+        return None if self.box is None else Box(*map(int, self.box))
+
+    @property
     def read_options(self) -> ReadOptions:
         return replace(
             PLAYBACK_READ_OPTIONS,
@@ -199,13 +216,14 @@ class CutSettings:
             video_stream=None if self.video_stream is None else str(self.video_stream),
             deinterlace=self.deinterlace,
             background=self.background,
+            tone_map=self.tone_map or PLAYBACK_READ_OPTIONS.tone_map,
             # The color matrix matters only with a background, because frames are otherwise not converted to RGB.
             colours="bt601" if self.background is None else "tagged",
         )
 
     @property
     def needs_video(self) -> bool:
-        return (self.fps, self.size, self.frames) != (None, None, None)
+        return (self.fps, self.size, self.frames, self.box) != (None, None, None, None)
 
 
 def _check_size(size: object) -> str:

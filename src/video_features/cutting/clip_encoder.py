@@ -117,13 +117,23 @@ class VideoClipEncoder:
             margins = choose_crop(track.container, track.stream, apply=True) if is_interlaced(first) else None
             cropped_lines = 0 if margins is None else margins.top
             is_transparent |= track.container.is_heif  # HEIF stores alpha as a separate stream
+        box = self._settings.region
+        if box is not None:
+            cropped_lines += box.y
         formatter = FrameFormatter(
             first,
             self._settings.frame_size,
             pixel_aspect,
             has_shifted_fields=cropped_lines % 2 == 1,
             is_blended=is_transparent and self._settings.background is not None,
+            box=box,
+            maps_tones=self._settings.tone_map is not None,
         )
+        if formatter.is_hdr and (self._settings.size is not None or self._settings.fps is not None):
+            self._source.warnings.add(
+                "the clips stay HDR, which a trainer reads with under half of its saturation",
+                hints=[Hint("{tone_map} converts them to SDR", tone_map="mobius")],
+            )
         if self._settings.size is None and formatter.size != formatter.source_size:
             old, new = ("{}×{}".format(*size) for size in (formatter.source_size, formatter.size))
             unit = " for each field" if formatter.keeps_fields else ""

@@ -13,7 +13,7 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path
@@ -25,9 +25,11 @@ from ..inputs.tables.root_listing import CUT_JOURNAL_NAME
 from ..media import Identity
 from ..media.sources.source_paths import source_exists
 from ..messages import to_message
+from ..outputs.export.editable_files import EditableFiles
 from ..outputs.segments import SEGMENT_COLUMNS, parse_cell
 from ..outputs.segments.csv import escape_formula, format_csv_row
 from ..settings.column_map import NO_ID_HINT
+from ..storage import open_storage
 from ..storage.atomic_write import (
     atomic_replace,
     fsync_path,
@@ -44,6 +46,7 @@ from ..storage.paths.locations import canonical_location, is_remote
 from ..storage.paths.spellings import fold_name
 from ..storage.write_guard import Journal, WriteGuard, WrittenFile, warn_if_named_like_a_file
 from .clip import ClipTask
+from .clip_texts import ClipTexts, name_text_file
 
 log = logging.getLogger(__name__)
 
@@ -89,10 +92,12 @@ class ClipFolder:
     Attributes:
         clips: {case-folded name: entry} for the clips that `cut` wrote and that are unchanged, in the order of
             metadata.csv.
+        texts: The text files beside the clips.
     """
 
-    def __init__(self, path: Path, guard: WriteGuard) -> None:
+    def __init__(self, path: Path, guard: WriteGuard, texts: ClipTexts) -> None:
         self.path = path
+        self.texts = texts
         self.clips: dict[str, FileEntry] = {}
         self._guard = guard
         self._journal = Journal(path / JOURNAL_NAME, FileEntry)
@@ -125,12 +130,14 @@ class ClipFolder:
         earlier = self.clips.get(entry.key)
         with signals_blocked():
             if earlier is not None and earlier.file != entry.file:  # the names differ in suffix or case
-                self.remove(earlier)
+                self.remove(earlier, keeps_text=name_text_file(earlier.file) == name_text_file(entry.file))
             entry = self.clips[entry.key] = self._commit(temporary, entry)
         return entry
 
-    def remove(self, entry: FileEntry) -> None:
+    def remove(self, entry: FileEntry, *, keeps_text: bool = False) -> None:
         self.check_writable(entry.file)
+        if not keeps_text:  # first, because a rerun after a kill finds the text file only through its clip
+            self.texts.remove(entry.file)
         with translate_write_errors(self.path / entry.file):
             remove_file(self.path / entry.file)
         del self.clips[entry.key]
@@ -188,8 +195,10 @@ class ClipFolder:
 
 
 @contextmanager
-def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
-    """Create and lock a folder.
+def open_clip_folder(
+    path: Path, guard: WriteGuard, *, text_column: str | None, overwrite: bool
+) -> Iterator[ClipFolder]:
+    """Create and lock a folder. `text_column` and `overwrite` apply to its text files.
 
     Raises:
         OutputError: The folder cannot be written, or has a metadata.csv that `cut` did not write.
@@ -200,7 +209,8 @@ def open_clip_folder(path: Path, guard: WriteGuard) -> Iterator[ClipFolder]:
             path.mkdir(parents=True, exist_ok=True)
             stack.enter_context(file_lock(path / LOCK_NAME, lambda: log.info("Waiting for another `cut` in %s", path)))
             remove_stale_temporaries(path / JOURNAL_NAME)
-            folder = ClipFolder(path, guard)
+            text_files = stack.enter_context(closing(EditableFiles(open_storage(path), guard, overwrite=overwrite)))
+            folder = ClipFolder(path, guard, ClipTexts(text_files, text_column))
         stack.callback(remove_stale_temporaries, path / JOURNAL_NAME)
         yield folder
 

@@ -6,7 +6,7 @@ import logging
 import os
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from dataclasses import asdict, replace
 from functools import cache, partial
 from pathlib import Path
@@ -39,6 +39,7 @@ from ..storage.paths.spellings import fold_name
 from ..storage.write_guard import WriteGuard
 from .clip import DEFAULT_CRF, DEFAULT_PRESET, Clip, ClipStatus, ClipTask, CutSettings, TooShort, WrittenClip
 from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, assign_names, open_clip_folder
+from .clip_texts import check_text_column
 from .report import format_clips
 from .source_cutter import SourceCutter
 from .table_input import TableInput, read_rows, suggest_video_root
@@ -69,6 +70,9 @@ def cut(
     video_stream: int | str | None = None,
     deinterlace: bool = False,
     background: str | None = None,
+    box: Sequence[int] | str | None = None,
+    tone_map: Literal["mobius", "hable"] | None = None,
+    text_column: str | None = None,
     overwrite: bool = False,
     prune: bool = False,
     source_fps: float | None = None,
@@ -99,10 +103,14 @@ def cut(
         video_stream: The video stream to keep, selected like `audio_stream`.
         deinterlace: Deinterlace with FFmpeg's yadif filter. By default, interlaced frames keep their fields.
         background: The color behind transparent pixels: a CSS name such as "white", or "#rrggbb".
-        overwrite: Replace clips that were cut from another source or range, or with other settings. Files that `cut`
-            did not write are never replaced.
-        prune: Remove the clips that `cut` wrote into the folder and that the table no longer has, and log their names.
-            Without `prune`, a warning gives the number of such clips.
+        box: Keep only this region of the displayed frame: (left, top, width, height) in pixels. It comes before `size`.
+        tone_map: Convert HDR frames to 8-bit SDR with this curve, as `extract` does. By default, HDR stays HDR.
+        text_column: Write each row's cell in this column as a text file beside its clip, with the clip's stem. A file
+            that you have edited is kept, and its row fails.
+        overwrite: Replace clips that were cut from another source or range, or with other settings. Clips that `cut`
+            did not write are never replaced. An edited text file is first renamed to `NAME.txt.edited`.
+        prune: Remove the clips that `cut` wrote into the folder and that the table no longer has, with their text files
+            unless you have edited those, and log their names. Without `prune`, a warning counts such clips.
         source_fps: The frame rate of image folders and of raw streams that declare none, such as MJPEG. It also
             applies to a table that has frame numbers but no `fps` column.
         video_root: The folder or URL that the table's paths are relative to. A video that was moved is searched for in
@@ -132,6 +140,8 @@ def cut(
         video_stream=video_stream,
         deinterlace=deinterlace,
         background=background,
+        box=box,
+        tone_map=tone_map,
     )
     job = CutJob(
         table,
@@ -142,6 +152,7 @@ def cut(
         video_root=video_root,
         precut=precut,
         column_map=column_map,
+        text_column=text_column,
     )
     observer = ProgressObserver(job.num_sources) if progress else Observer()
     clips = dict(job.run(observer))
@@ -170,6 +181,7 @@ class CutJob:
         video_root: str | os.PathLike[str] | None = None,
         precut: bool | None = None,
         column_map: Mapping[str, str] | str | None = None,
+        text_column: str | None = None,
     ) -> None:
         """Read the table, and plan one task per clip, grouped by source video. Nothing is written yet."""
         check_not_empty(Setting("output"), os.fspath(output))
@@ -181,6 +193,9 @@ class CutJob:
             )
         self.folder = folder
         self.rows = read_rows(table, settings.source_fps, video_root, precut, column_map)
+        if text_column is not None:
+            check_text_column(text_column, self.rows)
+        self._text_column = text_column
         self._settings = settings
         self._uses_source_fps: dict[str, bool] = {}  # by the source's path
         self._overwrite, self._prune = overwrite, prune
@@ -205,7 +220,7 @@ class CutJob:
     def run(self, observer: Observer) -> Generator[tuple[int, Clip], None, None]:
         """Yield (row index, outcome) as each row finishes. metadata.csv is updated even if the run is interrupted."""
         raise_on_interrupt()  # from here on, Ctrl-C must run the cleanup instead of exiting at once
-        with closing(observer), open_clip_folder(self.folder, self._guard) as folder:
+        with closing(observer), self._open_folder() as folder:
             folder.follow_moved_sources({task.identity for task in self._tasks})
             # Set each task's file name, given the source and time range of the clips that the folder already has.
             assign_names(self._tasks, {key: entry.origin for key, entry in folder.clips.items()})
@@ -215,11 +230,15 @@ class CutJob:
                 for tasks in self._by_source.values():
                     yield from self._cut_source(tasks, folder, observer)
                 self._handle_unlisted(folder)
+                folder.texts.warn_about_empty_cells()
             finally:
                 # List the clips in metadata.csv in the order of the table.
                 for task in self._tasks:
                     folder.move_to_end(task.name)
                 folder.save()
+
+    def _open_folder(self) -> AbstractContextManager[ClipFolder]:
+        return open_clip_folder(self.folder, self._guard, text_column=self._text_column, overwrite=self._overwrite)
 
     def _iter_prunable(self, folder: ClipFolder) -> Iterator[FileEntry]:
         """Yield the clips that belong to no row of the table, and that are not inputs of this run."""
@@ -273,7 +292,7 @@ class CutJob:
         for task, entry in finished.items():
             # Mark the clip as checked by this release, and refresh its table columns, which may have been edited.
             folder.clips[entry.key] = replace(entry, inputs={**entry.inputs, **REVISION}, rows=_list_columns(task))
-            yield from _report_file(task, "skipped", folder, entry)
+            yield from _finish_clip(task, "skipped", folder, entry)
         yield from self._cut_pending(pending, tasks[0].video.shown, folder, observer)
 
     def _cut_pending(
@@ -381,7 +400,7 @@ class CutJob:
                 content=clip_properties,
                 rows=_list_columns(task),
             )
-            return _report_file(task, "done", folder, folder.add(result.temporary, entry))
+            return _finish_clip(task, "done", folder, folder.add(result.temporary, entry))
         except WriteError:  # a subclass of OutputError, but it ends the whole run
             raise
         except OutputError as error:
@@ -455,7 +474,14 @@ def _list_columns(task: ClipTask) -> list[dict[str, Any]]:
     return [_to_cells(row) for row in task.rows.values()]
 
 
-def _report_file(task: ClipTask, status: ClipStatus, folder: ClipFolder, entry: FileEntry) -> IndexedClips:
+def _finish_clip(task: ClipTask, status: ClipStatus, folder: ClipFolder, entry: FileEntry) -> IndexedClips:
+    """Bring the text file of a finished clip up to date, and return the outcomes of its rows."""
+    try:
+        folder.texts.update(entry.file, task.rows.values())
+    except WriteError:  # a subclass of OutputError, but it ends the whole run
+        raise
+    except (OutputError, SettingsError) as error:
+        return _report_problem(task, "failed", error)
     content = {**entry.content, "widened_seconds": tuple(entry.content["widened_seconds"])}
     return ((index, Clip(row, status, folder.path / entry.file, **content)) for index, row in task.rows.items())
 

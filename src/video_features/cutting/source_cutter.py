@@ -147,7 +147,7 @@ class SourceCutter:
         except NotApplicableError as error:  # the source has no video
             if self._settings.needs_video or not self._settings.audio:
                 raise MediaError(
-                    error, hints=[Hint("to cut audio, remove {fps}, {size}, {frames} and {audio}", audio=False)]
+                    error, hints=[Hint("to cut audio, remove {fps}, {size}, {frames}, {box} and {audio}", audio=False)]
                 ) from None
             yield from self._cut_audio(source, stack)
             return

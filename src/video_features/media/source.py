@@ -64,6 +64,7 @@ class DecodedFrame(NamedTuple):
     pixels: VideoFrame
     is_transposed: bool = False
     mirrored: tuple[int, ...] = ()  # the axes to flip after transposing
+    is_hdr: bool = False
 
 
 @dataclass(frozen=True)

@@ -58,6 +58,23 @@ if TYPE_CHECKING:
     metavar="N",
     help="Keep the first N frames of each time range. Shorter ranges are reported and skipped, not padded.",
 )
+@click.option(
+    "--box",
+    metavar="X,Y,W,H",
+    help="Keep only this region of the displayed frame: its left edge, top edge, width and height, in pixels. It is "
+    "applied before --size.",
+)
+@click.option(
+    "--tone-map",
+    type=click.Choice(["mobius", "hable"]),
+    help="Tone-map HDR frames (HLG, PQ) to 8-bit SDR, as `extract` does. SDR frames are not affected.  [default: HDR "
+    "stays HDR]",
+)
+@click.option(
+    "--text-column",
+    metavar="COLUMN",
+    help="Write each row's cell in this column as a .txt file beside its clip, as video trainers read captions.",
+)
 @click.option("--audio/--no-audio", default=True, help="Keep or drop the audio.  [default: keep]")
 @click.option(
     "--audio-stream",
@@ -74,8 +91,15 @@ if TYPE_CHECKING:
 @click.option("--background", metavar="COLOR", help="Color behind transparent pixels, such as white or #rrggbb.")
 @click.option("--crf", type=float, metavar="CRF", help="x264 quality, from 0 (lossless) to 51 (worst).  [default: 18]")
 @click.option("--preset", metavar="NAME", help="x264 preset, from ultrafast to veryslow.  [default: veryfast]")
-@click.option("--overwrite", is_flag=True, help="Replace clips whose row, source or settings have changed.")
-@click.option("--prune", is_flag=True, help="Remove previously cut clips that are no longer listed in TABLE.")
+@click.option(
+    "--overwrite",
+    is_flag=True,
+    help="Replace clips whose row, source or settings have changed, and text files that you have edited, after "
+    "renaming those to NAME.txt.edited.",
+)
+@click.option(
+    "--prune", is_flag=True, help="Remove previously cut clips that TABLE no longer lists, with their text files."
+)
 @click.option(
     "--video-root",
     metavar="DIR",
@@ -100,6 +124,7 @@ def cut(
     video_root: str | None,
     precut: bool | None,
     column_map: str | None,
+    text_column: str | None,
     quiet: bool,
     log_json: bool,
     **options: Any,
@@ -110,6 +135,7 @@ def cut(
       video-features cut hits.csv -o clips
       video-features cut hits.csv -o clips --copy
       video-features cut shots.csv -o dataset --fps 16 --size 832x480 --frames 81
+      video-features cut keep.csv -o dataset --text-column caption
 
     TABLE has the columns path, start_seconds and end_seconds, in any format that `extract --from-list` reads. Clips are
     named after the id column if there is one, and otherwise after the source video and the time range. metadata.csv in
@@ -131,6 +157,7 @@ def cut(
             video_root=video_root,
             precut=precut,
             column_map=column_map,
+            text_column=text_column,
         )
         sys.exit(_cut_and_report(job, as_json=log_json, quiet=quiet))
 

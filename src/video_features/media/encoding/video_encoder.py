@@ -19,6 +19,7 @@ from av.packet import Packet
 from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import ColorRange
 
+from ..rendering.box import Box
 from ..rendering.frame_filters import CENTERED_CHROMA
 from ..rendering.scaler_tags import YUV_MATRICES, FrameTags, create_hiding_filter
 from ..source import DecodedFrame, Frame
@@ -46,8 +47,8 @@ DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}  # a full or read-only d
 
 Size = tuple[int, int]  # width, height
 
-# Matrix coefficients, as numbered in ITU-T H.273.
-BT601 = 6
+# Color tags, as numbered in ITU-T H.273. BT.709 has the same number as a matrix, as primaries and as a transfer.
+BT601, BT709 = 6, 1
 INTERLACED_HEIGHT_STEP = 4  # each field of a 4:2:0 frame needs an even height
 MAX_SHAPE_ERROR = Fraction(1, 200)  # aspect ratios this close differ only by rounding, as 854×480 and 640×360 do
 
@@ -132,9 +133,12 @@ class FrameFormatter:
         pixel_aspect: The width of a stored pixel divided by its height, before rotation.
         has_shifted_fields: A crop has removed an odd number of lines at the top, so the declared field order is wrong.
         is_blended: Use the RGB frames, in which transparent pixels are blended with a background.
+        box: The region to keep of each rotated frame, before `size` applies.
+        maps_tones: Use the tone-mapped RGB frames in place of HDR frames, and tag them as BT.709.
 
     Attributes:
-        source_size: The size of the first frame after rotation.
+        source_size: The size of the first frame after rotation and `box`.
+        is_hdr: Whether the converted frames are HDR.
         size: The size of the converted frames.
         pixel_aspect: The pixel aspect ratio of the converted frames.
         keeps_fields: Whether the converted frames are interlaced.
@@ -148,11 +152,16 @@ class FrameFormatter:
         *,
         has_shifted_fields: bool = False,
         is_blended: bool = False,
+        box: Box | None = None,
+        maps_tones: bool = False,
     ) -> None:
         """Choose the size, pixel format and interlacing of all converted frames from the `first` frame."""
         self._is_blended = is_blended
+        self._box = box
+        self._maps_tones = maps_tones
         decoded = self._get_decoded(first)
-        self.source_size = _upright_size(decoded)
+        self.source_size = self._measure(decoded)
+        self.is_hdr = decoded.is_hdr
         self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
         self._keeps_size = size is None
         self._crops = isinstance(size, tuple)
@@ -165,7 +174,8 @@ class FrameFormatter:
         self.size = self._choose_size(size, has_fields=has_fields)
         self.keeps_fields = has_fields and self._size_preserves_fields()
         self._format = "yuv420p10le" if decoded.pixels.format.components[0].bits > 8 else "yuv420p"
-        self._colors = _choose_colors(decoded.pixels)
+        is_tone_mapped = self._is_tone_mapped(first.decoded())
+        self._colors = _format_colors(BT709, ColorRange.MPEG) if is_tone_mapped else _choose_colors(decoded.pixels)
         self._graph: Graph | None = None
         self._input: tuple[object, ...] = ()  # what the graph was built for
 
@@ -205,8 +215,27 @@ class FrameFormatter:
         return converted
 
     def _get_decoded(self, frame: Frame) -> DecodedFrame:
-        decoded = None if self._is_blended else frame.decoded()
-        return decoded or DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
+        decoded = frame.decoded()
+        is_tone_mapped = self._is_tone_mapped(decoded)
+        if decoded is not None and not is_tone_mapped and not self._is_blended:
+            return decoded
+        pixels = VideoFrame.from_ndarray(frame.rgb, format="rgb24")
+        if is_tone_mapped:
+            pixels.color_primaries = pixels.color_trc = BT709
+        return DecodedFrame(pixels)
+
+    def _is_tone_mapped(self, decoded: DecodedFrame | None) -> bool:
+        return self._maps_tones and decoded is not None and decoded.is_hdr
+
+    def _measure(self, decoded: DecodedFrame) -> Size:
+        """Return the size of a frame after rotation and `box`. Raises MediaError if the box does not fit."""
+        width, height = decoded.pixels.width, decoded.pixels.height
+        if decoded.is_transposed:
+            width, height = height, width
+        if self._box is None:
+            return width, height
+        self._box.check_fits(width, height)
+        return self._box.width, self._box.height
 
     def _build_graph(self, decoded: DecodedFrame) -> Graph:
         """Build the filters that rotate, crop, resize and convert frames like this one."""
@@ -216,11 +245,14 @@ class FrameFormatter:
             filters.append(("transpose", "cclock_flip"))
         for axis in decoded.mirrored:
             filters.append(("vflip" if axis == 0 else "hflip", ""))
-        width, height = self._choose_scaled_size(*_upright_size(decoded))
+        source_size = self._measure(decoded)
+        if self._box is not None:
+            filters.append(("crop", "x={}:y={}:w={}:h={}:exact=1".format(*self._box)))
+        width, height = self._choose_scaled_size(*source_size)
         has_bars = (width, height) != self.size
         self.has_added_bars |= has_bars
         if not has_bars:
-            filters.append(("crop", self._choose_crop(*_upright_size(decoded))))
+            filters.append(("crop", self._choose_crop(*source_size)))
         if not self.keeps_fields:
             filters.append(("setfield", "prog"))
         # interl=-1 converts the chroma of each field separately if the frame is interlaced.
@@ -275,16 +307,14 @@ def _is_bottom_field_first(frame: VideoFrame) -> bool:
     return True
 
 
-def _upright_size(decoded: DecodedFrame) -> Size:
-    width, height = decoded.pixels.width, decoded.pixels.height
-    return (height, width) if decoded.is_transposed else (width, height)
-
-
 def _choose_colors(pixels: VideoFrame) -> str:
     """Return the options of FFmpeg's scale filter for the color matrix and range. Unknown values pass through."""
-    matrix, color_range = pixels.colorspace, pixels.color_range
     if pixels.format.is_rgb or pixels.format.has_palette or pixels.format.name.startswith(("gray", "ya", "mono")):
-        matrix, color_range = BT601, ColorRange.MPEG  # what extraction assumes by default
+        return _format_colors(BT601, ColorRange.MPEG)  # what extraction assumes by default
+    return _format_colors(pixels.colorspace, pixels.color_range)
+
+
+def _format_colors(matrix: int, color_range: int) -> str:
     options = f"out_range={color_range:d}"
     if matrix in YUV_MATRICES:
         options += f":out_color_matrix={matrix:d}"

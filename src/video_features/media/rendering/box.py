@@ -17,6 +17,14 @@ class Box(NamedTuple):
     width: int
     height: int
 
+    def check_fits(self, width: int, height: int) -> None:
+        """Raise MediaError if the box extends beyond a frame of this size."""
+        if self.x + self.width > width or self.y + self.height > height:
+            raise MediaError(
+                Message("{box} extends beyond the frame of {}×{} pixels", width, height, box=",".join(map(str, self))),
+                hints=["give the left edge, top edge, width and height of a region within it"],
+            )
+
 
 def crop_to_box(frame: Frame, box: Box) -> Frame:
     """Return the region of a frame that `box` selects.
@@ -34,11 +42,7 @@ def crop_to_box(frame: Frame, box: Box) -> Frame:
 def crop_rgb(rgb: RGB, box: Box) -> RGB:
     """Return a copy of the region. Raises MediaError if the box extends beyond the frame."""
     height, width, _ = rgb.shape
-    if box.x + box.width > width or box.y + box.height > height:
-        raise MediaError(
-            Message("{box} extends beyond the frame of {}×{} pixels", width, height, box=",".join(map(str, box))),
-            hints=["give the left edge, top edge, width and height of a region within it"],
-        )
+    box.check_fits(width, height)
     return rgb[box.y : box.y + box.height, box.x : box.x + box.width].copy()
 
 

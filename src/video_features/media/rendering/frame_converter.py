@@ -120,7 +120,7 @@ class FrameConverter:
         return LazyFrame(
             to_rgb=lambda: self._render(frame_to_cpu(decoded), tags, orientation),
             planes=lambda: None if needs_cpu else get_yuv_planes(decoded, self._scaler, orientation),
-            decoded=lambda: DecodedFrame(frame_to_cpu(decoded), *orientation),
+            decoded=lambda: DecodedFrame(frame_to_cpu(decoded), *orientation, is_hdr=tags.transfer in TRANSFER_NAMES),
             is_transposed=orientation[0],
         )
 

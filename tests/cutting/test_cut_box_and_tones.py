@@ -1,0 +1,117 @@
+"""`cut --box` and `cut --tone-map`, against slices of the source and against FFmpeg's own tone mapping."""
+
+from pathlib import Path
+
+import av
+import numpy as np
+import pytest
+from PIL import Image
+
+from support.media.cut_files import H264, cut_one
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import write_video
+from support.warning_lists import assert_warnings, get_warnings
+from video_features import SegmentRow, SettingsError, cut
+
+COLORS = np.random.default_rng(0).integers(40, 210, (6, 8, 3), np.uint8)
+SCENE = np.asarray(Image.fromarray(COLORS).resize((128, 96), Image.Resampling.BICUBIC))
+
+
+@pytest.fixture(autouse=True)
+def video(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    write_video(Path("a.mp4"), [SCENE] * 3)
+
+
+def read_frame(path):
+    with av.open(path) as file:
+        return next(file.decode(video=0))
+
+
+def measure_error(path, expected):
+    rgb = read_frame(path).to_ndarray(format="rgb24")
+    assert rgb.shape == expected.shape
+    return np.abs(rgb - expected.astype(float)).mean()
+
+
+def write_hdr(transfer):
+    to_hdr = f"format=gbrp,zscale=tin=bt709:pin=bt709:t={transfer}:p=bt2020:m=bt2020nc:r=tv:npl=203"
+    tags = f"-color_trc {transfer} -color_primaries bt2020 -colorspace bt2020nc"
+    source = "-f rawvideo -pix_fmt rgb24 -s 128x96 -i -"
+    ffmpeg(f"{source} -vf {to_hdr} -c:v libx264 -crf 8 -pix_fmt yuv420p10le {tags} hdr.mp4", stdin=SCENE.tobytes() * 3)
+    return "hdr.mp4"
+
+
+@pytest.mark.parametrize("box", [(16, 24, 64, 48), "15,23,64,48"])
+def test_box_keeps_its_region(box):
+    x, y = (16, 24) if isinstance(box, tuple) else (15, 23)
+    clip = cut_one("a.mp4", Path("clips"), box=box, crf=0)
+    source = read_frame("a.mp4").to_ndarray(format="yuv420p")[:96]
+    assert np.array_equal(read_frame(clip).to_ndarray(format="yuv420p")[:48], source[y : y + 48, x : x + 64])
+    assert measure_error(clip, SCENE[y : y + 48, x : x + 64]) < 5
+
+
+def test_box_comes_before_size():
+    clip = cut_one("a.mp4", Path("clips"), box=(64, 0, 64, 32), size=16, crf=0)
+    assert measure_error(clip, np.asarray(Image.fromarray(SCENE[:32, 64:]).resize((32, 16)))) < 8
+
+
+def test_box_is_in_the_rotated_frame():
+    ffmpeg("-i a.mp4 -c copy -metadata:s:v rotate=90 turned.mp4")
+    data = ffmpeg("-i turned.mp4 -frames:v 1 -f rawvideo -pix_fmt rgb24 -")
+    if read_frame("turned.mp4").rotation == 0:  # since FFmpeg 7, the tag is ignored
+        ffmpeg("-display_rotation 90 -i a.mp4 -c copy turned.mp4")
+        data = ffmpeg("-i turned.mp4 -frames:v 1 -f rawvideo -pix_fmt rgb24 -")
+    upright = np.frombuffer(data, np.uint8).reshape(128, 96, 3)
+    assert measure_error(cut_one("turned.mp4", Path("clips"), box=(8, 80, 64, 40), crf=0), upright[80:120, 8:72]) < 3
+
+
+def test_box_beyond_the_frame_fails_its_row():
+    (clip,) = cut([SegmentRow("a.mp4")], output="clips", box=(100, 0, 64, 48), progress=False)
+    assert clip.status == "failed" and "beyond the frame of 128×96" in clip.reason
+
+
+@pytest.mark.parametrize("options", [{"box": "0,0,64,48"}, {"tone_map": "hable"}])
+def test_both_are_settings_of_a_clip(options):
+    def run(**settings):
+        (clip,) = cut([SegmentRow("a.mp4")], output="clips", progress=False, **settings)
+        return clip.status
+
+    statuses = [run(), run(**options), run(**options, overwrite=True), run(**options), run()]
+    assert statuses == ["done", "failed", "done", "skipped", "failed"]
+    with pytest.raises(SettingsError, match="does not re-encode"):
+        run(**options, copy=True)
+
+
+@pytest.mark.parametrize("options", [{"box": "0,0,64"}, {"box": (0, 0, 0, 8)}, {"tone_map": "reinhard"}])
+def test_invalid_values_are_refused(options):
+    with pytest.raises(SettingsError, match=next(iter(options))):
+        cut([SegmentRow("a.mp4")], output="clips", **options)
+
+
+@pytest.mark.parametrize(("transfer", "curve", "white"), [("smpte2084", "mobius", 203), ("arib-std-b67", "hable", 100)])
+def test_tone_mapping_equals_that_of_ffmpeg(transfer, curve, white, caplog):
+    to_light = f"zscale=t=linear:npl={white},format=gbrpf32le,zscale=p=bt709"
+    to_sdr = f"tonemap={curve}:desat=0:peak={1000 / white},zscale=t=bt709"
+    data = ffmpeg(f"-i {write_hdr(transfer)} -vf {to_light},{to_sdr} -frames:v 1 -f rawvideo -pix_fmt rgb24 -")
+    expected = np.frombuffer(data, np.uint8).reshape(SCENE.shape)
+    clip = cut_one("hdr.mp4", Path("clips"), tone_map=curve, box=(0, 16, 128, 64), fps=25, crf=0)
+    frame = read_frame(clip)
+    assert (frame.format.name, frame.colorspace, frame.color_primaries, frame.color_trc) == ("yuv420p", 1, 1, 1)
+    assert measure_error(clip, expected[16:80]) < 4
+    assert not get_warnings(caplog)
+
+
+def test_tone_mapping_leaves_sdr_as_it_is():
+    ffmpeg(f"-i a.mp4 {H264} -colorspace smpte170m sdr.mp4")
+    plain, mapped = cut_one("sdr.mp4", Path("plain")), cut_one("sdr.mp4", Path("mapped"), tone_map="mobius")
+    assert plain.read_bytes() == mapped.read_bytes()
+
+
+@pytest.mark.parametrize(("options", "count"), [({"size": 48}, 1), ({"fps": 25}, 1), ({"box": "0,0,64,48"}, 0)])
+def test_hdr_stays_hdr_with_one_warning_for_a_trainer(options, count, caplog):
+    rows = [SegmentRow(write_hdr("smpte2084"), start, start + 0.04) for start in (0, 0.04)]
+    first, _ = cut(rows, output="clips", progress=False, **options)
+    frame = read_frame(first.file)
+    assert (frame.format.name, frame.color_trc) == ("yuv420p10le", 16)
+    assert_warnings(get_warnings(caplog), *["tone_map"] * count)

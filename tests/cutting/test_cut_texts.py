@@ -1,0 +1,161 @@
+"""`cut --text-column`, and the rule for text files that it shares with `convert`."""
+
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from support.media.media_files import gray_frames, write_video
+from support.outputs.saved_captions import write_captions
+from support.platforms import skip_on_windows
+from support.running import check_line
+from support.warning_lists import assert_warnings, get_warnings
+from video_features import SegmentRow, SettingsError, convert, cut
+
+
+@pytest.fixture(autouse=True)
+def video(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    write_video(Path("film.mp4"), gray_frames(15))
+
+
+def cut_texts(*captions, **options):
+    """Cut the clips a, b and c, and return their statuses."""
+    rows = [
+        SegmentRow("film.mp4", index / 5, (index + 1) / 5, {"id": "abc"[index], "caption": caption})
+        for index, caption in enumerate(captions)
+    ]
+    options = {"text_column": "caption", **options}
+    return [clip.status for clip in cut(rows, output="clips", progress=False, **options)]
+
+
+def read_texts(folder="clips"):
+    return {path.name: path.read_bytes().decode() for path in Path(folder).glob("*.txt*")}
+
+
+def test_texts_are_added_and_renewed_without_encoding(caplog):
+    assert cut_texts("A cat.", "A dog.", text_column=None) == ["done", "done"]
+    assert not read_texts()
+    assert cut_texts("A cat.", "Zwei\nHunde, süß.") == ["skipped", "skipped"]
+    assert read_texts() == {"a.txt": "A cat.\n", "b.txt": "Zwei Hunde, süß.\n"}
+    assert cut_texts("ohwx, A cat.", "A dog.") == ["skipped", "skipped"]
+    assert read_texts() == {"a.txt": "ohwx, A cat.\n", "b.txt": "A dog.\n"}
+    visible = {path.name for path in Path("clips").iterdir() if not path.name.startswith(".")}
+    assert visible == {"a.mp4", "a.txt", "b.mp4", "b.txt", "metadata.csv"}
+    assert not get_warnings(caplog)
+
+
+def test_cells_are_written_as_they_are_meant():
+    cells = ["'=A1", "'- A list", "007", "0.10", "'tis"]
+    rows = [f"film.mp4,0,0.2,clip{number},{cell}" for number, cell in enumerate(cells)]
+    Path("keep.csv").write_text("\n".join(["path,start_seconds,end_seconds,id,caption", *rows]))
+    check_line("cut keep.csv -o clips --text-column caption")
+    assert [text for _, text in sorted(read_texts().items())] == ["=A1\n", "- A list\n", "007\n", "0.10\n", "'tis\n"]
+
+
+def test_rows_that_share_a_clip_get_a_line_each():
+    rows = [SegmentRow("film.mp4", 0, 0.2, {"caption": text}) for text in ("A cat.", "A pet.", "A cat.")]
+    cut(rows, output="clips", text_column="caption", progress=False)
+    assert list(read_texts().values()) == ["A cat.\nA pet.\n"]
+
+
+def test_empty_cell_gives_no_file_and_removes_the_old_one(caplog):
+    cut_texts("A cat.", "A dog.")
+    assert cut_texts("A cat.", " ", float("nan")) == ["skipped", "skipped", "done"]
+    assert read_texts() == {"a.txt": "A cat.\n"}
+    assert_warnings(get_warnings(caplog), "is empty for 2 clips, such as b.mp4")
+
+
+def test_unknown_column_is_refused_before_cutting():
+    with pytest.raises(SettingsError, match="did you mean caption"):
+        cut_texts("A cat.", text_column="captions")
+    assert not Path("clips").exists()
+
+
+def test_edited_file_is_kept_until_overwrite_sets_it_aside():
+    cut_texts("A cat.", "A dog.")
+    Path("clips/a.txt").write_bytes(b"A lion.")
+    assert cut_texts("New cat.", "New dog.") == ["failed", "skipped"]
+    assert read_texts() == {"a.txt": "A lion.", "b.txt": "New dog.\n"}
+    assert "a.mp4" in Path("clips/metadata.csv").read_text()
+    for text in (b"A lion.", b"A tiger."):
+        Path("clips/a.txt").write_bytes(text)
+        assert cut_texts("New cat.", "New dog.", overwrite=True) == ["skipped", "skipped"]
+    assert sorted(read_texts().values()) == ["A lion.", "A tiger.", "New cat.\n", "New dog.\n"]
+    assert read_texts()["a.txt.edited"] == "A lion."
+
+
+def test_older_text_that_the_user_restores_is_an_edit():
+    cut_texts("Old.")
+    cut_texts("New.")
+    Path("clips/a.txt").write_bytes(b"Old.\n")
+    assert cut_texts("New.") == ["failed"]
+
+
+@pytest.mark.parametrize("text_column", ["caption", None])
+def test_prune_removes_only_our_text_files(text_column, caplog):
+    cut_texts("A cat.", "A dog.", "A cow.")
+    Path("clips/b.txt").write_bytes(b"A wolf.")
+    cut_texts("A cat.", prune=True, overwrite=True, text_column=text_column)
+    assert read_texts() == {"a.txt": "A cat.\n", "b.txt": "A wolf."}
+    assert_warnings(get_warnings(caplog), "b.txt has your own text", "b.mp4", "c.mp4")
+
+
+KILLED_CUT = """
+import os, signal, video_features
+replace = os.replace
+
+def replace_and_die(source, target):
+    replace(source, target)
+    if str(target).endswith("{last_file}"):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+os.replace = replace_and_die
+rows = [video_features.SegmentRow("film.mp4", 0, 0.2, dict(id="a", caption="Old."))]
+video_features.cut(rows, output="clips", text_column="caption")
+"""
+
+
+@pytest.mark.slow
+@skip_on_windows("it has no SIGKILL")
+@pytest.mark.parametrize(("last_file", "texts"), [("a.mp4", {}), ("a.txt", {"a.txt": "Old.\n"})])
+def test_killed_cut_resumes(last_file, texts):
+    killed = subprocess.run([sys.executable, "-c", KILLED_CUT.format(last_file=last_file)], capture_output=True)
+    assert killed.returncode == -signal.SIGKILL and read_texts() == texts
+    assert cut_texts("New.", "A dog.") == ["skipped", "done"]
+    assert read_texts() == {"a.txt": "New.\n", "b.txt": "A dog.\n"}
+
+
+def convert_caption(text, format, output="texts", **options):
+    write_captions(Path("run"), Path("film.mp4").absolute(), [(0, 0.6)], [text])
+    return [outcome.status for outcome in convert("run", format, output, **options)]
+
+
+@pytest.mark.parametrize("format", ["txt", "srt"])
+def test_convert_renews_its_own_files_and_keeps_edits(format):
+    file = Path(f"texts/film.{format}")
+    assert convert_caption("First.", format) == convert_caption("Second.", format) == ["done"]
+    assert "Second." in file.read_text()
+    file.write_text("Corrected.")
+    assert convert_caption("Third.", format) == ["failed"] and file.read_text() == "Corrected."
+    assert convert_caption("Third.", format, overwrite=True) == ["done"]
+    assert "Third." in file.read_text() and Path(f"{file}.edited").read_text() == "Corrected."
+
+
+def test_convert_adopts_a_file_of_an_older_release():
+    Path("texts").mkdir()
+    Path("texts/film.txt").write_bytes(b"First.\n")
+    assert convert_caption("Second.", "txt") == ["failed"]
+    assert convert_caption("First.", "txt") == convert_caption("Second.", "txt") == ["done"]
+
+
+@pytest.mark.parametrize(
+    ("output", "warnings"),
+    [("data/clips", ["cut --text-column"]), ("data", ["cut --text-column"]), (".", []), ("texts", [])],
+)
+def test_convert_warns_if_its_files_belong_to_no_video_there(output, warnings, caplog):
+    cut([SegmentRow("film.mp4", 0, 0.2)], output="data/clips", progress=False)
+    convert_caption("A cat.", "txt", output)
+    assert_warnings(get_warnings(caplog), *warnings)
