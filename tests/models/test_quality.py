@@ -137,6 +137,35 @@ def test_bars_are_measured_and_change_nothing_else(tmp_path: Path, bars: tuple[i
         assert measures[name].mean() == pytest.approx(plain[name].mean(), rel=0.1 if "object" in name else 0.03), name
 
 
+def to_still(gray: np.ndarray) -> np.ndarray:
+    return np.stack([gray, gray]).astype(np.uint8)[..., None].repeat(3, axis=-1)
+
+
+@pytest.mark.parametrize(("level", "share"), [(11, 0.25), (16, 0.25), (24, 0.25), (25, 0)])
+@pytest.mark.parametrize("bars", [((45, 45), (0, 0)), ((0, 0), (80, 80))])
+def test_flat_gray_bars_count_up_to_level_24(level: int, share: float, bars: tuple) -> None:
+    frame = np.random.default_rng(0).integers(60, 200, (360, 640))
+    (top, _), (left, _) = bars
+    boxed = np.pad(frame[top : 360 - top, left : 640 - left], bars, constant_values=level)
+    assert measure(to_still(boxed))["borders"] == pytest.approx(share)
+
+
+@pytest.mark.parametrize("kind", ["flat sky", "sky and ground with gradients", "grainy sky and ground", "title"])
+def test_dark_gray_content_is_not_a_bar(kind: str) -> None:
+    random = np.random.default_rng(0)
+    frame = random.integers(60, 200, (360, 640))
+    if kind == "flat sky":  # above a straight horizon, with dark corners below
+        frame[:100] = frame[-8:] = 16
+    elif kind == "sky and ground with gradients":
+        frame[:80] = np.linspace(12, 24, 80)[:, None]
+        frame[-80:] = frame[79::-1]
+    elif kind == "grainy sky and ground":
+        frame[:80] = frame[-80:] = random.integers(11, 23, (80, 640))
+    else:
+        frame = np.pad(frame[:40, :400], ((160, 160), (120, 120)), constant_values=18)
+    assert not measure(to_still(frame))["borders"].any()
+
+
 def test_dark_content_is_not_a_bar() -> None:
     y, x = np.mgrid[-180:180, -320:320]
     moon = np.where(np.hypot(x, y) < 120, 220, 0).astype(np.uint8)

@@ -20,6 +20,11 @@ MAX_BLACK_LEVEL = 10  # a brighter pixel (of 255) is "lit"; lossy codecs do not 
 # A line (a row or column) belongs to the image if this fraction of its pixels is lit. Subtitles and logos cover less.
 MIN_LIT_SHARE = 0.25
 MAX_BAR_LIT_SHARE = 0.05  # at most this fraction of the pixels in a black bar may be lit
+# A wrong range conversion lifts black to about 16. Dark scenes have such levels too, so gray bars must also be flat.
+MAX_GRAY_LEVEL = 24
+FLAT_LEVELS = 2  # compression moves the pixels of a bar by up to this much
+MIN_FLAT_SHARE = 0.8  # of a bar's pixels; the rest may be subtitles or a logo
+MIN_SHARE_WITHIN_GRAY_BARS = 0.25  # of the frame. A phone's video in 16:9 has more; a title on a gray background less
 MAX_ASPECT_RATIO = 8  # a more elongated image is squeezed to this ratio, to limit its number of pixels
 EDGE_LINES = 2  # scaling and compression smear the edge of a bar over this many lines
 REBLUR_SIGMA = 1.25  # the blur with which sharpness is measured, in pixels: 0.5% of `SHORTER_SIDE`
@@ -54,6 +59,15 @@ class ActiveArea(NamedTuple):
         """Crop a frame to this area, and drop `margin` more pixels next to each bar. At least one pixel remains."""
         height, width = gray.shape
         return gray[_to_slice(self.top, self.bottom, height, margin), _to_slice(self.left, self.right, width, margin)]
+
+
+class Margins(NamedTuple):
+    """The thickness of each bar, in pixels."""
+
+    top: int
+    bottom: int
+    left: int
+    right: int
 
 
 class ActiveImage(NamedTuple):
@@ -118,12 +132,50 @@ def _to_slice(start: float, stop: float, length: int, margin: int) -> slice:
 
 
 def _find_active_area(gray: Gray) -> ActiveArea:
-    """Detect black bars on all four sides. A black frame has none."""
-    is_lit = gray > MAX_BLACK_LEVEL
+    """Detect black or dark gray bars on all four sides. A blank frame has none."""
     height, width = gray.shape
+    top, bottom, left, right = _find_margins(gray > MAX_BLACK_LEVEL)
+    # Gray bars lie within the black ones, if those were added after the wrong conversion.
+    inner = _find_gray_bars(gray[top : height - bottom, left : width - right])
+    if inner is not None:
+        top, bottom, left, right = top + inner.top, bottom + inner.bottom, left + inner.left, right + inner.right
+    return ActiveArea(top / height, 1 - bottom / height, left / width, 1 - right / width)
+
+
+def _find_margins(is_lit: npt.NDArray[np.bool_]) -> Margins:
+    width = is_lit.shape[1]
     left, right = _find_bars(is_lit[::4].mean(axis=0))  # every fourth pixel of a line is enough
     top, bottom = _find_bars(is_lit[:, left : width - right : 4].mean(axis=1))
-    return ActiveArea(top / height, 1 - bottom / height, left / width, 1 - right / width)
+    return Margins(top, bottom, left, right)
+
+
+def _find_gray_bars(gray: Gray) -> Margins | None:
+    """Detect pairs of flat bars that have the level of the frame's corners. A dark sky has no such partner."""
+    height, width = gray.shape
+    if min(height, width) <= 2 * EDGE_LINES:
+        return None
+    corners = [EDGE_LINES, -1 - EDGE_LINES]  # past the smeared edge of a black bar
+    level = int(np.median(gray[np.ix_(corners, corners)]))
+    if not MAX_BLACK_LEVEL < level <= MAX_GRAY_LEVEL:
+        return None
+    deviation = cv2.absdiff(gray, np.full_like(gray, level))
+    top, bottom, left, right = _find_margins(deviation > MAX_BLACK_LEVEL)
+    if not _are_flat_bars(deviation, top, bottom):
+        top = bottom = 0
+    if not _are_flat_bars(deviation.T, left, right):
+        left = right = 0
+    share = (height - top - bottom) * (width - left - right) / gray.size
+    if share == 1 or share < MIN_SHARE_WITHIN_GRAY_BARS:
+        return None
+    return Margins(top, bottom, left, right)
+
+
+def _are_flat_bars(deviation: Gray, first: int, last: int) -> bool:
+    """Return whether the `first` and the `last` rows deviate little from the bars' level, and are similarly many."""
+    if min(first, last) <= EDGE_LINES or max(first, last) > 2 * min(first, last):
+        return False
+    bars = deviation[: first - EDGE_LINES], deviation[EDGE_LINES - last :]
+    return all((bar <= FLAT_LEVELS).mean() >= MIN_FLAT_SHARE for bar in bars)
 
 
 def _find_bars(lit_shares: npt.NDArray[np.float64]) -> tuple[int, int]:
