@@ -6,6 +6,7 @@ from pathlib import Path
 
 import av
 import numpy as np
+import open_clip
 import pytest
 import torch
 from doc_examples import run_examples, run_page
@@ -13,6 +14,7 @@ from PIL import Image, ImageDraw, ImageFont
 
 import video_features as vf
 from support.media.media_files import write_video
+from support.models.hub_models import load_published
 from support.models.random_checkpoints import SMALL, save_random
 from support.running import run_cli
 
@@ -210,6 +212,23 @@ def test_any_encoder(tiny_qwen, bikes, caplog):
     similarities = model.similarity(model.encode_query("a bicycle"), np.stack(expected))[0]
     np.testing.assert_allclose([scores[0], scores[5]], similarities, atol=1e-4)
     assert [record.message for record in caplog.records if record.name.startswith("video_features")] == []
+
+
+@pytest.mark.downloads
+def test_aesthetic(carphone):
+    load_published("clip", "ViT-B/32")
+    head = torch.nn.Linear(512, 1)
+    torch.nn.init.normal_(head.weight)
+    torch.save(head.state_dict(), "head.pth")
+    features, _ = run_twice("aesthetic.py", carphone, "--weights", "head.pth", "--fps", 0.5)
+    clip, _, preprocess = open_clip.create_model_and_transforms("ViT-B-32-quickgelu", pretrained="openai")
+    frames = decode(carphone)
+    with torch.no_grad():
+        images = torch.stack([preprocess(frames[index]) for index in (29, 89)])  # at 1 s and 3.002 s
+        expected = head(clip.eval().encode_image(images, normalize=True))[:, 0]
+    np.testing.assert_allclose(features["aesthetic"], expected, atol=1e-3)
+    (row,) = [row for row in vf.table("index") if "carphone" in row.path]
+    assert row.aesthetic == pytest.approx(float(expected.mean()), abs=2e-3)
 
 
 @pytest.mark.downloads
