@@ -14,6 +14,7 @@ from harness import footage, print_table
 from transformers import AutoModelForImageTextToText, AutoProcessor
 
 import video_features
+from video_features.models._vlm.modeling_vlm import ChatModel
 
 VIDEO, VIDEO_SECONDS, FPS = footage("bikes.mp4"), 10, 25
 PROMPT = "Describe this video in one sentence."
@@ -65,6 +66,19 @@ class PlainScript:
         )
 
 
+def run_together(*extractors: video_features.Extractor) -> None:
+    for outcome in video_features.extract([VIDEO], list(extractors), isolate=False):
+        assert outcome.status == "done", outcome.reason
+
+
+def forget_frames(extractor: video_features.Extractor) -> None:
+    """Empty the cache of the vision encoder, which all extractors share: each case must encode its own frames."""
+    runtime: Any = extractor.vf_get_host(extractor.streams[0]).runner.runtime
+    for module in runtime.model.modules():
+        if isinstance(module, ChatModel):
+            module.encoder_cache.clear()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--model", default="HuggingFaceTB/SmolVLM2-256M-Video-Instruct")
@@ -77,12 +91,18 @@ def main() -> None:
     ask_one = video_features.load("ask", questions={"bicycle": QUESTIONS["bicycle"]}, **settings)
     ask_eight = video_features.load("ask", questions=QUESTIONS, **settings)
     script = PlainScript(arguments.model, arguments.frames)
+    by_shot = {**settings, "segments": "shots"}
+    shot_captioner = video_features.load("caption", prompt=PROMPT, max_tokens=MAX_TOKENS, **by_shot)
+    shot_asker = video_features.load("ask", questions={"bicycle": QUESTIONS["bicycle"]}, **by_shot)
     cases: dict[str, Callable[[], Any]] = {
         "one question": lambda: ask_one.extract(VIDEO).values["ask"][0],
         "eight questions": lambda: ask_eight.extract(VIDEO).values["ask"][0],
         "plain loop": lambda: script.ask(QUESTIONS.values()),
         "`caption`": lambda: captioner.extract(VIDEO).texts[0],
         "plain script": script.caption,
+        "`caption,ask`": lambda: run_together(captioner, ask_one),
+        "`caption` of six shots": lambda: run_together(shot_captioner),
+        "`caption,ask` of six shots": lambda: run_together(shot_captioner, shot_asker),
     }
     cases["one question"]()  # the first pass of each model reads its weights from disk
     script.ask([QUESTIONS["bicycle"]])
@@ -91,6 +111,7 @@ def main() -> None:
     seconds: dict[str, list[float]] = {name: [] for name in cases}
     for _ in range(arguments.repeats):  # in turns, so that a change of the machine's load affects all cases
         for name, case in cases.items():
+            forget_frames(captioner)
             started = time.process_time()
             results[name] = case()
             seconds[name].append(time.process_time() - started)
@@ -99,6 +120,7 @@ def main() -> None:
 
     rows = []
     pairs = [("eight questions", "one question"), ("eight questions", "plain loop"), ("`caption`", "plain script")]
+    pairs += [("`caption,ask`", "`caption`"), ("`caption,ask` of six shots", "`caption` of six shots")]
     for ours, baseline in pairs:
         our_seconds, baseline_seconds = statistics.median(seconds[ours]), statistics.median(seconds[baseline])
         times = f"{our_seconds:.1f} s", f"{baseline_seconds:.1f} s"

@@ -13,10 +13,13 @@ import numpy as np
 import pytest
 from torch.nn.modules.module import register_module_forward_pre_hook
 
+from support.mocks.simulated_precision import simulated_bf16_cpu
 from support.models import tiny_vlm
 from support.models.hub_models import download_or_skip
 from support.models.tiny_vlm import MODELS, NOISE, NOISE_FPS, QUESTIONS, PlainScript, write_noise
-from video_features import load, open_video
+from video_features import extract, load, open_video
+from video_features.models import _vlm
+from video_features.models._vlm import encoder_cache
 
 checkpoint = tiny_vlm.checkpoint
 
@@ -33,6 +36,7 @@ def video(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def passes() -> Iterator[Counter[str]]:
     """The number of forward passes of each class of module."""
+    _vlm._loaded_hosts.clear()  # an earlier test's model may have encoded the same frames
     counts = Counter()
     with register_module_forward_pre_hook(lambda module, _: counts.update([type(module).__name__])):
         yield counts
@@ -47,13 +51,13 @@ def ask(folder: Path, video: Path, num_frames: int) -> np.ndarray:
 @pytest.mark.sample(quick=["smolvlm-3"], ci=["qwen2_5_vl-3", "qwen3_vl-1", "qwen3_5-8", "gemma3-3", "internvl-8"])
 @pytest.mark.parametrize("num_frames", MIDDLES)
 @pytest.mark.parametrize("name", MODELS)
-def test_equals_a_plain_script(name, num_frames, checkpoint, video, passes):
+def test_equals_a_plain_script(name, num_frames, checkpoint, video, passes, caplog):
     architecture, folder = MODELS[name], checkpoint(name)
     captioner = load("caption", model=folder, prompt=PROMPT, max_tokens=8, stack_size=num_frames, device="cpu")
     (caption,) = captioner.extract(video).texts
-    passes.clear()
     answers = ask(folder, video, num_frames)
-    assert passes[architecture.vision_encoder] == (1 if architecture.shares_frames else len(QUESTIONS))
+    assert passes[architecture.vision_encoder] == 1  # for the caption and all questions
+    assert ("each takes a full pass" not in caplog.text) == architecture.shares_frames
 
     script, clip = PlainScript(folder, architecture.min_video_frames), (NOISE, NOISE_FPS, MIDDLES[num_frames])
     assert caption and caption == script.caption(*clip, prompt=PROMPT, max_tokens=8)
@@ -89,7 +93,7 @@ def test_bidirectional_attention_takes_separate_passes(checkpoint, tmp_path, vid
     num_passes = passes["SmolVLMVisionTransformer"]
     expected = PlainScript(folder).ask(NOISE, NOISE_FPS, MIDDLES[3], questions=QUESTIONS.values())
     np.testing.assert_allclose(answers, expected, atol=TOLERANCE)
-    assert num_passes == len(QUESTIONS) and "each takes a full pass" in caplog.text
+    assert num_passes == 1 and "each takes a full pass" in caplog.text
 
 
 @pytest.mark.slow
@@ -130,13 +134,44 @@ def test_template_that_raises_for_videos_gets_images(checkpoint, video, tmp_path
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", MODELS)
-def test_half_precision_is_close_and_shares_the_frames(name, checkpoint, video, passes):
+def test_half_precision_is_close_and_shares_the_frames(name, checkpoint, video, passes, caplog):
     expected = ask(checkpoint(name), video, 3)
     passes.clear()
     extractor = load("ask", model=checkpoint(name), questions=QUESTIONS, stack_size=3, precision="bf16", device="cpu")
     (answers,) = extractor.extract(video).values["ask"]
-    assert passes[MODELS[name].vision_encoder] == (1 if MODELS[name].shares_frames else len(QUESTIONS))
+    assert passes[MODELS[name].vision_encoder] == 1
+    assert ("each takes a full pass" not in caplog.text) == MODELS[name].shares_frames
     assert 0 < np.abs(answers - expected).max() < 0.05
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("max_bytes", [encoder_cache.MAX_BYTES, 0])
+def test_run_encodes_each_step_once_for_caption_and_ask(max_bytes, checkpoint, video, passes, monkeypatch):
+    """With room for one clip only, a step may be encoded again, but never gets the frames of another."""
+    monkeypatch.setattr(encoder_cache, "MAX_BYTES", max_bytes)
+    settings = {"model": checkpoint("smolvlm"), "stack_size": 1, "steps": 5, "device": "cpu"}
+    models = [load("caption", prompt=PROMPT, max_tokens=4, **settings), load("ask", questions=QUESTIONS, **settings)]
+    captions, answers = (outcome.features for outcome in extract([video], models))
+    assert passes["SmolVLMVisionTransformer"] in ([5] if max_bytes else range(5, 11))
+    script = PlainScript(checkpoint("smolvlm"))
+    for step in range(5):
+        clip = NOISE[5 * step : 5 * step + 5], NOISE_FPS, [2]
+        assert captions.texts[step] == script.caption(*clip, prompt=PROMPT, max_tokens=4)
+        expected = script.ask(*clip, questions=QUESTIONS.values())
+        np.testing.assert_allclose(answers.embeddings[step], expected, atol=TOLERANCE)
+
+
+@pytest.mark.slow
+def test_fast_loads_only_the_default_model_in_bf16(checkpoint, video, monkeypatch):
+    def answer(**settings):
+        extractor = load("ask", model=checkpoint("smolvlm"), questions=QUESTIONS, stack_size=3, **settings)
+        features = extractor.extract(video)
+        return features.record["settings"]["precision"], features.embeddings.tolist()
+
+    with simulated_bf16_cpu():
+        assert answer(fast=True) == answer()
+        monkeypatch.setattr("video_features.models._vlm.DEFAULT_MODEL", str(checkpoint("smolvlm")))
+        assert answer(fast=True) == answer(precision="bf16") != answer(fast=True, precision="fp32")
 
 
 @pytest.mark.slow

@@ -28,6 +28,7 @@ from ...outputs.provenance import Provenance
 from ...results import Features
 from ...runtimes.base import Placement
 from ...runtimes.devices import Device, is_allocation_failure
+from ...settings.feature_settings import Precision
 from ...settings.vision_language_settings import (
     COLUMN_ORDER,
     DEFAULT_MODEL,
@@ -111,8 +112,9 @@ class VisionLanguageExtractor(Extractor):
         return Extractor.placement(self.changed(settings=settings), device)
 
     def _find_device_fault(self, device: Device) -> str | None:
-        if self.settings.precision != "fp32":  # the comparison's tolerance is for fp32
-            log.info("%s on %s is not compared with the CPU in %s", self.name, device, self.settings.precision)
+        precision = self.placement(device).precision
+        if precision != "fp32":  # the comparison's tolerance is for fp32
+            log.info("%s on %s is not compared with the CPU in %s", self.name, device, precision)
             return None
         return super()._find_device_fault(device)
 
@@ -121,6 +123,9 @@ class VisionLanguageExtractor(Extractor):
         if isinstance(stream, ServedStream):
             return super()._load_models(device)
         placement = self.placement(device)
+        # With `fast`, the device decides in which precision the weights are loaded.
+        stream = replace(stream, build_model=partial(stream.build_model, precision=placement.precision))
+        self.streams = [stream]
         host = self.vf_get_host(stream)
         key = (host.local_weights.sha256, stream.configuration, host.load_options, placement)
         loaded = _loaded_hosts.get(key)
@@ -150,6 +155,7 @@ class VisionLanguageModel(TransformersModel):
     def __init__(self, settings: VisionLanguageSettings, *, predict: bool = False) -> None:
         self.client = None if settings.server is None else ChatClient(settings.server)
         if self.client is None:
+            _check_is_no_gguf(str(settings.weights))
             super().__init__(settings, predict=predict)
             return
         if settings.weights is not None:
@@ -174,6 +180,7 @@ class VisionLanguageModel(TransformersModel):
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
+        _check_is_no_gguf(model_name)
         weights = super().published_weights(model_name)
         if not weights.repository:
             return weights
@@ -197,6 +204,7 @@ class VisionLanguageModel(TransformersModel):
         self.checkpoint.inspect(_check_architecture)  # before any further download
         self.checkpoint.fetch_tokenizer()
         self.checkpoint = self.checkpoint.with_hashed_files([*TOKENIZER_FILES, *CHAT_FILES])
+        self.tolerates_bf16 = settings.model_name == DEFAULT_MODEL and settings.weights is None
         self.chat_facts = self.checkpoint.inspect(_inspect_chat)
         for prompt in self.list_prompts(settings):
             token = next((token for token in self.chat_facts["control_tokens"] if token in prompt), None)
@@ -228,10 +236,10 @@ class VisionLanguageModel(TransformersModel):
             stream.vf_model_slot.max_pending_steps = STEPS_PER_REQUEST * size
         return VisionLanguageExtractor(feature=self.name, settings=self.settings, streams=[stream], measures=measures)
 
-    def build_model(self, checkpoint: Path) -> nn.Module:
+    def build_model(self, checkpoint: Path, precision: Precision = "fp32") -> nn.Module:
         from .modeling_vlm import ChatModel
 
-        return ChatModel(checkpoint, self.checkpoint.folder, self.settings.precision)
+        return ChatModel(checkpoint, self.checkpoint.folder, precision)
 
 
 def limit_silence(extractor: Extractor, seconds: float) -> None:
@@ -239,6 +247,12 @@ def limit_silence(extractor: Extractor, seconds: float) -> None:
     for stream in extractor.streams:
         if isinstance(stream, ServedStream):
             stream.client.max_silence_seconds = seconds
+
+
+def _check_is_no_gguf(name: str) -> None:
+    if name.lower().endswith(".gguf"):
+        hint = Hint("serve it with llama-server or Ollama, and give {server}", server="http://localhost:8000/v1")
+        raise SettingsError(f"{name} is a GGUF file, which only an inference server can run", hints=[hint])
 
 
 def _check_folder_name(model_name: str, address: str) -> None:

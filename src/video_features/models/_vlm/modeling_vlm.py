@@ -24,6 +24,7 @@ from ...settings.feature_settings import Precision
 from .._transformers.modeling_transformers import load, load_component
 from .base import Clip
 from .chat_prompts import ChatPrompter
+from .encoder_cache import EncoderCache
 
 log = logging.getLogger(__name__)
 
@@ -52,6 +53,7 @@ class ChatModel(nn.Module):
         self._parameter_names = set(inspect.signature(self.model.forward).parameters)
         self._yes_tokens = self.prompter.find_word_tokens("yes")
         self._no_tokens = self.prompter.find_word_tokens("no")
+        self.encoder_cache = EncoderCache()
         for module in self.model.modules():
             if isinstance(module, nn.ModuleList):
                 for layer in module:
@@ -71,7 +73,7 @@ class ChatModel(nn.Module):
                 first_logits.append(logits.nan_to_num(neginf=0.0))
             return logits
 
-        with self._without_autocast():
+        with self._without_autocast(), self.encoder_cache.attach(self.model.base_model):
             sequences = self.model.generate(
                 **inputs,
                 max_new_tokens=max_tokens,
@@ -93,7 +95,7 @@ class ChatModel(nn.Module):
     def score_answers(self, batch: Sequence[Mapping[str, Any]]) -> tuple[Tensor, list[list[float]]]:
         """Return the probabilities of yes and of no after each of the `prompts`."""
         (request,) = batch
-        with self._without_autocast():
+        with self._without_autocast(), self.encoder_cache.attach(self.model.base_model):
             logits = torch.stack(self._predict_first_tokens(request["clip"], request["prompts"])).float()
         self._check_finite(logits)
         log_probabilities = logits.log_softmax(-1)
@@ -101,7 +103,7 @@ class ChatModel(nn.Module):
         return logits, torch.stack(sums, dim=1).cpu().double().exp().tolist()
 
     def _predict_first_tokens(self, clip: Clip, prompts: Sequence[str]) -> list[Tensor]:
-        """Return the next token's logits for each prompt. The frames are encoded once if the architecture allows it."""
+        """Return the next token's logits for each prompt. The prompts share a cache if the architecture allows it."""
         inputs = self._build_inputs(clip, prompts[0], max_tokens=1)
         if len(prompts) == 1:
             return [self._predict(inputs)]
@@ -112,9 +114,7 @@ class ChatModel(nn.Module):
         others = None if cache is None else self._predict_from_cache(cache, inputs["input_ids"], prompts, first)
         del inputs, cache
         if others is None:
-            log_once(
-                f"{type(self.model).__name__} cannot share the frames between questions, so each takes a full pass"
-            )
+            log_once(f"{type(self.model).__name__} cannot share its cache between questions, so each takes a full pass")
             others = [self._predict(self._build_inputs(clip, prompt, max_tokens=1)) for prompt in prompts[1:]]
         return [first, *others]
 
