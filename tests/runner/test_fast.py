@@ -16,6 +16,7 @@ from support.models.random_checkpoints import save_random
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
 from video_features.model_info import model_catalog
+from video_features.models import registry
 from video_features.models.loading import add_segmenting_features
 from video_features.runner import progress
 from video_features.runtimes import devices, model_runner
@@ -24,6 +25,7 @@ from video_features.runtimes.devices import CPU, Device
 from video_features.runtimes.nvidia import NvidiaGpu
 from video_features.runtimes.pytorch import TorchRuntime
 from video_features.settings import VisualSettings
+from video_features.settings.parsing import parse_settings
 
 transformers = pytest.importorskip("transformers")
 
@@ -226,3 +228,19 @@ def test_long_run_suggests_fast_once(has_bf16, options, seconds, hints, vit, vid
         result = CliRunner().invoke(cli, list(map(str, arguments)))
     assert result.exit_code == 0, result.output
     assert caplog.text.count("may run faster here with fast=True") == hints
+
+
+@pytest.mark.parametrize(
+    ("settings", "precision"),
+    [
+        ({"model_name": "resnet18"}, "bf16"),
+        ({}, "bf16"),
+        ({"model_name": "resnet101"}, "fp32"),
+        ({"weights": __file__}, "fp32"),
+    ],
+)
+def test_bf16_is_for_the_measured_weights_of_resnet(settings, precision):
+    family = registry.family("resnet")
+    parsed = parse_settings(family.Settings, {**settings, "fast": True, "runtime": "torch"}, owner="resnet")
+    with simulated_bf16_cpu():
+        assert family.build(parsed, predict=False).placement(CPU).precision == precision

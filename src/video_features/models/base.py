@@ -106,7 +106,7 @@ class ModelFamily(ABC):
         stream_class: A subclass of `Stream`, for a model that needs one of its methods overridden.
         is_normalized: Whether the model returns embeddings of unit length, which pooling then preserves.
         tolerates_bf16: Whether the `fast` setting may switch to bf16. This requires a cosine similarity of at least
-            0.999 between the bf16 and fp32 embeddings.
+            0.999 between the bf16 and fp32 embeddings of nearly all inputs.
         fast_settings: The setting values that `fast=True` applies. They must leave the results practically the same.
         card: Text and citations for the family's page in the documentation.
         Settings: The dataclass of the settings. Define it as a nested class to add settings or change defaults.

@@ -92,7 +92,7 @@ DEFAULT_OUTPUTS = {
     "mean": "the mean of its vision encoder's tokens, not a joint image-text embedding",
 }
 # Model types that stay accurate in bf16, as measured by benchmarks/fast.py. Measure a new type with trained weights:
-# ResNet-50, for example, is accurate in bf16 with synthetic weights, but not with trained weights.
+# microsoft/resnet-50, for example, is accurate in bf16 with synthetic weights, but not with its own.
 BF16_TYPES = ("siglip", "dinov2", "vit")
 
 

@@ -36,6 +36,7 @@ PAPER = Paper(
     url="https://arxiv.org/abs/1512.03385",
 )
 NAMES = ["resnet18", "resnet34", "resnet50", "resnet101", "resnet152"]
+BF16_MODELS = ("resnet18", "resnet34", "resnet50")  # whose published weights were measured in bf16
 
 
 class ResNet(FrameModel):
@@ -53,6 +54,11 @@ class ResNet(FrameModel):
         model_name: str = setting("resnet50", f"Model: {', '.join(NAMES)}.", metavar="NAME")
 
     settings: Settings
+
+    def __init__(self, settings: Settings, *, predict: bool = False) -> None:
+        super().__init__(settings, predict=predict)
+        if type(self) is ResNet:  # a plug-in may build another model
+            self.tolerates_bf16 = self.model_name in BF16_MODELS and settings.weights is None
 
     @classmethod
     def list_models(cls) -> list[str]:

@@ -149,8 +149,8 @@ class FeatureSettings:
     precision: Precision = setting(
         "fp32",
         "Inference precision: fp32, bf16 or fp16. bf16 is for GPUs and for CPUs with AVX-512 BF16 or AMX. It is "
-        "faster, but most models are accurate to only 2 or 3 digits. fp16 is for GPUs, and is accurate to about 3 "
-        "digits.",
+        "faster, but most models are accurate to only 2 or 3 digits; avoid it for speech encoders. fp16 is for GPUs, "
+        "and is accurate to about 3 digits.",
         group=Group.SPEED,
         changes_model=False,
     )

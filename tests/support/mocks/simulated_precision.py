@@ -21,8 +21,7 @@ DROPPED_BITS = 13  # TF32 keeps 10 of the 23 bits of the mantissa
 class Rounding(TorchDispatchMode):
     """Rounds the factors of every product and, in half precision, the result of every operation.
 
-    Sums accumulate in fp32, as in hardware. OpenVINO fuses operations and autocast keeps some in fp32, so both round
-    less often than this.
+    Sums accumulate in fp32, as in hardware. Real runtimes round at other places, and their errors can be larger.
 
     Attributes:
         largest: The largest result of a product so far.
