@@ -5,21 +5,26 @@ ask   float32 (N, questions): the probability of yes. `Features.measures` has th
 
 from __future__ import annotations
 
+import logging
 import math
-from collections.abc import Sequence
+import re
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 
 from ..errors import SettingsError
 from ..extraction import ModelCard
 from ..extraction.flow_notices import warn_once
-from ..messages import Message, Setting
+from ..messages import Message, Setting, to_message
 from ..settings import setting
 from ..settings.questions import QUESTION_HINT, Questions
 from ..settings.vision_language_settings import VisionLanguageSettings
 from ._vlm import COLORS_NOTE, SMOLVLM, VisionLanguageModel
 from ._vlm.base import ChatStream, Clip, StepResult, YesOrNo
+
+log = logging.getLogger(__name__)
 
 CARD = ModelCard(
     embedding="One video, segment or time step, with the probability of yes for each question.",
@@ -28,6 +33,8 @@ CARD = ModelCard(
     colours={"tagged": COLORS_NOTE},
 )
 INSTRUCTION = " Answer yes or no."
+OPEN_QUESTION = re.compile(r"\W*(what|which|who|whom|whose|where|why|how)\b(?!-)", re.IGNORECASE)  # not "How-to video?"
+YES_NO_HINT = 'ask something that starts like "Is there" or "Does"'
 MIN_ANSWER_SHARE = 0.5  # of the next token's probability; for a yes/no question, it is usually above 0.95
 
 
@@ -56,6 +63,16 @@ class Ask(VisionLanguageModel):
         self.questions = settings.questions
         super().__init__(settings, predict=predict)
 
+    @classmethod
+    def vf_warn_about_defaults(cls, settings: Any, given: Container[str]) -> None:
+        super().vf_warn_about_defaults(settings, given)
+        for name, question in (settings.questions or {}).items():
+            if OPEN_QUESTION.match(question):
+                cause = Message(
+                    "{} is an open question, but the model will say yes or no", Setting(f"questions.{name}")
+                )
+                log.warning(to_message(cause, hints=[f"{YES_NO_HINT}, or give it to caption as its prompt"]))
+
     def configure(self, settings: VisionLanguageSettings) -> VisionLanguageSettings:
         settings = super().configure(settings)
         if not self.chat_facts["spells_answers"]:
@@ -78,7 +95,7 @@ def _to_probability(stream: ChatStream, name: str, answer: YesOrNo) -> float:
     """Return yes / (yes + no), and warn if the model would rather reply something else."""
     share = answer.yes + answer.no
     question = Setting(f"questions.{name}")
-    hints = ['ask something that starts like "Is there" or "Does"']
+    hints = [YES_NO_HINT]
     if share == 0:
         cause = Message("{}: neither yes nor no is among the likely replies, so the value is NaN", question)
         warn_once(stream, f"no answer to {name}", Message("{}", cause, hints=hints))

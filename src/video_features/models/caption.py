@@ -5,19 +5,24 @@ caption   float32 (N, 1): 1 if the caption has reached `max_tokens`, else 0. The
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import logging
+import os
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 
 from ..extraction import ModelCard
 from ..extraction.flow_notices import warn_once
-from ..messages import Hint, Message
+from ..messages import Hint, Message, to_message
 from ..results.vectors import CAPTION, TRUNCATED_MEASURE
 from ..settings import Bounds, setting
 from ..settings.vision_language_settings import VisionLanguageSettings
 from ._vlm import COLORS_NOTE, SMOLVLM, VisionLanguageModel
 from ._vlm.base import ChatStream, Clip, StepResult
+
+log = logging.getLogger(__name__)
 
 CARD = ModelCard(
     embedding="One video, segment or time step, with its caption, and whether that was cut off.",
@@ -54,6 +59,14 @@ class Caption(VisionLanguageModel):
     Settings = Settings
     settings: _Settings
     has_texts = True
+
+    @classmethod
+    def vf_warn_about_defaults(cls, settings: Any, given: Container[str]) -> None:
+        super().vf_warn_about_defaults(settings, given)
+        path = os.path.expanduser(settings.prompt.strip().removeprefix("@"))  # noqa: PTH111  # never raises
+        if os.path.isfile(path):  # noqa: PTH113  # a long prompt is no valid path
+            cause = Message("{prompt} is the name of a file, and the model gets only this name", prompt=settings.prompt)
+            log.warning(to_message(cause, hints=[Hint("give the text itself, or put {prompt} into a config file")]))
 
     def list_prompts(self, settings: _Settings) -> Sequence[str]:
         return [settings.prompt]

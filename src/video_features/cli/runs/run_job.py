@@ -25,6 +25,7 @@ from ...runner.run_counter import RunCounter, describe_changes, format_duration
 from ...storage.paths.locations import display_location
 from ..error_handling import EXIT_FAILED, EXIT_OK, TRACEBACK_HINT
 from ..repeated_failures import RepeatedFailures
+from .caption_sample import CaptionSample
 from .setting_advice import SettingAdvice
 from .terminal_display import is_brief, showing_steps
 
@@ -93,6 +94,7 @@ def _run_job(
 
     summary = RunCounter(job.total, len(job.names), began, job.root)
     examples = OutcomeExamples()
+    caption_sample = CaptionSample()
     if progress is not None:
         progress.start(job.total, job.suggest_fast)
         observer: Observer = progress
@@ -115,6 +117,7 @@ def _run_job(
                 pending.append(outcome)
                 if len(pending) == len(job.names):
                     _report_video(pending, printer, as_json=as_json)
+                    caption_sample.add_video(pending)
                     pending.clear()
     except KeyboardInterrupt:
         printer.flush()
@@ -136,6 +139,9 @@ def _run_job(
         click.echo("\n".join(_iter_brief_summary(job, summary, examples)), err=True)
     elif as_json or (summary.has_news and not quiet):
         _print_summary("\n".join(summary.lines()), summary, as_json, "summary")
+    if not as_json and not quiet:
+        for line in caption_sample.describe(job.root):
+            click.echo(line, err=True)
     if summary.statuses["done"] and not as_json and not quiet:
         advice.print_cost()
     if profile:

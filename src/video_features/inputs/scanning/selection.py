@@ -37,7 +37,7 @@ from ...media.file_kinds import (
 from ...media.formats.npy import has_frames
 from ...media.parsers.tiff_pages import TIFF_SUFFIXES
 from ...media.sources.source_paths import source_exists
-from ...messages import AnyHint, Hint, Message, name_choices
+from ...messages import AnyHint, Hint, Message, name_choices, shell_quote
 from ...outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.paths.locations import Location, display_location, is_remote
@@ -54,6 +54,10 @@ from .skip_rules import INTERMEDIATES, MAYBE_PROXY, PREVIEWS, TEXT_FILES, PathT,
 log = logging.getLogger(__name__)
 
 NUMBER = re.compile(r"\d+")
+# As cameras, downloaders and media servers name the images of a video: cover.jpg, talk-thumb.jpg, THMBNL/C0001T01.JPG.
+THUMBNAIL_NAME = re.compile(
+    r"(^|[-_. ])(thumb(nail)?s?|thmbnl|posters?|covers?|folder|previews?|fanart|backdrop|banner)\d*$", re.IGNORECASE
+)
 FLOW_PREVIEW_ENDING = "_preview.mp4"
 MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *ANIMATION_SUFFIXES))
 MAX_EXAMPLES = 10  # skipped files that a warning names
@@ -94,6 +98,7 @@ class SelectionRules:
             warning if it is left out.
         root_may_be_video: Whether the listed folder is itself read as a video of frames if it has no inputs.
         applies_skip_rules: Whether text files, proxies and unfinished downloads are skipped.
+        reports_photos: Whether a warning names the photos that lie among the videos.
     """
 
     priority: tuple[InputGroup, ...]
@@ -101,6 +106,7 @@ class SelectionRules:
     by_suffix: bool = False
     root_may_be_video: bool = False
     applies_skip_rules: bool = True
+    reports_photos: bool = False
 
 
 FLAT_FOLDER = SelectionRules(
@@ -109,7 +115,7 @@ FLAT_FOLDER = SelectionRules(
     by_suffix=True,
     root_may_be_video=True,
 )
-FOLDER_TREE = SelectionRules(("videos", "audio", "containers", "rare audio"))
+FOLDER_TREE = SelectionRules(("videos", "audio", "containers", "rare audio"), reports_photos=True)
 DATASET_TREE = SelectionRules(("videos", "audio", "frame folders", "rare audio"), by_suffix=True)
 ARCHIVE = SelectionRules(("videos", "audio", "frame folders", "rare audio"), previews="GIFs beside other media")
 PARQUET_ROWS = SelectionRules(("all files", "frame folders"), applies_skip_rules=False)
@@ -268,7 +274,9 @@ def _report_unselected(
     rare_media = {path for path in left_out if path.parent not in selected and _is_rare_video(path)}
     rare_media.update(filter(is_rare_audio, left_out))
     left_out = {path: kind for path, kind in left_out.items() if path not in rare_media}
-    frame_folders, single_images = _group_images(_list_kind(left_out, "image"), selected)
+    videos = [path for path in inputs if files.get(path) == "video"] if rules.reports_photos else []
+    frame_folders, single_images = _group_images(_list_kind(left_out, "image"), selected, videos)
+    _warn_skipped_photos(root, single_images, videos)
     possible_inputs = [*rare_media, *_list_possible_clips(single_images, rules)]
     if rules.by_suffix:  # the content was not inspected, so a file with an unknown suffix may be an input
         unnamed_archives, unknown = _split_off_archives(_list_kind(left_out, "other"))
@@ -293,10 +301,13 @@ def _is_rare_video(path: PurePath) -> bool:
     return suffix in RARE_VIDEO_SUFFIXES
 
 
-def _group_images(images: Collection[PathT], inputs: Collection[PathT]) -> tuple[set[PathT], list[PathT]]:
+def _group_images(
+    images: Collection[PathT], inputs: Collection[PathT], videos: Collection[PathT]
+) -> tuple[set[PathT], list[PathT]]:
     """Split skipped images into (folders that hold a numbered series of frames, all remaining images).
 
-    An image that is named after an input is a thumbnail, and is ignored.
+    An image that is named after an input is a thumbnail, and is ignored. Numbered images in the same folder as one of
+    the `videos` are a camera's photos.
     """
     if not images:
         return set(), []
@@ -304,7 +315,23 @@ def _group_images(images: Collection[PathT], inputs: Collection[PathT]) -> tuple
     images = [path for path in images if _get_sample_key(path) not in input_keys and path.parent not in inputs]
     series_lengths = Counter((path.parent, NUMBER.sub("0", path.name)) for path in images)
     folders = {folder for (folder, _), length in series_lengths.items() if length > 1}
+    folders -= {video.parent for video in videos}
     return folders, [path for path in images if path.parent not in folders]
+
+
+def _warn_skipped_photos(root: Location, images: Iterable[PurePath], videos: Collection[PurePath]) -> None:
+    """Warn about the images beside a folder's videos that do not merely illustrate a video."""
+    photos = [path for path in images if path.suffix.lower() not in TIFF_SUFFIXES and not _is_thumbnail(path)]
+    if not photos or not videos:
+        return
+    suffixes = sorted({path.suffix.lower() for path in (*videos, *photos)})
+    globs = shell_quote(*(str(Path(root, "**", f"*{suffix}")) for suffix in suffixes))
+    hint = f"to read each photo as a video of one frame too, give these inputs in place of the folder: {globs}"
+    log.warning(Message("{}: skipped {} beside the videos", _display(root), _describe(photos, "photo"), hints=[hint]))
+
+
+def _is_thumbnail(image: PurePath) -> bool:
+    return bool(THUMBNAIL_NAME.search(image.stem) or THUMBNAIL_NAME.search(image.parent.name))
 
 
 def _get_sample_key(path: PurePath) -> str:

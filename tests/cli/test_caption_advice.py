@@ -1,0 +1,89 @@
+"""What a newcomer to `caption` and `ask` gets to see: a caption, and warnings about common mistakes."""
+
+import shlex
+from fractions import Fraction
+from pathlib import Path
+
+import pytest
+from PIL import Image
+
+from support.media.media_files import gray_frames, write_video
+from support.mocks.chat_server import serving_chats
+from support.running import check_line, extract_all, run_cli
+from support.warning_lists import assert_warnings, get_warnings
+from video_features import SettingsError, load, read_segment_table
+
+
+@pytest.fixture(autouse=True)
+def server(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("clips").mkdir()
+    write_video(Path("clips/a.mkv"), gray_frames(20), fps=Fraction(10))
+    with serving_chats() as server:
+        yield server
+
+
+def test_run_shows_a_caption_its_answers_and_a_command_that_lists_all(server):
+    line = f"extract caption,ask clips --every 1s --stack-size 2 --questions.dark Dark? --server {server.address} -o o"
+    for _ in ("done", "skipped"):
+        *_, title, caption, answer, listing = check_line(line).splitlines()
+        assert title.endswith("a.mkv, 0.0 to 1.0 s:") and [caption, answer] == ["  2 7", "  dark: 0.75"]
+    check_line(listing.partition("video-features ")[2])
+    assert [(row.caption, row.dark) for row in read_segment_table("captions.csv")] == [("2 7", 0.75), ("12 17", 0.75)]
+    assert not check_line(f"{line} --quiet")
+
+
+@pytest.mark.parametrize(
+    ("question", "count"),
+    [("What is it?", 1), ("  who's there", 1), ("How many?", 1), ("Whole body visible?", 0), ("Is it what it is?", 0)],
+)
+def test_open_question_gets_a_warning(question, count, server, caplog):
+    extract_all("clips", "ask", server=server.address, questions={"mine": question})
+    assert_warnings(get_warnings(caplog), *["mine is an open question"] * count)
+
+
+@pytest.mark.parametrize(
+    ("prompt", "count"), [("prompt.txt", 1), ("other.txt", 0), ("clips", 0), ("Long. " * 999, 0)], ids=range(4)
+)
+def test_prompt_that_names_a_file_gets_a_warning(prompt, count, server, caplog):
+    Path("prompt.txt").write_text("Describe this.")
+    extract_all("clips", "caption", server=server.address, prompt=prompt)
+    assert_warnings(get_warnings(caplog), *["is the name of a file"] * count)
+
+
+@pytest.mark.parametrize("setting", ["model", "weights"])
+def test_gguf_file_needs_a_server(setting):
+    Path("vision.gguf").write_bytes(b"GGUF")
+    with pytest.raises(SettingsError, match=r"vision.gguf is a GGUF file.*server="):
+        load("caption", **{setting: "vision.gguf"})
+
+
+def write_images(*names):
+    for name in names:
+        Path("clips", name).parent.mkdir(exist_ok=True)
+        Image.new("RGB", (64, 48), "gray").save(Path("clips", name))
+
+
+@pytest.mark.parametrize("names", [["cat.jpg", "more/sofa.PNG"], ["IMG_0001.jpg", "IMG_0002.jpg"]])
+def test_photos_beside_clips_get_a_warning_with_inputs_that_take_both(names, server, caplog):
+    write_images(*names)
+    Path("clips/a.txt").write_text("A caption.")
+    assert len(extract_all("clips", "caption", server=server.address, recursive=True)) == 1
+    (warning,) = get_warnings(caplog)
+    assert "skipped 2 photos" in warning
+    inputs = [word.strip('"') for word in shlex.split(warning.rpartition(": ")[2].replace("\\", "/"))]
+    result = run_cli("extract", "caption", *inputs, "-r", "--server", server.address, "-o", "out")
+    assert "2 done, 1 skipped, 0 failed" in result.output, result.output
+
+
+@pytest.mark.parametrize("name", ["a.jpg", "a.mkv.png", "a-thumb.jpg", "cover.jpg", "THMBNL/C0001T01.JPG"])
+def test_thumbnails_get_no_warning(name, server, caplog):
+    write_images(name)
+    extract_all("clips", "caption", server=server.address, recursive=True)
+    assert not get_warnings(caplog)
+
+
+def test_folder_of_frames_is_not_taken_for_photos(server, caplog):
+    write_images("b/001.jpg", "b/002.jpg")
+    extract_all("clips", "caption", server=server.address, recursive=True)
+    assert_warnings(get_warnings(caplog), "1 image folder")
