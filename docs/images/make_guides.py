@@ -58,19 +58,13 @@ def copy_footage(*samples: str) -> None:
 def captions() -> None:
     copy_footage(*NUM_FRAMES)
     questions = '--questions.cartoon "Is this an animated cartoon?" --questions.indoors "Is this scene indoors?"'
-    run(f"video-features extract caption,ask footage/ --segments shots -o run {questions}")
-    run("video-features search run --said bicycle")
+    run(f"video-features extract caption,ask footage/ --segments shots {questions} --fast -o run")
     run("video-features table run --per shot")
     run('video-features table run --per shot --where "cartoon < 0.5" -o keep.csv')
-    run("video-features cut keep.csv -o clips/")
+    run("video-features cut keep.csv -o dataset/ --fps 16 --frames 33 --text-column caption")
+    run("tail dataset/*.txt")
     with serving(Path("run")) as address:
         save_screenshot("captions.png", f"{address}#/videos/bikes.mp4", seconds=9.8, height=860)
-    run("video-features extract shots,quality footage/ -o measured --quiet")
-    run('video-features table measured --per shot --where "seconds > 2 and sharpness > 0.3" -o sharp.csv')
-    run("video-features cut sharp.csv -o dataset/ --fps 16 --frames 33 --quiet")
-    run("video-features extract caption dataset/ -o described --quiet")
-    run("video-features convert described --format txt -o dataset/")
-    run("tail dataset/*.txt")
 
 
 def classify() -> None:
