@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import sys
 from abc import abstractmethod
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -124,7 +124,8 @@ class VisionLanguageExtractor(Extractor):
             return super()._load_models(device)
         placement = self.placement(device)
         # With `fast`, the device decides in which precision the weights are loaded.
-        stream = replace(stream, build_model=partial(stream.build_model, precision=placement.precision))
+        build_model: Callable[..., nn.Module] = stream.build_model
+        stream = replace(stream, build_model=partial(build_model, precision=placement.precision))
         self.streams = [stream]
         host = self.vf_get_host(stream)
         key = (host.local_weights.sha256, stream.configuration, host.load_options, placement)
