@@ -17,7 +17,6 @@ from ..settings.conflicts import check_conflicts
 from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
 from ..settings.shared import Group, is_set, list_settings
 from ..settings.views import read_shared
-from ..settings.vision_language_settings import VisionLanguageSettings
 from .preprocessing.image_transform import FrameAndAudioTransform, ImageTransform, with_interpolation
 from .stream import Stream, flatten_streams, has_own_chain
 
@@ -135,7 +134,7 @@ def check_input_choices(
         _refuse("sampling", feature, "its audio needs a fixed frame rate")
     check_conflicts(settings, has_clips=has_clips)
     _check_sampling_has_effect(feature, choices, has_clips=has_clips)
-    if choices.has_steps and not isinstance(settings, VisionLanguageSettings):  # whose chain follows the steps
+    if choices.has_steps and not choices.always_spreads:  # such a model's own chain follows the steps
         _check_steps(feature, choices, streams, has_frames=has_frames, has_audio=has_audio)
 
 

@@ -18,8 +18,8 @@ from ..results import Features
 from ..results.vectors import SEGMENTING_FEATURES, SHOTS
 from ..settings import FeatureSettings
 from ..settings.feature_settings import get_segmentation_settings
+from ..settings.sampling_choices import SamplingChoices
 from ..settings.views import read_raw, read_shared
-from ..settings.vision_language_settings import VisionLanguageSettings
 from .probing.device_check import FLOW_TOLERANCE, TOLERANCE
 from .probing.probe import get_probe
 from .sampling.base import Sampler
@@ -224,7 +224,7 @@ class StreamOutputSpec(OutputSpec):
             return SPLIT_AUDIO_SECONDS
         if self.audio is not None:
             return self.audio.size / self.audio.rate + ENCODER_DELAY_SECONDS
-        if isinstance(self.settings, VisionLanguageSettings):  # each frame takes seconds on a CPU
+        if SamplingChoices.from_settings(self.settings).always_spreads:  # any number of frames fills a clip
             return 2 / source_fps
         num_frames = max(stream.frames_per_embedding for stream in self.streams)
         fps = read_raw(self.settings).extraction_fps or source_fps

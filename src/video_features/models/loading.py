@@ -52,7 +52,7 @@ from ..settings.shared import (
 )
 from ..settings.validation import check_declarations
 from ..settings.views import read_raw, read_shared
-from ..settings.vision_language_settings import VisionLanguageSettings, count_requests
+from ..settings.vision_language_settings import count_requests
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
 from ..weights import LocalWeights
@@ -181,7 +181,10 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
     """Make the extractors of one run warn if the user's settings fill their inputs with repeated frames or silence."""
     presets = find_recipe(recipe).settings if recipe is not None and recipe in list_recipes() else {}
     for extractor in extractors:
-        if not extractor.streams or isinstance(extractor.settings, VisionLanguageSettings):  # these repeat no frames
+        if not extractor.streams:
+            continue
+        choices = SamplingChoices.from_settings(extractor.settings)
+        if choices.always_spreads:  # no frame is repeated
             continue
         requested = extractor.requested_settings or extractor.settings
         recipe_fps = presets.get(f"{extractor.feature}.extraction_fps", presets.get("extraction_fps"))
@@ -196,7 +199,7 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
         FillerNotice(
             name=extractor.name,
             prefix=f"{extractor.name}." if len(extractors) > 1 else "",
-            choices=SamplingChoices.from_settings(extractor.settings),
+            choices=choices,
             stack_size=read_shared(extractor.settings).stack_size,
             has_chosen_fps=not is_default and (recipe_fps is None or fps != float(recipe_fps)),
             has_chosen_frame_step=read_shared(requested).frame_step not in (None, preset_step),

@@ -35,7 +35,7 @@ from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import is_recent, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.validation import list_choices
-from ..settings.vision_language_settings import SERVER, VisionLanguageSettings, count_requests
+from ..settings.vision_language_settings import VisionLanguageSettings, count_requests
 from ..settings.visual_settings import has_clip_total
 
 if TYPE_CHECKING:
@@ -286,7 +286,7 @@ def _apply_recipe(
     valid_names = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
     for key in recipe_settings:
         check_setting_name(key, valid_names, f"recipe {settings['recipe']}", see=format_config_command(selections))
-    _check_recipe_names_no_server(recipe, recipe_settings, features)
+    _check_no_private_setting(recipe, recipe_settings, features)
     settings = resolve_settings(selections, settings, recipe_settings)
     prefixes = [*names(), *selections]
     settings_classes = [family(feature).Settings for feature in features.values()]
@@ -294,13 +294,14 @@ def _apply_recipe(
     return merge_settings(recipe_settings, settings, prefixes)
 
 
-def _check_recipe_names_no_server(recipe: Recipe, settings: Mapping[str, Any], features: Mapping[str, str]) -> None:
+def _check_no_private_setting(recipe: Recipe, settings: Mapping[str, Any], features: Mapping[str, str]) -> None:
     """Recipes are shared, so they must not decide where a user's frames go. `features` maps its names to features."""
     for name, feature in features.items():
-        has_server = any(settings.get(key) is not None for key in (SERVER, f"{name}.{SERVER}"))
-        if has_server and issubclass(family(feature).Settings, VisionLanguageSettings):
-            hint = Hint("remove it from the recipe, and give {server} yourself")
-            raise SettingsError(f"recipe {recipe.name}: a recipe cannot name a server", hints=[hint])
+        for setting in fields(family(feature).Settings):
+            is_set = any(settings.get(key) is not None for key in (setting.name, f"{name}.{setting.name}"))
+            if is_set and setting.metadata.get("is_private"):
+                hint = Hint("remove it from the recipe, and give {} yourself", Setting(setting.name))
+                raise SettingsError(f"recipe {recipe.name}: a recipe cannot name a {setting.name}", hints=[hint])
 
 
 def _drop_replaced(

@@ -16,7 +16,7 @@ from ..runtimes.devices import HOST_BYTES_PER_PROCESS, Device, get_free_bytes, g
 from ..runtimes.gpu_lock import try_locking_gpu
 from ..runtimes.memory_budget import machine_memory
 from ..settings.run_settings import MAX_DEVICES
-from ..settings.vision_language_settings import VisionLanguageSettings
+from ..settings.vision_language_settings import needs_whole_gpu
 from .engines.base import Executor, Observer
 from .engines.process_executor import AddedWorkers, ProcessExecutor
 from .preparing.prepared_run import PreparedRun
@@ -108,8 +108,8 @@ class WorkerAdvice:
         # With a smaller share of the GPU, RAFT would switch to tiles, which change its values.
         may_use_tiles = any(stream.vf_model_slot.estimate_untiled_bytes for stream in streams)
         are_built_in = all(map(has_built_in_models, extractors))
-        has_chat_model = any(isinstance(extractor.settings, VisionLanguageSettings) for extractor in extractors)
-        return self._prepared.request.may_add_workers and are_built_in and not may_use_tiles and not has_chat_model
+        is_gpu_full = any(needs_whole_gpu(extractor.settings) for extractor in extractors)
+        return self._prepared.request.may_add_workers and are_built_in and not may_use_tiles and not is_gpu_full
 
     def _measure_room(self, gpu: Device) -> _GpuRoom:
         with try_locking_gpu(gpu) as is_ours:

@@ -21,7 +21,7 @@ from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
 from .shared import is_recent, is_shared
 from .validation import list_choices
-from .vision_language_settings import SERVER, VisionLanguageSettings, count_requests
+from .vision_language_settings import VisionLanguageSettings, count_requests
 
 FEATURE_KEY = "feature"
 YAML_SUFFIXES = (".yaml", ".yml")
@@ -223,7 +223,7 @@ class ConfigSnapshot:
             self._settings[name] = _to_yaml_section(settings, [*chosen_by_fast, *list_unused_settings(settings)])
         # The address is not saved. Without it, the command would load a local model of the same name.
         self._has_server = any(map(count_requests, by_name.values()))
-        digest = short_hash(json.dumps(self._settings, sort_keys=True) + (SERVER if self._has_server else ""), 8)
+        digest = short_hash(json.dumps(self._settings, sort_keys=True) + ("server" if self._has_server else ""), 8)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
 
     def as_text(self) -> str:
@@ -241,7 +241,7 @@ def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
     value = getattr(settings, field.name)
     if field.name == "weights":
         return value is not None
-    if field.name == SERVER and isinstance(settings, VisionLanguageSettings):  # an output folder names no server
+    if field.metadata.get("is_private"):  # output folders are shared
         return False
     if field.name == "steps" and isinstance(settings, VisionLanguageSettings) and value == 1:
         return False  # it is the default, and would exclude `every`

@@ -55,6 +55,7 @@ def setting(
     is_recorded_by_default: bool = True,
     bounds: Bounds | None = None,
     group: Group | None = None,
+    is_private: bool = False,
 ) -> Any:
     """Declare a field of a settings dataclass. Annotate it with `Literal` if it has a fixed set of choices.
 
@@ -74,6 +75,8 @@ def setting(
             the setting still match. Not needed if the default is None.
         bounds: The valid range of a number. A redeclared setting inherits its bounds.
         group: The category of the setting, such as `Group.SPEED`. Only the package's own base classes need it.
+        is_private: Whether only the user may choose the value, as for a server's address. Saved configs omit the
+            setting, and recipes cannot set it.
     """
     metadata = {
         "help": help,
@@ -86,6 +89,7 @@ def setting(
         "is_recorded_by_default": is_recorded_by_default,
         "bounds": bounds,
         "group": group,
+        "is_private": is_private,
     }
     return dataclasses.field(default=default, metadata=metadata)
 

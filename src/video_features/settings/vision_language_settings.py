@@ -16,7 +16,6 @@ from .visual_settings import ClipSettings, VisualSettings
 
 DEFAULT_MODEL = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
 DEFAULT_REQUESTS = 8  # in flight to a server
-SERVER = "server"
 SERVED = "served"  # the `configuration` of outputs from a server, which therefore never match a local model's
 COLUMN_ORDER = "column_order"  # saved among the settings of `ask`, because mappings are compared without their order
 # The settings that choose frames in other ways than by spreading `stack_size` frames over a time step.
@@ -47,6 +46,7 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
         "OpenAI's chat protocol, as vLLM, llama-server and Ollama do. A key is read from VIDEO_FEATURES_API_KEY.",
         metavar="URL",
         changes_values=False,
+        is_private=True,
     )
     stack_size: int = setting(
         8,
@@ -90,7 +90,7 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
         super().__post_init__()
         if self.server is not None:
             _check_address(self.server)
-            object.__setattr__(self, SERVER, _Address(self.server))
+            object.__setattr__(self, "server", _Address(self.server))
 
 
 class _Address(str):
@@ -117,6 +117,11 @@ def count_requests(settings: object) -> int:
     if isinstance(settings, VisionLanguageSettings) and settings.server is not None:
         return settings.batch_size or DEFAULT_REQUESTS
     return 0
+
+
+def needs_whole_gpu(settings: object) -> bool:
+    """Return whether a GPU gets only one worker. A chat model may fill the GPU, and does not wait for its decoder."""
+    return isinstance(settings, VisionLanguageSettings)
 
 
 def explain_removed_setting(name: str) -> str | None:

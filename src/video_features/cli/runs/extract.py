@@ -41,7 +41,7 @@ from ...settings.parsing import (
 from ...settings.questions import QUESTIONS
 from ...settings.shared import is_recent, is_shared
 from ...settings.validation import get_type_hints, list_choices, union_members
-from ...settings.vision_language_settings import VisionLanguageSettings, count_requests
+from ...settings.vision_language_settings import count_requests, needs_whole_gpu
 from ...settings.visual_settings import has_small_footprint
 from ...storage.paths.member_paths import is_archive
 from .. import completion
@@ -440,17 +440,16 @@ def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
     if run.workers is not None:
         run = dataclasses.replace(run, workers=max_processes)
     are_small = all(map(has_small_footprint, request.features.values()))
-    # One chat model may fill a GPU, and does not wait for its decoder.
-    has_chat_model = any(isinstance(settings, VisionLanguageSettings) for settings in request.features.values())
+    is_one_per_gpu = any(map(needs_whole_gpu, request.features.values()))
     gpus = []
     if run.device is None:
         gpus = assign_gpu_processes(are_small=are_small)
-        if has_chat_model:
+        if is_one_per_gpu:
             gpus = list(dict.fromkeys(gpus))
         gpus = gpus[:max_processes]
     elif run.device in ("cuda", "gpu"):
         gpu = choose_device(run.device)
-        gpus = assign_gpu_processes(are_small=are_small, only=gpu)[: 1 if has_chat_model else max_processes]
+        gpus = assign_gpu_processes(are_small=are_small, only=gpu)[: 1 if is_one_per_gpu else max_processes]
         _report_idle_gpus(gpu)
         if len(gpus) > 1 and run.workers is None and not locks.enter_context(try_locking_gpu(gpu)):
             log.info("Using one worker, because another command already fills %s", gpu)
