@@ -27,7 +27,6 @@ from video_features.runner.request import Request
 from video_features.settings import RunSettings
 from video_features.settings.config_files import ConfigSnapshot, read_config
 from video_features.settings.parsing import get_model_name
-from video_features.settings.questions import to_declared_name
 
 __all__ = ["s3"]
 
@@ -62,7 +61,7 @@ def test_a_template_has_every_setting_with_its_default(features: str, tmp_path: 
     parts = {name: value for name, value in found.settings.items() if "weights." not in name}
     assert Request.from_settings(found.features, parts) == default
     own = {name.rpartition("weights.")[0] + "weights" if "weights." in name else name for name in found.settings}
-    names = {name.rpartition(".")[2] for name in own} if "," in features else set(map(to_declared_name, own))
+    names = {name.rpartition(".")[2] for name in own} if "," in features else {name.partition(".")[0] for name in own}
     expected = {field.name for name in found.features for field in fields(registry.family(name).Settings)}
     assert names == expected | set(RunSettings.__dataclass_fields__)
 

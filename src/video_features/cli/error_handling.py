@@ -34,8 +34,7 @@ from ..messages import ALIASES, Message, either, shell_quote, to_message
 from ..models import lookup, registry
 from ..models.custom.model_file import is_model_file
 from ..settings import unknown_name_message
-from ..settings.parsing import get_setting_names
-from ..settings.questions import to_declared_name
+from ..settings.parsing import get_setting_names, is_known_setting
 from ..settings.sampling_choices import explain_missing_setting
 from ..settings.shared import SAMPLING_GROUPS, Group, get_group
 from ..settings.usual_names import TIME_RANGE_NAMES, Advice, find_advice
@@ -315,8 +314,8 @@ def _explain_setting_of_other_features(setting: str, option: str, feature: str, 
     has_own_reason = issubclass(cls, VisionLanguageSettings) or get_group(setting) in (*SAMPLING_GROUPS, Group.SIZE)
     if explanation is not None and has_own_reason:
         return explanation
-    declared = to_declared_name(setting)
-    owners = [name for name in registry.installed() if declared in get_setting_names(registry.family(name).Settings)]
+    classes = {name: registry.family(name).Settings for name in registry.installed()}
+    owners = [name for name in classes if is_known_setting(setting, get_setting_names(classes[name]))]
     if not owners:
         return None
     others = ", ".join(owners[:MAX_NAMED_FEATURES])

@@ -33,8 +33,7 @@ from ..models.lookup import Selection, format_config_command, resolve_settings, 
 from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
-from ..settings.parsing import coerce, drop_empty_values, get_setting_names
-from ..settings.questions import to_declared_name
+from ..settings.parsing import coerce, drop_empty_values, get_setting_names, is_known_setting
 from ..settings.reference_config import RUN_DEFAULTS, check_folders_differ, list_gpus
 from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..settings.yaml_values import QuotedString
@@ -260,7 +259,7 @@ def _check_names(name: str, selection: Selection, settings: Mapping[str, Any]) -
     feature_settings = get_setting_names(registry.family(feature).Settings)
     names = {"dry_run", "video_root", "precut", *get_setting_names(RunSettings), *feature_settings}
     for key in settings:
-        if to_declared_name(key.removeprefix(f"{name}.")) not in names:
+        if not is_known_setting(key.removeprefix(f"{name}."), names):
             keys = names | IGNORED_KEYS | {CONFIG_KEY, FEATURE_TYPE_KEY, VIDEO_LIST_KEY, *PATH_KEYS}
             see = format_config_command({name: selection})
             raise SettingsError(unknown_name_message(f"key for feature_type={name}", key, sorted(keys), see=see))

@@ -37,6 +37,7 @@ class Settings(VisionLanguageSettings):
         None,
         "A yes/no question, and the name of its column. Give one for each question.",
         metavar="TEXT",
+        example_part="indoors: Is this scene indoors?",
         changes_model=False,
     )
 

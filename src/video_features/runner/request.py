@@ -26,10 +26,9 @@ from ..settings.parsing import (
     get_model_name,
     get_model_setting,
     get_setting_names,
+    is_known_setting,
     parse_settings,
-    takes_questions,
 )
-from ..settings.questions import QUESTIONS, to_declared_name
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import is_recent, is_shared
@@ -359,8 +358,8 @@ def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: 
         setting = split_setting_name(name, prefixes)[1]
         if not others:
             kept[name] = value
-        elif to_declared_name(setting) != setting and others[0].endswith(setting):
-            kept[name] = given[others[0]]  # a question keeps its place among the saved columns
+        elif "." in setting and others[0].endswith(setting):
+            kept[name] = given[others[0]]  # a part keeps its place, as a question must among the saved columns
     return {**kept, **given}
 
 
@@ -388,7 +387,7 @@ def check_setting_name(
     if not allowed:
         owner, setting = " and ".join(known), name
         allowed = [*(name for settings in known.values() for name in settings), *sorted(RUN_SETTING_NAMES), *also]
-    if known and setting not in allowed and to_declared_name(setting) not in allowed:
+    if known and not is_known_setting(setting, allowed):
         message = unknown_setting_message(owner, setting, dict.fromkeys(allowed), {}, see=see)
         # Show the unknown key as the user wrote it. Suggested settings keep their canonical names, because some aliases
         # are not valid in a config file.
@@ -417,7 +416,7 @@ def _split_settings(
         owners = _find_owners(name, classes, values_by_name, unprefixed)
         if name == "prompt":
             _check_prompt_is_unambiguous(owners, classes)
-        if to_declared_name(name) == name:  # a question can only be meant for `ask`
+        if "." not in name:  # a part, such as `weights.rgb`, is meant only for the features that have it
             _report_partial_use(name, unprefixed[name], owners, classes, values_by_name)
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
             values_by_name[feature].setdefault(name, unprefixed[name])
@@ -485,12 +484,7 @@ def _report_partial_use(
 
 
 def _list_features_with(name: str, classes: Mapping[str, type[Any]]) -> list[str]:
-    is_question = to_declared_name(name) == QUESTIONS
-    return [
-        feature
-        for feature, cls in classes.items()
-        if name in get_setting_names(cls) or (is_question and takes_questions(cls))
-    ]
+    return [feature for feature, cls in classes.items() if is_known_setting(name, get_setting_names(cls))]
 
 
 def _check_prompt_is_unambiguous(owners: Sequence[str], classes: Mapping[str, type[Any]]) -> None:

@@ -15,8 +15,7 @@ from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path
 from ..storage.text_files import read_text_file
 from .feature_settings import CheckpointDefault, FastFlag
-from .parsing import check_not_empty, get_ordered_fields, takes_questions
-from .questions import QUESTIONS
+from .parsing import check_not_empty, get_ordered_fields
 from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
 from .shared import is_recent, is_shared
@@ -166,9 +165,9 @@ def _template_lines(
         yield f"{indent}{field.name}: {_to_inline_yaml(value)}"
     elif field.name == "model_name" and not default:
         yield f"{indent}{field.name}: null  # must be set"
-    elif field.name == QUESTIONS and takes_questions(cls):
-        yield f"{indent}{QUESTIONS}:  # must be set"
-        yield f"{indent}  #indoors: Is this scene indoors?"
+    elif example := field.metadata.get("example_part"):
+        yield f"{indent}{field.name}:  # must be set"
+        yield f"{indent}  #{example}"
     elif parts := field.metadata["parts"]:  # a setting with named entries, such as `weights: {rgb: …, flow: …}`
         entries = ", ".join(f"{part}: null" for part in parts)
         yield f"{indent}#{field.name}: {{{entries}}}"

@@ -51,6 +51,7 @@ def setting(
     names_model: bool = False,
     parts: tuple[str, ...] = (),
     main_part: str = "",
+    example_part: str = "",
     changes_model: bool = True,
     is_recorded_by_default: bool = True,
     bounds: Bounds | None = None,
@@ -70,6 +71,8 @@ def setting(
         parts: The allowed keys of a setting that holds several files (`dict[str, Path]`). Users pass each file as
             `name.key`.
         main_part: The key in `parts` to assume when the user passes a file as `name` instead of `name.key`.
+        example_part: Declares a required setting whose keys the user chooses, as in `questions.NAME`. Config templates
+            show this `key: text` line. Only the package's own settings need it.
         changes_model: Whether the setting affects the model that is built. False if it only affects the input.
         is_recorded_by_default: If False, the default value is left out of the metadata, so that outputs that predate
             the setting still match. Not needed if the default is None.
@@ -85,6 +88,7 @@ def setting(
         "names_model": names_model,
         "parts": parts,
         "main_part": main_part,
+        "example_part": example_part,
         "changes_model": changes_model and changes_values,
         "is_recorded_by_default": is_recorded_by_default,
         "bounds": bounds,

@@ -8,7 +8,7 @@ import logging
 import os
 import re
 import typing
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from fractions import Fraction
 from functools import lru_cache
 from pathlib import Path
@@ -22,7 +22,7 @@ from ..storage.paths.locations import Location, parse_location
 from .column_map import ColumnMap, parse_column_map
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .model_kwargs import ModelKwargs, parse_model_kwargs
-from .questions import QUESTIONS, Questions, add_questions, to_declared_name
+from .questions import Questions, add_questions
 from .sampling_choices import check_given_settings, explain_missing_setting
 from .usual_names import PYTHON_ADVICE, unknown_setting_message
 from .validation import check_declarations, get_type_hints, literal_values, union_members
@@ -33,6 +33,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
+ANY_PART = "NAME"  # stands for a part that the user names, as in `questions.NAME`
 NULL_WORDS = ("null", "none")
 MAX_EXPONENT = 400  # larger than any float; Fraction("1e999999999") would exhaust memory
 
@@ -308,12 +309,15 @@ def get_setting_names(cls: type) -> list[str]:
     names = [field.name for field in fields]
     for field in fields:
         names += [f"{field.name}.{part}" for part in _parts(field)]
+        if field.metadata.get("example_part"):
+            names.append(f"{field.name}.{ANY_PART}")
     return names
 
 
-def takes_questions(cls: type) -> bool:
-    """Return whether a settings class has our `questions`, and not a user's own setting of that name."""
-    return Questions in union_members(get_type_hints(cls).get(QUESTIONS))
+def is_known_setting(name: str, setting_names: Container[str]) -> bool:
+    """Return whether a name is one of `setting_names`, in which `questions.NAME` also matches `questions.dog`."""
+    field, _, _ = name.partition(".")
+    return name in setting_names or f"{field}.{ANY_PART}" in setting_names
 
 
 def _parts(field: dataclasses.Field[Any]) -> tuple[str, ...]:
@@ -374,17 +378,17 @@ def parse_settings(
     }
     parsed: dict[str, Any] = {}
     for name, value in _flatten_parts(values, main_parts):
-        if takes_questions(cls) and to_declared_name(name) == QUESTIONS:
-            if value is not None or name != QUESTIONS:
-                add_questions(parsed.setdefault(QUESTIONS, Questions()), name, value)
-            continue
-        if name not in names:
+        if not is_known_setting(name, names):
             if issubclass(cls, VideoModelSettings) and name in UNSUPPORTED_SETTINGS:
                 cause = Message("{} does not apply to {}: a VideoModel's own code decides that", Setting(name), owner)
                 raise SettingsError(cause, hints=["remove it"])
             unknown = unknown_setting_message(owner, name, [*names, *extra_names], PYTHON_ADVICE, see=see)
             raise SettingsError(explain_missing_setting(name, owner, cls) or unknown)
         field, _, part = name.partition(".")
+        if Questions in union_members(type_hints[field]):
+            if value is not None or name != field:
+                add_questions(parsed.setdefault(field, Questions()), name, value)
+            continue
         if field not in main_parts:
             parsed[field] = coerce(Setting(name), value, type_hints[field])
             continue

@@ -19,11 +19,6 @@ class Questions(dict[str, str]):
         return hash(frozenset(self.items()))
 
 
-def to_declared_name(setting: str) -> str:
-    """Return `questions` for `questions.NAME`, whose NAME the user chooses. Return any other setting unchanged."""
-    return QUESTIONS if setting.startswith(f"{QUESTIONS}.") else setting
-
-
 def add_questions(questions: Questions, setting: str, value: object) -> None:
     """Add the value of `questions`, which is a mapping, or of `questions.NAME`. Raises SettingsError."""
     if setting != QUESTIONS:

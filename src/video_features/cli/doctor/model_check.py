@@ -21,7 +21,7 @@ from ...models import registry
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
 from ...settings import SettingsError
-from ...settings.parsing import get_model_name, get_model_setting, takes_questions
+from ...settings.parsing import get_model_name, get_model_setting, get_setting_names
 from .gpu_check import capture_graphs, compare_runs, describe_fast_path, with_gpu_decoding
 from .observed_run import ObservedRun, observe_run
 
@@ -49,7 +49,7 @@ class ModelReport:
 def check_model(feature: str, options: dict[str, str]) -> ModelReport:
     """Run a feature's models and its text encoder. Raises if extraction fails, or leaves a loaded model unused."""
     settings: dict[str, Any] = _resolve_model_option(feature, options)
-    if takes_questions(registry.family(feature).Settings):
+    if "questions.NAME" in get_setting_names(registry.family(feature).Settings):
         settings["questions"] = TEST_QUESTIONS
     device = choose_device(settings.pop("device", None))
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:

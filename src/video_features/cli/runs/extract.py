@@ -32,13 +32,12 @@ from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
 from ...settings.model_kwargs import ModelKwargs
 from ...settings.parsing import (
+    ANY_PART,
     drop_empty_values,
     get_ordered_fields,
     get_setting_names,
     is_model_field,
-    takes_questions,
 )
-from ...settings.questions import QUESTIONS
 from ...settings.shared import is_recent, is_shared
 from ...settings.validation import get_type_hints, list_choices, union_members
 from ...settings.vision_language_settings import count_requests, needs_whole_gpu
@@ -48,7 +47,7 @@ from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
 from ..hidden_aliases import AliasedOption
 from .config import CLI_DEFAULTS, CONFIG_OPTION, VIDEO_LIST_KEY, ParsedConfig, load_config_file, prepend_features
-from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption, QuestionsOption
+from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption, NamedPartsOption
 from .run_job import report_dry_run, run_and_report
 
 log = logging.getLogger(__name__)
@@ -290,9 +289,9 @@ def _setting_options(
     complete = completion.get_setting_completer(field, choices, features)
     make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)
     names, aliases = _option_names(field.name, taken, is_model=is_model_field(field))
-    if field.name == QUESTIONS and takes_questions(cls):
-        listed = [f"--{QUESTIONS}.NAME"]
-        yield make_option(field.name, listed, names, option_class=QuestionsOption, help=help, hidden=hidden)
+    if field.metadata.get("example_part"):
+        listed = [f"{to_option(field.name)}.{ANY_PART}"]
+        yield make_option(field.name, listed, names, option_class=NamedPartsOption, help=help, hidden=hidden)
         return
     takes_pairs = ModelKwargs in union_members(get_type_hints(cls)[field.name])
     option_class = KeyValueOption if takes_pairs else AliasedOption

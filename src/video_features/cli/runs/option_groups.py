@@ -72,8 +72,8 @@ class KeyValueOption(AliasedOption):
         self.callback = lambda context, option, words: " ".join(words) if words else None
 
 
-class QuestionsOption(AliasedOption):
-    """`--questions.NAME`, as help lists it. A `GroupedCommand` adds an option for each name in its arguments."""
+class NamedPartsOption(AliasedOption):
+    """An option such as `--questions.NAME`. A `GroupedCommand` adds an option for each name in its arguments."""
 
     def create_named_options(self, args: list[str]) -> list[click.Option]:
         start = f"--{self.name}."
@@ -119,7 +119,7 @@ class GroupedCommand(KeyValueCommand):
             )
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        for option in [param for param in self.params if isinstance(param, QuestionsOption)]:
+        for option in [param for param in self.params if isinstance(param, NamedPartsOption)]:
             self.params += option.create_named_options(args)
         if not ctx.resilient_parsing:  # `RootGroup` cannot check a command that is built on demand
             warn_about_repeated_options(self, args, ctx)
