@@ -31,6 +31,7 @@ from support.models.tiny_vlm import NOISE, NOISE_FPS, QUESTIONS, PlainScript, tr
 from support.running import check_line, extract_all, extract_as_planned
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import SettingsError, Video, VideoFeaturesError, WeightsError, load, load_features
+from video_features.cli.runs.config import load_config_file
 
 checkpoint, hf_image = tiny_vlm.checkpoint, tiny_hf_image.checkpoint
 slow = pytest.mark.slow
@@ -323,6 +324,42 @@ def test_refusals(arguments, message):
 def test_question_must_be_a_text(text):
     with pytest.raises(SettingsError, match="must be a question"):
         load("ask", questions={"dark": text})
+
+
+@pytest.mark.parametrize(
+    ("line", "is_setting"),
+    [
+        ("max_side: 512", True),
+        ("max-side: 512", True),
+        ("fast: true", True),
+        ("precision: bf16", True),
+        ("every: 2s", True),
+        ("model: owner/name", True),
+        ("device: cuda:0", True),
+        ("cat: yes", False),
+        ("cat: 0.5", False),
+        ("cat: 2026-12-21", False),
+    ],
+)
+def test_question_in_a_config_must_be_a_text(line, is_setting):
+    Path("run.yaml").write_text(f"feature: ask\nask:\n  questions:\n    dog: Is there a dog?\n    {line}\n")
+    output = check_line("extract --config run.yaml a.mov --model tiny --dry-run", exit_code=2)
+    assert f"must be a question, got {line.partition(': ')[2]}" in output
+    assert ("indent it" in output) == is_setting
+
+
+@pytest.mark.parametrize("line", ["extract --recipe run.yaml a.mov", "config=run.yaml video_paths=a.mov"])
+def test_setting_among_questions_is_refused_wherever_the_file_is_read(line):
+    Path("run.yaml").write_text("feature: ask\nmodel_name: tiny\nquestions:\n  max_side: 512\n")
+    assert "must be a question, got 512" in check_line(line, exit_code=2)
+
+
+def test_question_may_be_short_or_have_the_name_of_a_setting():
+    lines = ["window: Is there a window", "steps: Steps?", "fast: 快吗", "dog: dog", "max_side: '512'"]
+    Path("run.yaml").write_text("questions:\n  " + "\n  ".join(lines), encoding="utf-8")
+    request = load_config_file("run.yaml", ["ask"]).to_request(["ask"], {})
+    expected = {"window": "Is there a window", "steps": "Steps?", "fast": "快吗", "dog": "dog", "max_side": "512"}
+    assert request.features["ask"].questions == expected
 
 
 @slow

@@ -16,6 +16,7 @@ from ..storage.paths.locations import absolute_path
 from ..storage.text_files import read_text_file
 from .feature_settings import CheckpointDefault, FastFlag
 from .parsing import check_not_empty, get_ordered_fields
+from .questions import mark_unquoted_question
 from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
 from .shared import is_recent, is_shared
@@ -64,7 +65,7 @@ def read_config(file: str, where: str) -> dict[str, Any]:
         raise SettingsError(f"{where}: {duplicate} is given more than once")
     if document.pop("config", None) is not None:
         raise SettingsError(f"{where}: a config file cannot include another one; remove the key `config`")
-    return dict(_flatten(document, where))
+    return {key: mark_unquoted_question(key, value) for key, value in _flatten(document, where)}
 
 
 def _describe_yaml_error(error: Exception) -> str:

@@ -387,7 +387,7 @@ def parse_settings(
         field, _, part = name.partition(".")
         if Questions in union_members(type_hints[field]):
             if value is not None or name != field:
-                add_questions(parsed.setdefault(field, Questions()), name, value)
+                add_questions(parsed.setdefault(field, Questions()), name, value, [*names, *extra_names])
             continue
         if field not in main_parts:
             parsed[field] = coerce(Setting(name), value, type_hints[field])
