@@ -145,9 +145,12 @@ def test_config_or_recipe_cannot_choose_a_file(feature):
     assert not Path("was_run").exists()
 
 
-def test_saved_config_repeats_a_run_when_the_file_is_given():
+@pytest.mark.parametrize("name", ["color", "caption", "ask"])
+def test_saved_config_repeats_a_run_when_the_file_is_given(name):
+    Path("color.py").write_text(COLOR.replace('"color"', f'"{name}"'))
     save("color.py", frame_step=3)
     (config,) = Path("out").rglob("*.yaml")
+    assert f"extract FILE_OF_{name}.py --config THIS_FILE" in config.read_text(encoding="utf-8").splitlines()[0]
     assert "pass its file" in run_cli("extract", "--config", config, "frames").output
     assert run_cli("extract", "color.py", "--config", config, "frames", "-o", "again").exit_code == 0
     assert_close(load_features("again", video="frames").embeddings, MEANS[::3])

@@ -10,6 +10,7 @@ from ..errors import WriteError
 from ..extraction import Extractor
 from ..media.video_spec import Video
 from ..models._library_folders import FOLDER_PREFIX
+from ..models.custom.base import CustomFeature
 from ..models.loading import with_absolute_paths
 from ..outputs.run_log import RunMetadata
 from ..settings import FeatureSettings
@@ -62,14 +63,17 @@ def save_settings(prepared: PreparedRun) -> None:
     """Save the run's settings next to its outputs, unless it only retries the failures of other runs."""
     if prepared.run_log is None or prepared.run.retry_failed:
         return
-    settings_by_name, left_to_fast = {}, {}
+    settings_by_name, left_to_fast, own_models = {}, {}, []
     for extractor in prepared.context.extractors:
         name, settings = _get_config_section(prepared.request, extractor)
         settings_by_name[name] = settings
         if is_fast(settings):  # note which values `--fast` chose, so that they are left out of the saved config
             left_to_fast[name] = extractor.fast_choices.setting_names
+        if isinstance(prepared.request.get_feature(extractor.name), CustomFeature):
+            own_models.append(name)
+    config = ConfigSnapshot(prepared.run, settings_by_name, prepared.features, left_to_fast, own_models)
     try:
-        prepared.run_log.save_config(ConfigSnapshot(prepared.run, settings_by_name, prepared.features, left_to_fast))
+        prepared.run_log.save_config(config)
     except WriteError as error:  # if nothing at all can be written, the outcomes report it
         log.warning("%s; the settings of this run are not saved", error)
 

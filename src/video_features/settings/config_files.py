@@ -11,6 +11,7 @@ from typing import Any
 
 from .._utils.hints import ConfigKeys, render
 from ..errors import SettingsError, one_line_message, redact_location
+from ..messages import shell_quote
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path
 from ..storage.text_files import read_text_file
@@ -197,6 +198,7 @@ class ConfigSnapshot:
         features: The feature names to put into the file name. By default, the keys of `by_name`.
         left_to_fast: {extractor name: the settings that `--fast` chose}. They are not saved, so that `--fast` can
             choose other values on another machine.
+        own_models: The keys of `by_name` that are the user's own models. A config file cannot load them.
 
     Attributes:
         name: The file name. Equal settings produce the same name and content.
@@ -208,6 +210,7 @@ class ConfigSnapshot:
         by_name: Mapping[str, Any],
         features: Sequence[str] = (),
         left_to_fast: Mapping[str, Collection[str]] | None = None,
+        own_models: Collection[str] = (),
     ) -> None:
         """Collect a run's settings as YAML values, and derive a file name from their hash."""
         self._settings: dict[str, Any] = {FEATURE_KEY: list(by_name)}
@@ -221,6 +224,7 @@ class ConfigSnapshot:
         for name, settings in by_name.items():
             chosen_by_fast = left_to_fast.get(name, ()) if left_to_fast else ()
             self._settings[name] = _to_yaml_section(settings, [*chosen_by_fast, *list_unused_settings(settings)])
+        self._own_models = own_models
         # The address is not saved. Without it, the command would load a local model of the same name.
         self._has_server = any(map(count_requests, by_name.values()))
         digest = short_hash(json.dumps(self._settings, sort_keys=True) + ("server" if self._has_server else ""), 8)
@@ -229,10 +233,12 @@ class ConfigSnapshot:
     def as_text(self) -> str:
         import yaml
 
-        command = "video-features extract --config THIS_FILE PATH…"
-        if self._has_server:
-            command = "video-features extract --config THIS_FILE --server URL PATH…"
-        comment = f"# The settings of a run. To repeat it: {command}\n"
+        arguments = "--config THIS_FILE --server URL" if self._has_server else "--config THIS_FILE"
+        if self._own_models:
+            names = self._settings[FEATURE_KEY]
+            features = ",".join(f"FILE_OF_{name}.py" if name in self._own_models else name for name in names)
+            arguments = f"{shell_quote(features)} {arguments}"
+        comment = f"# The settings of a run. To repeat it: video-features extract {arguments} PATH…\n"
         return comment + yaml.safe_dump(self._settings, sort_keys=False, allow_unicode=True, width=LINE_WIDTH)
 
 

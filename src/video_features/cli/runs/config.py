@@ -20,6 +20,7 @@ import click
 from ..._utils.hints import render
 from ...errors import OutputError, SettingsError, VideoFeaturesError
 from ...messages import Hint, Message, Setting, shell_quote, to_message
+from ...model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from ...models import registry
 from ...models.custom.arguments import open_features
 from ...models.custom.model_file import check_not_a_model_file, is_model_file
@@ -47,6 +48,7 @@ log = logging.getLogger(__name__)
 
 CONFIG_OPTION = "--config"
 RECIPE_OPTION = "--recipe"
+OWN_MODEL_HINT = "if it is your own model, pass its file: `video-features extract FILE.py --config …`"
 # These differ from the defaults of the Python API, which writes no files and starts no worker processes.
 CLI_DEFAULTS = {"output_path": "output", "isolate": True}
 
@@ -199,9 +201,20 @@ def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
     other_keys = (*PATH_KEYS, VIDEO_LIST_KEY, "video_root", "precut", FEATURE_KEY)
     help_command = format_config_command(selections)
     for name in parsed.settings:
-        check_setting_name(
-            name, setting_names_by_prefix, where, also=other_keys, see=help_command, written_keys=parsed.written_keys
-        )
+        try:
+            check_setting_name(
+                name,
+                setting_names_by_prefix,
+                where,
+                also=other_keys,
+                see=help_command,
+                written_keys=parsed.written_keys,
+            )
+        except SettingsError as error:
+            section, _ = split_setting_name(name, selections)
+            if features or section not in VISION_LANGUAGE_FEATURES:  # a user's model may have one of these names
+                raise
+            raise SettingsError(to_message(error, hints=[OWN_MODEL_HINT])) from error
     return parsed
 
 
@@ -380,8 +393,7 @@ def _select_named(values: Mapping[str, Any], features: Sequence[str]) -> dict[st
             has_section = any(key.startswith(f"{name}.") for key in values)
             if is_model_file(name) or not has_section:
                 raise
-            hint = "if it is your own model, pass its file: `video-features extract FILE.py --config …`"
-            raise SettingsError(to_message(error, hints=[hint])) from error
+            raise SettingsError(to_message(error, hints=[OWN_MODEL_HINT])) from error
     return selections
 
 
