@@ -141,3 +141,26 @@ def test_incomplete_or_misspelled_model_suggests_the_repository(words: str, hint
         result = invoke(*words.split())
     assert result.exit_code != 0 and hint in result.stderr
     assert "weights fetch" not in result.stderr
+
+
+@pytest.mark.parametrize("obstacle", ["offline mode", "no connection", "outage"])
+@pytest.mark.parametrize("command", ["extract {} a.mp4", "extract hf_image a.mp4 --model {}", "weights fetch {}"])
+def test_unreachable_hub_suggests_no_other_model(
+    command: str, obstacle: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*arguments: object, **options: object) -> None:
+        raise ConnectionRefusedError
+
+    name = "facebook/dinov2-small-tuned"
+    with serving_hub(Hub({"a" * 40: {}}), tmp_path / "cache") as hub:
+        assert "did you mean" in invoke(*command.format(name).split()).stderr
+        if obstacle == "offline mode":
+            monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
+        elif obstacle == "no connection":
+            monkeypatch.setattr("video_features.weights.hub_download.check_reachable", refuse)
+        else:
+            monkeypatch.setattr("video_features.storage.http.retries._wait", lambda seconds, reason: None)
+            hub.outage = 503
+        result = invoke(*command.format(name).split())
+    assert "could not be downloaded" in result.stderr and "on another machine" in result.stderr
+    assert "did you mean" not in result.stderr

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
-from ..errors import SettingsError, VideoFeaturesError, WeightsError, short_repr
+from ..errors import SettingsError, VideoFeaturesError, WeightsError, iter_causes, short_repr
 from ..messages import ALIASES, Hint, shell_quote, to_message
 from ..model_info.model_catalog import VISION_LANGUAGE_FEATURES, WELL_KNOWN, Entry
 from ..results.vectors import SPEECH
@@ -41,6 +41,7 @@ log = logging.getLogger(__name__)
 
 CONFIG_FILE = "config.json"
 TIMM_PREFIX = "hf-hub:"
+NO_REPOSITORY_STATUSES = (401, 404)  # without a login, the Hub answers 401 for a missing repository
 HUB_FEATURES = ("hf_audio", "hf_image", "hf_video", "pe_av", "embeddinggemma")
 IMAGE_CONFIG_KEYS = {"image_size", "num_channels", "patch_size", "vision_config"}
 
@@ -285,10 +286,13 @@ def _find_close_repositories(name: str, repositories: Sequence[str]) -> list[str
 
 
 def _raise_if_misspelled(model: str, listed: Sequence[str], error: VideoFeaturesError) -> None:
-    """If `error` is a failed download and `model` resembles a `listed` name, raise a "did you mean" error."""
+    """If the Hub has no such repository, and `model` resembles a `listed` name, raise a "did you mean" error."""
     repository = model.partition("@")[0]
     if not isinstance(error, DownloadError) or repository in listed:
         return
+    responses = [getattr(cause, "response", None) for cause in iter_causes(error)]
+    if not any(getattr(response, "status_code", None) in NO_REPOSITORY_STATUSES for response in responses):
+        return  # the name may be right, and the error's own hints apply
     if close := _find_close_repositories(repository, listed):
         raise WeightsError(f"{model}: did you mean {' or '.join(close)}? {error.problem}") from error
 
