@@ -355,13 +355,13 @@ def _check_no_part_in_value(field: str, value: Any, setting_names: Collection[st
 
 
 def parse_settings(
-    cls: type[T], values: Mapping[str, Any], *, owner: str, extra_names: Iterable[str] = (), see: str = ""
+    cls: type[T], values: Mapping[str, Any], *, owner: str, extra_names: Collection[str] = (), see: str = ""
 ) -> T:
     """Build a settings object from values that may be command-line strings.
 
     Args:
         owner: Whose settings these are, for error messages.
-        extra_names: Further names to suggest for a misspelled one.
+        extra_names: Further names of settings, to suggest for a misspelled one.
         see: A command that lists the settings.
 
     Raises:
