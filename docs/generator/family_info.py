@@ -117,6 +117,8 @@ class FamilyInfo:
     @property
     def symbolic_shape(self) -> str:
         """The default model's output shape, such as `(N, 512)`."""
+        if self.name == "ask":
+            return format_shape("N", "questions")
         if not self.shapes_are_known:
             return format_shape("N", *(self.card.step_shape or ["D"]))
         return format_shape("N", *get_symbolic_shape(self.extractor().streams[0]))

@@ -52,9 +52,10 @@ CHOICES = (
     Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "4 s"),
     Choice("recognize actions †", "s3d", "", "11 s"),
     Choice("recognize actions in shorter clips †", "r21d", "", "23 s"),
-    Choice("localize or caption actions †", "i3d", "--streams rgb", "10 s", megabytes=51),
+    Choice("features for action localization †", "i3d", "--streams rgb", "10 s", megabytes=51),
     Choice("classify audio †", "vggish", "", "3 s"),
     Choice("[transcribe speech](../speech.md)", "speech", "", "11 s"),
+    Choice("[caption videos, or ask about them](../captions.md)", "caption", "", "26 s"),
     Choice("optical flow: more accurate †", "raft", "--side-size 256", "about 5 min"),
     Choice("optical flow: faster †", "pwc", "--side-size 256", "about 2.5 min"),
 )
