@@ -233,12 +233,14 @@ class ConfigSnapshot:
     def as_text(self) -> str:
         import yaml
 
-        arguments = "--config THIS_FILE --server URL" if self._has_server else "--config THIS_FILE"
+        command = "video-features extract --config THIS_FILE PATH…"
+        if self._has_server:
+            command = "video-features extract --config THIS_FILE --server URL PATH…"
         if self._own_models:
             names = self._settings[FEATURE_KEY]
             features = ",".join(f"FILE_OF_{name}.py" if name in self._own_models else name for name in names)
-            arguments = f"{shell_quote(features)} {arguments}"
-        comment = f"# The settings of a run. To repeat it: video-features extract {arguments} PATH…\n"
+            command = command.replace("extract", f"extract {shell_quote(features)}")
+        comment = f"# The settings of a run. To repeat it: {command}\n"
         return comment + yaml.safe_dump(self._settings, sort_keys=False, allow_unicode=True, width=LINE_WIDTH)
 
 
