@@ -26,16 +26,15 @@ from ..settings.parsing import (
     get_model_name,
     get_model_setting,
     get_setting_names,
+    is_known_setting,
     parse_settings,
-    takes_questions,
 )
-from ..settings.questions import QUESTIONS, to_declared_name
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import is_recent, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.validation import list_choices
-from ..settings.vision_language_settings import SERVER, VisionLanguageSettings, count_requests
+from ..settings.vision_language_settings import VisionLanguageSettings, count_requests
 from ..settings.visual_settings import has_clip_total
 
 if TYPE_CHECKING:
@@ -286,7 +285,7 @@ def _apply_recipe(
     valid_names = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
     for key in recipe_settings:
         check_setting_name(key, valid_names, f"recipe {settings['recipe']}", see=format_config_command(selections))
-    _check_recipe_names_no_server(recipe, recipe_settings, features)
+    _check_no_private_setting(recipe, recipe_settings, features)
     settings = resolve_settings(selections, settings, recipe_settings)
     prefixes = [*names(), *selections]
     settings_classes = [family(feature).Settings for feature in features.values()]
@@ -294,13 +293,14 @@ def _apply_recipe(
     return merge_settings(recipe_settings, settings, prefixes)
 
 
-def _check_recipe_names_no_server(recipe: Recipe, settings: Mapping[str, Any], features: Mapping[str, str]) -> None:
+def _check_no_private_setting(recipe: Recipe, settings: Mapping[str, Any], features: Mapping[str, str]) -> None:
     """Recipes are shared, so they must not decide where a user's frames go. `features` maps its names to features."""
     for name, feature in features.items():
-        has_server = any(settings.get(key) is not None for key in (SERVER, f"{name}.{SERVER}"))
-        if has_server and issubclass(family(feature).Settings, VisionLanguageSettings):
-            hint = Hint("remove it from the recipe, and give {server} yourself")
-            raise SettingsError(f"recipe {recipe.name}: a recipe cannot name a server", hints=[hint])
+        for setting in fields(family(feature).Settings):
+            is_set = any(settings.get(key) is not None for key in (setting.name, f"{name}.{setting.name}"))
+            if is_set and setting.metadata.get("is_private"):
+                hint = Hint("remove it from the recipe, and give {} yourself", Setting(setting.name))
+                raise SettingsError(f"recipe {recipe.name}: a recipe cannot name a {setting.name}", hints=[hint])
 
 
 def _drop_replaced(
@@ -358,8 +358,8 @@ def merge_settings(base: Mapping[str, Any], given: Mapping[str, Any], prefixes: 
         setting = split_setting_name(name, prefixes)[1]
         if not others:
             kept[name] = value
-        elif to_declared_name(setting) != setting and others[0].endswith(setting):
-            kept[name] = given[others[0]]  # a question keeps its place among the saved columns
+        elif "." in setting and others[0].endswith(setting):
+            kept[name] = given[others[0]]  # a part keeps its place, as a question must among the saved columns
     return {**kept, **given}
 
 
@@ -387,7 +387,7 @@ def check_setting_name(
     if not allowed:
         owner, setting = " and ".join(known), name
         allowed = [*(name for settings in known.values() for name in settings), *sorted(RUN_SETTING_NAMES), *also]
-    if known and setting not in allowed and to_declared_name(setting) not in allowed:
+    if known and not is_known_setting(setting, allowed):
         message = unknown_setting_message(owner, setting, dict.fromkeys(allowed), {}, see=see)
         # Show the unknown key as the user wrote it. Suggested settings keep their canonical names, because some aliases
         # are not valid in a config file.
@@ -416,7 +416,7 @@ def _split_settings(
         owners = _find_owners(name, classes, values_by_name, unprefixed)
         if name == "prompt":
             _check_prompt_is_unambiguous(owners, classes)
-        if to_declared_name(name) == name:  # a question can only be meant for `ask`
+        if "." not in name:  # a part, such as `weights.rgb`, is meant only for the features that have it
             _report_partial_use(name, unprefixed[name], owners, classes, values_by_name)
         for feature in owners or classes:  # an unknown name is reported when the first feature is parsed
             values_by_name[feature].setdefault(name, unprefixed[name])
@@ -484,12 +484,7 @@ def _report_partial_use(
 
 
 def _list_features_with(name: str, classes: Mapping[str, type[Any]]) -> list[str]:
-    is_question = to_declared_name(name) == QUESTIONS
-    return [
-        feature
-        for feature, cls in classes.items()
-        if name in get_setting_names(cls) or (is_question and takes_questions(cls))
-    ]
+    return [feature for feature, cls in classes.items() if is_known_setting(name, get_setting_names(cls))]
 
 
 def _check_prompt_is_unambiguous(owners: Sequence[str], classes: Mapping[str, type[Any]]) -> None:

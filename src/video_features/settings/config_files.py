@@ -11,17 +11,18 @@ from typing import Any
 
 from .._utils.hints import ConfigKeys, render
 from ..errors import SettingsError, one_line_message, redact_location
+from ..messages import shell_quote
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path
 from ..storage.text_files import read_text_file
 from .feature_settings import CheckpointDefault, FastFlag
-from .parsing import check_not_empty, get_ordered_fields, takes_questions
-from .questions import QUESTIONS
+from .parsing import check_not_empty, get_ordered_fields
+from .questions import mark_unquoted_question
 from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
 from .shared import is_recent, is_shared
 from .validation import list_choices
-from .vision_language_settings import SERVER, VisionLanguageSettings, count_requests
+from .vision_language_settings import VisionLanguageSettings, count_requests
 
 FEATURE_KEY = "feature"
 YAML_SUFFIXES = (".yaml", ".yml")
@@ -65,7 +66,7 @@ def read_config(file: str, where: str) -> dict[str, Any]:
         raise SettingsError(f"{where}: {duplicate} is given more than once")
     if document.pop("config", None) is not None:
         raise SettingsError(f"{where}: a config file cannot include another one; remove the key `config`")
-    return dict(_flatten(document, where))
+    return {key: mark_unquoted_question(key, value) for key, value in _flatten(document, where)}
 
 
 def _describe_yaml_error(error: Exception) -> str:
@@ -166,9 +167,9 @@ def _template_lines(
         yield f"{indent}{field.name}: {_to_inline_yaml(value)}"
     elif field.name == "model_name" and not default:
         yield f"{indent}{field.name}: null  # must be set"
-    elif field.name == QUESTIONS and takes_questions(cls):
-        yield f"{indent}{QUESTIONS}:  # must be set"
-        yield f"{indent}  #indoors: Is this scene indoors?"
+    elif example := field.metadata.get("example_part"):
+        yield f"{indent}{field.name}:  # must be set"
+        yield f"{indent}  #{example}"
     elif parts := field.metadata["parts"]:  # a setting with named entries, such as `weights: {rgb: …, flow: …}`
         entries = ", ".join(f"{part}: null" for part in parts)
         yield f"{indent}#{field.name}: {{{entries}}}"
@@ -197,6 +198,7 @@ class ConfigSnapshot:
         features: The feature names to put into the file name. By default, the keys of `by_name`.
         left_to_fast: {extractor name: the settings that `--fast` chose}. They are not saved, so that `--fast` can
             choose other values on another machine.
+        own_models: The keys of `by_name` that are the user's own models. A config file cannot load them.
 
     Attributes:
         name: The file name. Equal settings produce the same name and content.
@@ -208,6 +210,7 @@ class ConfigSnapshot:
         by_name: Mapping[str, Any],
         features: Sequence[str] = (),
         left_to_fast: Mapping[str, Collection[str]] | None = None,
+        own_models: Collection[str] = (),
     ) -> None:
         """Collect a run's settings as YAML values, and derive a file name from their hash."""
         self._settings: dict[str, Any] = {FEATURE_KEY: list(by_name)}
@@ -221,9 +224,10 @@ class ConfigSnapshot:
         for name, settings in by_name.items():
             chosen_by_fast = left_to_fast.get(name, ()) if left_to_fast else ()
             self._settings[name] = _to_yaml_section(settings, [*chosen_by_fast, *list_unused_settings(settings)])
+        self._own_models = own_models
         # The address is not saved. Without it, the command would load a local model of the same name.
         self._has_server = any(map(count_requests, by_name.values()))
-        digest = short_hash(json.dumps(self._settings, sort_keys=True) + (SERVER if self._has_server else ""), 8)
+        digest = short_hash(json.dumps(self._settings, sort_keys=True) + ("server" if self._has_server else ""), 8)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
 
     def as_text(self) -> str:
@@ -232,6 +236,10 @@ class ConfigSnapshot:
         command = "video-features extract --config THIS_FILE PATH…"
         if self._has_server:
             command = "video-features extract --config THIS_FILE --server URL PATH…"
+        if self._own_models:
+            names = self._settings[FEATURE_KEY]
+            features = ",".join(f"FILE_OF_{name}.py" if name in self._own_models else name for name in names)
+            command = command.replace("extract", f"extract {shell_quote(features)}")
         comment = f"# The settings of a run. To repeat it: {command}\n"
         return comment + yaml.safe_dump(self._settings, sort_keys=False, allow_unicode=True, width=LINE_WIDTH)
 
@@ -241,7 +249,7 @@ def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
     value = getattr(settings, field.name)
     if field.name == "weights":
         return value is not None
-    if field.name == SERVER and isinstance(settings, VisionLanguageSettings):  # an output folder names no server
+    if field.metadata.get("is_private"):  # output folders are shared
         return False
     if field.name == "steps" and isinstance(settings, VisionLanguageSettings) and value == 1:
         return False  # it is the default, and would exclude `every`
