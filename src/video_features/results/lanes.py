@@ -21,6 +21,7 @@ import numpy.typing as npt
 
 from .predictions import Prediction
 from .quality_measures import QUALITY, get_measure_units, split_measures
+from .time_ranges import ROUNDING_TOLERANCE_SECONDS
 from .transcript import split_sentences
 from .vectors import (
     BOX,
@@ -54,7 +55,6 @@ ROUNDING_MARGIN = 1e-6  # subtracted before `ceil`, so that 2.0000001 gives 2 in
 MIN_COLOR_RANGE = 1e-4
 COLOR_MIDDLE, COLOR_SPAN = 136, 176  # channels from 48 to 224: black and white would look like gaps
 MAX_POOLED_STEPS = 4096  # steps with the same times are sampled, to read about this many per lane
-MIN_MEASURE_GAP_SECONDS = 0.002  # a shorter gap between two segments comes from rounded times
 FLOW_STRIDE = 8  # in pixels; optical flow is smooth, so a subsample gives its mean magnitude
 
 
@@ -234,7 +234,7 @@ class LaneBuilder:
         for name, measure in split_measures(values, metadata).items():
             means = _average_bins(measure, bounds[:-1] - bounds[0])
             if metadata.get("measures"):  # an answer applies only to its own segment
-                edges, means = self._insert_gaps(bounds, means, MIN_MEASURE_GAP_SECONDS)
+                edges, means = self._insert_gaps(bounds, means, ROUNDING_TOLERANCE_SECONDS)
                 yield Lane(name, edges, curves={name: means}, unit=units[name], is_exact=is_exact, axis_max=1.0)
             elif not np.isnan(means).all():  # loudness is all NaN for a video without audio
                 yield Lane(name, self._edges[bounds], curves={name: means}, unit=units[name], is_exact=is_exact)

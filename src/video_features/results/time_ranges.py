@@ -30,6 +30,8 @@ NANOSECONDS = 1e9  # per second; float64 represents up to 104 days exactly in na
 # Added to a frame's time, so that a keyframe at a cut belongs to the new shot even if the cut's time was rounded up to
 # milliseconds.
 KEYFRAME_MARGIN = NANOSECONDS // 1000
+# Tables and some containers round times to milliseconds, so a gap or an overlap of up to this length means nothing.
+ROUNDING_TOLERANCE_SECONDS = 0.002
 
 
 def to_nanosecond_ranges(start_seconds: npt.ArrayLike, end_seconds: npt.ArrayLike) -> tuple[Times, Times]:

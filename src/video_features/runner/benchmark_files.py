@@ -37,6 +37,7 @@ from ..outputs.readers.videos.name_origins import find_given_id
 from ..outputs.readers.videos.saved_videos import FileState, SavedSource, get_file_state, locate_video
 from ..outputs.run_log import CONFIGS_FOLDER
 from ..results import Features
+from ..results.time_ranges import ROUNDING_TOLERANCE_SECONDS
 from ..settings import RunSettings
 from ..settings.recipes import BenchmarkArray, BenchmarkFile, Recipe
 from ..settings.recipes.benchmark_spec import TORCH_SUFFIXES
@@ -50,7 +51,6 @@ log = logging.getLogger(__name__)
 
 Array = npt.NDArray[Any]
 OutputsByVideo = Mapping[str, Mapping[str, SavedOutput]]  # {video: {feature: output}}
-STEP_TOLERANCE_SECONDS = 0.002  # some containers round timestamps to milliseconds
 FIRST_JOURNAL_REVISION = 9  # features of this revision or later are newer than any legacy file
 
 
@@ -580,7 +580,7 @@ def _dequantized_values(features: Features) -> dict[str, Array]:
 
 def _ends_with_partial_step(features: Features) -> bool:
     lengths = features.end_seconds - features.start_seconds
-    return len(lengths) > 1 and bool(lengths[-1] < lengths[-2] - STEP_TOLERANCE_SECONDS)
+    return len(lengths) > 1 and bool(lengths[-1] < lengths[-2] - ROUNDING_TOLERANCE_SECONDS)
 
 
 def _build_array(spec: BenchmarkArray, features: Mapping[str, Features], filled_rows: Mapping[str, Rows]) -> Array:

@@ -26,6 +26,7 @@ from ..inputs.tables.precut import may_be_precut
 from ..inputs.video_lists import iter_annotated_videos
 from ..media.timeline.segments import is_empty_range
 from ..outputs.segments import SegmentRow, parse_cell
+from ..results.time_ranges import ROUNDING_TOLERANCE_SECONDS
 from ..settings.column_map import ColumnMap
 from ..storage.paths.locations import display_location
 from .folder_contents import FolderContents
@@ -36,7 +37,6 @@ log = logging.getLogger(__name__)
 
 LABEL_COLUMNS = ("label", "text")  # a range is labeled with the first of these columns that its table has
 CONFIDENCE_COLUMNS = ("confidence", "probability", "score")  # likewise, the first of these orders the mistakes
-MAX_GAP_SECONDS = 0.002  # between adjacent rows, whose times may have been rounded to milliseconds
 MAX_LAYERS = 8  # further overlapping ranges are drawn over the last layer
 MAX_EAGER_BYTES = 100_000  # about 2,000 rows; reading more would delay the first page
 WHOLE_FLOAT = re.compile(r"(-?\d+)\.0+")
@@ -251,7 +251,7 @@ class LabelTable:
             start, end = self._get_range(row, video_seconds)
             row_key = key(self._pairs[row])
             scene = latest.get(row_key) if row_key else None
-            if scene is not None and start <= scene.end + MAX_GAP_SECONDS:
+            if scene is not None and start <= scene.end + ROUNDING_TOLERANCE_SECONDS:
                 scene.end = max(scene.end, end)
                 scene.rows.append(row)
             else:

@@ -21,7 +21,7 @@ from ...outputs.segments import SEGMENT_COLUMNS
 from ...results import Features
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.selectors import name_model
-from ...results.time_ranges import Indices, TimeRanges, Times, find_steps, find_words
+from ...results.time_ranges import ROUNDING_TOLERANCE_SECONDS, Indices, TimeRanges, Times, find_steps, find_words
 from ...results.transcript import get_words, join_words
 from ...results.vectors import NON_EMBEDDING_FEATURES, l2_normalize
 from ...storage import open_storage
@@ -40,7 +40,6 @@ LOUDNESS_DECIMALS = 2
 # Reserved names: these columns have a special meaning when the table is read as a list of videos.
 LIST_COLUMNS = ("path", "id", "start", "end", "box")
 PAIRWISE_MEASURES = ("camera_motion", "object_motion", "frozen")  # these compare a step with its neighbors
-ROUNDING_SECONDS = 0.002  # tables round times to milliseconds
 
 
 class ColumnGroup(Protocol):
@@ -314,13 +313,14 @@ def _iter_row_steps(features: Features, ranges: TimeRanges) -> Iterator[tuple[In
     for row_start, row_end, part in zip(ranges.starts, ranges.ends, lookup.slices(), strict=True):
         steps, weights = lookup.steps[part], lookup.weights[part]
         starts, ends = features.start_seconds[steps].clip(0), features.end_seconds[steps]
-        is_same_range = np.maximum(abs(starts - row_start), abs(ends - row_end)) <= ROUNDING_SECONDS
+        is_same_range = np.maximum(abs(starts - row_start), abs(ends - row_end)) <= ROUNDING_TOLERANCE_SECONDS
         if has_segments and is_same_range.any():
             is_kept = is_same_range
         else:
             overlaps = ends.clip(max=row_end) - starts.clip(min=row_start)
-            is_instant = (ends - starts).clip(max=row_end - row_start) <= 2 * ROUNDING_SECONDS  # the step or the row
-            is_kept = (overlaps > ROUNDING_SECONDS) | is_instant
+            shorter = (ends - starts).clip(max=row_end - row_start)  # the length of the step or of the row
+            is_instant = shorter <= 2 * ROUNDING_TOLERANCE_SECONDS
+            is_kept = (overlaps > ROUNDING_TOLERANCE_SECONDS) | is_instant
         yield steps[is_kept], weights[is_kept]
 
 
