@@ -17,6 +17,7 @@ import pytest
 from support.media.ffmpeg_cli import needs_ffmpeg
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Outcome, Video, extract, plan
+from video_features.extraction.sampling.visual_sampler import VisualSampler
 from video_features.media.timeline.frame_rates import round_half_away
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
@@ -200,6 +201,22 @@ def test_extraction_total_includes_or_excludes_gaps(tmp_path: Path) -> None:
     assert frame_indices(left_out) == pytest.approx([5, 15, 25, 35], abs=6)
     assert left_out.features is not None
     assert left_out.features.start_seconds == pytest.approx([0, 0.4, 60.8, 61.2], abs=0.05)
+
+
+def test_skipped_gaps_are_not_copied_for_each_gap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assigned = []
+
+    def assign(sampler: VisualSampler, name: str, value: Any) -> None:
+        assigned.append((sampler, name))
+        object.__setattr__(sampler, name, value)
+
+    monkeypatch.setattr(VisualSampler, "__setattr__", assign)
+    video = write_video(tmp_path / "a.ts", gray_frames(40), pts=lambda k: k + k // 10 * 60 * 25, codec="mpeg2video")
+    features = extracted(video, fps=5).features
+    assert features is not None
+    assert np.array(features.record["source"]["gaps"]) == pytest.approx(np.array([[0.4, 60.4], [60.8, 120.8], [121.2, 181.2]]))
+    samplers = [sampler for sampler, name in assigned if name == "skipped_gaps"]
+    assert len(samplers) == len(set(samplers)) > 0
 
 
 def test_video_left_empty_by_skipped_gaps_is_explained(tmp_path: Path) -> None:

@@ -192,6 +192,8 @@ class VideoItem:
     failures: dict[str, str] = field(default_factory=dict)  # the last error, by model
     # For each pending feature, by title: the process that is extracting it, or "" if none is.
     unfinished: dict[str, str] = field(default_factory=dict)
+    fps: float | None = None
+    seconds: float = 0  # the duration according to the metadata, or 0
 
     @property
     def key(self) -> str:
@@ -208,18 +210,12 @@ class VideoItem:
         path = Path(self.location)
         return path if self.location and not is_remote(self.location) and source_exists(path) else None
 
-    @property
-    def fps(self) -> float | None:
-        for saved in self.features:
-            if saved.metadata and saved.metadata.source.fps:
-                return saved.metadata.source.fps
-        return None
-
-    @property
-    def seconds(self) -> float:
-        """The duration according to the metadata, or 0."""
-        sources = (saved.metadata.source for saved in self.features if saved.metadata)
-        return max((source.duration_seconds or 0 for source in sources), default=0)
+    def add_feature(self, item: FeatureItem) -> None:
+        self.features.append(item)
+        if item.metadata:
+            source = item.metadata.source
+            self.fps = self.fps or source.fps or None
+            self.seconds = max(self.seconds, source.duration_seconds or 0)
 
     def limit_end(self, start: float, end: float) -> float:
         """Clamp the end of a time range to the video's duration. The last time step may extend beyond the video."""
@@ -314,7 +310,7 @@ class FolderItems:
         )
         self.features.append(item)
         self._by_position[self.index.listing.get_position(output)] = item
-        video.features.append(item)
+        video.add_feature(item)
 
     def get_space(self, output: SavedOutput) -> EmbeddingSpace:
         entry = output.entry

@@ -10,6 +10,9 @@ from __future__ import annotations
 
 import heapq
 import logging
+import math
+from bisect import bisect_left, bisect_right, insort
+from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -23,6 +26,8 @@ from .moment_ranges import TIME_TOLERANCE, ScoredSteps, Scores
 from .search_index import IndexEntry
 
 log = logging.getLogger(__name__)
+
+TimeRange = tuple[float, float]  # the start and the end, in seconds
 
 
 @dataclass(frozen=True)
@@ -65,22 +70,47 @@ def drop_repeated_hits(hits: Iterable[tuple[FeatureItem, SearchHit]]) -> Iterato
 
     A video has several outputs if, for example, overlapping time ranges were extracted separately.
     """
-    yielded_by_video: dict[Hashable, dict[FeatureItem, list[SearchHit]]] = {}
+    yielded_by_video = defaultdict[Hashable, _HitRanges](_HitRanges)
     for saved, hit in hits:
         # The file size distinguishes different videos that were extracted from the same path.
         size_bytes = saved.metadata.source.size_bytes if saved.metadata else None
-        by_output = yielded_by_video.setdefault((hit.video, size_bytes, saved.output.feature), {})
-        hits_of_other_outputs = (
-            other for output, others in by_output.items() if output is not saved for other in others
-        )
-        if not any(_are_overlapping(hit, other) for other in hits_of_other_outputs):
-            by_output.setdefault(saved, []).append(hit)
+        yielded = yielded_by_video[hit.video, size_bytes, saved.output.feature]
+        times = hit.start_seconds, hit.end_seconds
+        if all(output is saved for output in yielded.iter_overlapping_outputs(times)):
+            yielded.add(times, saved)
             yield hit
 
 
-def _are_overlapping(first: SearchHit, second: SearchHit) -> bool:
-    overlap = min(first.end_seconds, second.end_seconds) - max(first.start_seconds, second.start_seconds)
-    return overlap > TIME_TOLERANCE or first.start_seconds == second.start_seconds  # a word may have no duration
+class _HitRanges:
+    """The time ranges of one video's hits, sorted so that a new hit is compared only with its neighbors."""
+
+    def __init__(self) -> None:
+        self._outputs: dict[TimeRange, FeatureItem] = {}
+        # Grouped by length, rounded up to a power of two, so that one long hit does not widen every lookup.
+        self._by_max_length = defaultdict[float, list[TimeRange]](list)
+
+    def add(self, times: TimeRange, output: FeatureItem) -> None:
+        if times not in self._outputs:  # the boxes of one frame have the same times
+            self._outputs[times] = output
+            start, end = times
+            _, exponent = math.frexp(end - start)
+            insort(self._by_max_length[2.0**exponent], times)
+
+    def iter_overlapping_outputs(self, times: TimeRange) -> Iterator[FeatureItem]:
+        """Yield the output of each hit that overlaps a time range."""
+        start, end = times
+        for max_length, ranges in self._by_max_length.items():
+            first = bisect_left(ranges, (start - max_length, -math.inf))
+            stop = bisect_right(ranges, (max(start, end), math.inf))
+            for index in range(first, stop):
+                if _are_overlapping(times, ranges[index]):
+                    yield self._outputs[ranges[index]]
+
+
+def _are_overlapping(first: TimeRange, second: TimeRange) -> bool:
+    (first_start, first_end), (second_start, second_end) = first, second
+    overlap = min(first_end, second_end) - max(first_start, second_start)
+    return overlap > TIME_TOLERANCE or first_start == second_start  # a word may have no duration
 
 
 def _scan_index(outputs: Sequence[IndexedOutput], directions: Vectors) -> Scores:

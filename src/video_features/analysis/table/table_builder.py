@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -12,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from ...errors import SettingsError, escape_unprintable, pluralize
-from ...media.timeline.segments import Segment, is_empty_range
+from ...media.timeline.segments import is_empty_range
 from ...messages import Hint, Message, name_choices, shell_quote
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
@@ -40,6 +39,7 @@ from .columns import (
     find_prediction_columns,
     find_text_column,
 )
+from .range_matching import choose_ranges
 from .saved_videos import LoadedVideo, SavedRun
 
 log = logging.getLogger(__name__)
@@ -240,15 +240,17 @@ def _rename_taken(user_columns: Sequence[str], computed: Sequence[str]) -> dict[
 def _assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVideo, list[int]]:
     """Return the indices of the rows of each video. Warns about rows without features."""
     videos = index.match_paths(row.path for row in rows)
-    matched: dict[SavedVideo, list[int]] = defaultdict(list)
-    unmatched = []
+    numbers_by_path = defaultdict[str, list[int]](list)
     for number, row in enumerate(rows):
-        candidates = videos[row.path]  # several if time ranges of the video were extracted separately
+        numbers_by_path[row.path].append(number)
+    matched: dict[SavedVideo, list[int]] = defaultdict(list)
+    for path, numbers in numbers_by_path.items():
+        candidates = videos[path]  # several if time ranges of the video were extracted separately
         if candidates:
-            best = max(candidates, key=lambda video: _rate_fit(video.segment, row))
-            matched[best].append(number)
-        else:
-            unmatched.append(row.path)
+            choices = choose_ranges([video.segment for video in candidates], [rows[number] for number in numbers])
+            for number, choice in zip(numbers, choices, strict=True):
+                matched[candidates[choice]].append(number)
+    unmatched = [row.path for row in rows if not videos[row.path]]
     if unmatched:
         example = escape_unprintable(display_location(unmatched[0]))
         if not matched:
@@ -260,11 +262,3 @@ def _assign_rows(index: OutputIndex, rows: Sequence[SegmentRow]) -> dict[SavedVi
         count = pluralize(len(unmatched), "row")
         log.warning("%s has no features for %s, such as %s: the added cells are empty", index.name, count, example)
     return matched
-
-
-def _rate_fit(segment: Segment | None, row: SegmentRow) -> tuple[float, bool, float]:
-    """Rate an extracted time range by its overlap with a row. Ties go to the entire video, then to the shortest."""
-    segment = segment or Segment()
-    start, end = float(segment.start), float(segment.end or math.inf)
-    overlap = min(end, row.end_seconds or math.inf) - max(start, row.start_seconds or 0)
-    return overlap, segment == Segment(), start - end

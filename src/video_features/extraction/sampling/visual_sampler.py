@@ -87,6 +87,7 @@ class VisualSampler(Sampler):
         self._gaps = settings.gaps
         self._gap_finder = self._new_gap_finder()
         self._gaps_found = TimestampFaults("gap")
+        self.skipped_gaps: list[tuple[Fraction, Fraction]] = []
         self._lost_gaps: list[tuple[Fraction, Fraction]] = []  # the skipped gaps of a salvaged video
         # Clips, steps and numbered frames must stay where they are in the intact video. So lost frames are replaced by
         # the previous frame, and the time steps in gaps are dropped only afterward.
@@ -308,7 +309,7 @@ class VisualSampler(Sampler):
         if self._gaps == "hold":
             return frame.end_seconds
         if self._requested_fps is not None:
-            self.skipped_gaps = [*self.skipped_gaps, (end, frame.end_seconds)]
+            self.skipped_gaps.append((end, frame.end_seconds))
         return end
 
 
