@@ -1,13 +1,17 @@
 """A DataFrame gives what its Parquet file gives, and its column names are never taken for paths."""
 
 import datetime
+import io
+import json
 import subprocess
 import sys
 from pathlib import Path
 
 import numpy as np
+import openpyxl
 import pandas as pd
 import pyarrow as pa
+import pyarrow.csv
 import pyarrow.parquet as pq
 import pytest
 import torch
@@ -15,6 +19,7 @@ import torch
 import video_features as vf
 from support.media.media_files import gray_frames, write_video
 from support.running import extract_colour
+from support.warning_lists import assert_warnings, get_warnings
 from video_features import SettingsError, reference
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -137,13 +142,155 @@ def test_unusable_frame_is_refused(frame, message):
         vf.read_segment_table(frame, allow_names=True)
 
 
-def test_starts_in_a_range_index_are_not_ignored_silently(caplog):
+def list_ranges(source, **options):
+    return [(video.start_seconds, video.end_seconds) for video in vf.read_list(source, **options)]
+
+
+def query_duckdb(sql):
+    return pa.table(pytest.importorskip("duckdb").sql(sql).arrow())
+
+
+CSV_READERS = {
+    "pandas": pd.read_csv,
+    "pandas with pyarrow": lambda file: pd.read_csv(file, engine="pyarrow"),
+    "pyarrow": pyarrow.csv.read_csv,
+    "Polars": lambda file: pytest.importorskip("polars").read_csv(file, try_parse_dates=True),
+    "DuckDB": lambda file: query_duckdb(f"FROM '{file}'"),
+    "DuckDB to pandas": lambda file: pytest.importorskip("duckdb").read_csv(file).df(),
+}
+
+
+@pytest.mark.parametrize("reader", CSV_READERS)
+def test_clock_times_from_each_library(reader, caplog):
+    Path("t.csv").write_text("path,start,end\na.mp4,00:00:00,00:01:00\na.mp4,00:01:02,01:00:02.5\na.mp4,00:00:03,\n")
+    assert list_ranges(CSV_READERS[reader]("t.csv")) == [(0, 60), (62, 3602.5), (3, None)]
+    assert_warnings(get_warnings(caplog))
+
+
+@pytest.mark.parametrize("reader", CSV_READERS)
+def test_minutes_and_seconds_never_become_hours_silently(reader, caplog):
+    Path("t.csv").write_text("path,start,end\na.mp4,01:02,01:30\n")
+    ranges = list_ranges(CSV_READERS[reader]("t.csv"))
+    if ranges == [(62, 90)]:
+        assert_warnings(get_warnings(caplog))
+    else:
+        assert ranges == [(3720, 5400)]
+        assert_warnings(get_warnings(caplog), "if 01:30 was meant as minutes and seconds")
+
+
+def test_clock_times_from_read_excel_and_its_parquet_file():
+    book = openpyxl.Workbook()
+    book.active.append(["path", "start", "duration"])
+    book.active.append(["a.mp4", datetime.time(0, 1, 2), datetime.time(0, 0, 2, 500_000)])
+    book.save("t.xlsx")
+    frame = pd.read_excel("t.xlsx")
+    frame.to_parquet("t.parquet")
+    assert list_ranges(frame) == list_ranges("t.parquet") == [(62, 64.5)]
+
+
+def test_time_with_a_zone_is_refused():
+    start = datetime.time(9, 30, 1, tzinfo=datetime.timezone.utc)
+    with pytest.raises(SettingsError, match="start must be a time"):
+        vf.read_list(pd.DataFrame({"path": ["a.mp4"], "start": [start], "end": [2]}))
+
+
+@pytest.mark.parametrize(
+    ("columns", "column_map"),
+    [
+        ("1.5 AS start, 2.500 AS stop", None),
+        ("1.5::DECIMAL(38, 18) AS start, 1::HUGEINT AS duration", None),
+        ("1500.000 AS start_ms, 2500::HUGEINT AS end_ms", None),
+        ("18.0 AS start_frame, 30::HUGEINT AS end_frame, 12.00 AS fps", None),
+        ("INTERVAL 1500 MILLISECONDS AS start, INTERVAL 1 SECOND AS duration", None),
+        ("[1.5, 2.5] AS segment", None),
+        ("[TIME '00:00:01.5', TIME '00:00:02.5'] AS segment", None),
+        ("[[1.5, 2.5]] AS spans", "ranges=spans"),
+        ("[{'start': 1.5, 'end': 2.5}] AS spans", "ranges=spans"),
+    ],
+)
+def test_decimals_and_intervals_of_duckdb_are_times(columns, column_map, caplog):
+    table = query_duckdb(f"SELECT 'a.mp4' AS path, {columns}")
+    assert list_ranges(table, column_map=column_map) == [(1.5, 2.5)]
+    if "INTERVAL" not in columns:  # Parquet has no such type
+        pq.write_table(table, "t.parquet")
+        for source in ("t.parquet", table.to_pandas()):
+            assert list_ranges(source, column_map=column_map) == [(1.5, 2.5)]
+    assert_warnings(get_warnings(caplog))
+
+
+def test_nested_decimal_ranges_are_not_ignored_silently(caplog):
+    assert list_ranges(query_duckdb("SELECT 'a.mp4' AS path, [[1.5, 2.5]] AS spans")) == [(None, None)]
+    assert_warnings(get_warnings(caplog), "ignoring the time ranges nested in 'spans'")
+
+
+DECIMALS = f"SELECT '{PATHS[0]}' AS path, 0.04 AS start, 0.2 AS stop, 0.10 AS score, 3::HUGEINT AS label, [0.5] AS xs"
+
+
+def test_other_decimals_are_numbers_and_keep_their_digits_in_csv():
+    table = vf.read_segment_table(query_duckdb(f"{DECIMALS}, {10**30 + 1} AS hash"))
+    assert repr(table[0].columns) == repr({"score": 0.1, "label": 3, "xs": [0.5], "hash": str(10**30 + 1)})
+    table.save("t.csv")
+    assert Path("t.csv").read_text().splitlines()[1] == f"video/a.mp4,0.04,0.2,0.10,3,[0.5],'{10**30 + 1}"
+
+
+@pytest.mark.slow
+def test_table_and_cut_write_decimals_as_numbers(videos):
+    extract_colour(PATHS[:1])
+    vf.table("out", segments=query_duckdb(DECIMALS), where="score = 0.1", output="t.json")
+    (row,) = json.loads(Path("t.json").read_text())
+    assert [row[name] for name in ("start_seconds", "score", "label", "xs")] == [0.04, 0.1, 3, [0.5]]
+    vf.cut(query_duckdb(DECIMALS), output="clips", progress=False)
+    assert Path("clips/metadata.csv").read_text().splitlines()[1].endswith(",0.10,3,[0.5]")
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "names"),
+    [
+        ("a.mp4,1,3", {"header": None}, ["1", "2"]),
+        ("a.mp4,00:00:01,00:00:03", {"header": None}, ["1", "2"]),
+        ("1,3,a.mp4", {"header": None}, ["0", "1"]),
+        ("path,,\na.mp4,1,3", {}, ["Unnamed: 1", "Unnamed: 2"]),
+        (",,path\n0:01,0:03,a.mp4", {}, ["Unnamed: 0", "Unnamed: 1"]),
+    ],
+)
+def test_times_in_unnamed_columns_cause_a_warning_whose_hint_works(text, options, names, caplog):
+    frame = pd.read_csv(io.StringIO(text), **options)
+    assert list_ranges(frame, column_map="start_seconds={},end_seconds={}".format(*names)) == [(1, 3)]
+    assert list_ranges(frame) == [(None, None)]
+    assert_warnings(get_warnings(caplog), f"ignoring unknown columns: {', '.join(names)}; if they are times")
+
+
+def test_times_below_an_empty_header_cell_cause_a_warning(caplog):
+    Path("t.csv").write_text("path,,,label\na.mp4,1,3,walk\n")
+    assert list_ranges("t.csv") == [(None, None)]
+    assert_warnings(get_warnings(caplog), "ignoring unknown columns: (no name)")
+
+
+def test_row_numbers_and_unnamed_labels_cause_no_warning(caplog):
+    frame = pd.DataFrame({"path": PATHS, 1: "walk"}).iloc[[0, 1, 3]]
+    frame.rename(columns={1: "label"}).to_csv("t.csv")
+    for source in (frame, "t.csv", pd.read_csv("t.csv")):
+        assert list_ranges(source) == [(None, None)] * 3
+    assert_warnings(get_warnings(caplog))
+
+
+def test_named_range_index_is_a_column(caplog):
     """In pandas 3, `set_index` turns evenly spaced integers into a RangeIndex."""
-    frame = pd.DataFrame({"video": "a.mp4", "end": [1, 3]}, index=pd.RangeIndex(0, 4, 2, name="start"))
-    assert vf.read_list(frame.reset_index()) == [vf.Video("a.mp4", 0, 1), vf.Video("a.mp4", 2, 3)]
-    assert "RangeIndex" not in caplog.text
-    vf.read_list(frame)
-    assert "ignoring the index 'start'" in caplog.text and "reset_index()" in caplog.text
+    frame = pd.DataFrame({"video": "a.mp4", "end": [1, 3, 5]}, index=pd.RangeIndex(0, 6, 2, name="start"))
+    frame.to_parquet("t.parquet", row_group_size=2)
+    for source in (frame, "t.parquet", pq.read_table("t.parquet"), pd.read_parquet("t.parquet")):
+        assert list_ranges(source) == [(0, 1), (2, 3), (4, 5)]
+    frame = pd.DataFrame({"video": PATHS[:2]}, index=pd.RangeIndex(1, 3, name="id"))
+    frame.to_parquet("t.parquet")
+    for source in (frame, "t.parquet"):
+        assert [video.id for video in vf.read_list(source)] == ["1", "2"]
+    assert_warnings(get_warnings(caplog))
+
+
+def test_range_index_is_not_applied_to_the_wrong_rows_of_a_slice(caplog):
+    frame = pd.DataFrame({"video": "a.mp4", "end": [1, 3, 5]}, index=pd.RangeIndex(0, 6, 2, name="start"))
+    assert list_ranges(pa.table(frame).slice(1)) == [(None, 3), (None, 5)]
+    assert_warnings(get_warnings(caplog), "ignoring the index 'start'")
 
 
 def test_frame_of_one_video_takes_it_from_video_root():

@@ -18,6 +18,7 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from decimal import Decimal
 from functools import cached_property
 from pathlib import PurePath
 from typing import Any
@@ -37,7 +38,7 @@ from ..settings.column_map import ColumnMap, parse_column_map
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path, canonical_location, display_location, get_address, is_remote
 from ..storage.paths.member_paths import get_holding_file
-from .tables.cells import TableRow, TextCell, cell_text, path_exists
+from .tables.cells import TableRow, TextCell, cell_text, path_exists, to_plain_items
 from .tables.columns import PATH_ROLES, column_role
 from .tables.data_frame_rows import TableSource
 from .tables.label_files import video_stems
@@ -110,7 +111,13 @@ def type_columns(records: list[dict[str, Any]], *, is_untyped: bool) -> list[dic
     spellings: list[dict[str, str]] = [{} for _ in records]
     for name in {name for record in records for name in record} - {"id"}:
         cells: list[Any] = [record.get(name) for record in records]
-        values = _type_text_column(name, cells) if is_untyped else _type_mixed_column(name, cells)
+        if is_untyped:
+            values = _type_text_column(name, cells)
+        elif Decimal in map(type, cells):  # typed by their text, as in CSV, which also keeps all their digits
+            cells = [f"{cell:f}" if isinstance(cell, Decimal) else cell for cell in cells]
+            values = _parse_uniform(cells) or cells
+        else:
+            values = _type_mixed_column(name, cells)
         for record, written_as, cell, value in zip(records, spellings, cells, values, strict=True):
             if name in record:
                 record[name] = value
@@ -156,7 +163,7 @@ def _is_missing_marker(cell: Any) -> bool:
 
 def _type_mixed_column(name: str, cells: Sequence[Any]) -> list[Any]:
     """Unify a JSON or Parquet column's types. Strings are parsed only if mixed with numbers: `[0.5, "1e-3"]`."""
-    cells = [None if isinstance(cell, float) and is_missing(cell) else cell for cell in cells]
+    cells = [None if isinstance(cell, float) and is_missing(cell) else to_plain_items(cell) for cell in cells]
     types = set(map(type, cells))
     if str in types and types & {int, float, bool} and not _holds_names(name):
         return _parse_uniform(cells) or cells

@@ -553,7 +553,7 @@ class _ListReader:
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
             yield from self._parse_group(group, sample_size)
         self.summary.log(num_empty=0 if self._nested is None else self._nested.num_empty)
-        self._times.warn_about_negative_starts()
+        self._times.warn_about_all_rows()
 
     def _expand_ranges(self, rows: Iterator[TableRow]) -> Iterator[TableRow]:
         """Return a row for each range in the mapped column. With a shared map, the table may lack that column."""
@@ -723,7 +723,7 @@ class _ListReader:
             hint = Hint(
                 "if they are times, name them with {column_map}", column_map="start_seconds=COLUMN,end_seconds=COLUMN"
             )
-            listed = shorten(", ".join(unknown_columns), MAX_QUOTED_CHARACTERS)
+            listed = shorten(", ".join(name or "(no name)" for name in unknown_columns), MAX_QUOTED_CHARACTERS)
             self._warn(Message("ignoring unknown columns: {}", listed, hints=[hint]))
         return columns
 

@@ -13,6 +13,7 @@ from itertools import chain
 from typing import IO, Any
 
 from ...errors import SettingsError, missing_extra_message, one_line_message
+from ...messages import Message
 from .cells import TableRow, cell_text, has_media_suffix
 from .columns import MAX_PREAMBLE_LINES, column_role
 from .limits import check_column_count
@@ -38,10 +39,33 @@ def read_parquet_rows(content: bytes, *, skipped_prefix: str | None = None) -> I
         if skipped_prefix is not None:
             columns = [name for name in table.schema_arrow.names if not name.startswith(skipped_prefix)]
         batches = table.iter_batches(columns=columns)
-        for number, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches), 1):
-            yield TableRow(f"row {number}", cells)
+        index = read_range_index(table.schema_arrow, table.metadata.num_rows)
+        for position, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches)):
+            cells.update((name, values[position]) for name, values in index.items())
+            yield TableRow(f"row {position + 1}", cells)
     except (pa.ArrowException, OSError) as error:
         raise SettingsError(f"a damaged Parquet file ({one_line_message(error)})") from None
+
+
+def read_range_index(schema: Any, num_rows: int) -> dict[str, range]:
+    """Return {name: values} for a named RangeIndex of pandas, which Arrow keeps as metadata instead of a column.
+
+    `set_index` turns evenly spaced integers, such as the starts 0, 2, 4, into a RangeIndex.
+    """
+    try:
+        (index,) = schema.pandas_metadata["index_columns"]
+        label, values = index["name"], range(index["start"], index["stop"], index["step"])
+    except (TypeError, KeyError, ValueError):  # not from pandas, or the index is stored in columns
+        return {}
+    name = str(label)
+    if label is None or name in schema.names:
+        return {}
+    if len(values) != num_rows:  # pandas drops such an index too
+        if column_role(name):
+            hint = "call reset_index() before converting the DataFrame"
+            log.warning(Message("ignoring the index {!r}, because rows were added or removed", name, hints=[hint]))
+        return {}
+    return {name: values}
 
 
 def read_sheet_as_tsv(file: IO[bytes], columns: Collection[str], *, allows_other_case: bool = False) -> Iterable[str]:

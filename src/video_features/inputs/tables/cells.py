@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Iterator, Mapping
-from datetime import timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from fractions import Fraction
 from typing import Any, NamedTuple
@@ -15,7 +15,7 @@ from ...media.sources.source_paths import source_or_member_exists
 from ...media.timeline.frame_ranges import frame_number_to_seconds
 from ...media.timeline.timecodes import Timecode
 from ...messages import Hint, either
-from ...outputs.segments import is_missing
+from ...outputs.segments import is_missing, parse_cell
 from ...storage.paths.locations import URL_PREFIX
 
 # A cell that ends in one of these extensions is a media path, and not a title or a label. Files with other extensions
@@ -73,7 +73,24 @@ def cell_text(cell: Any) -> str:
         cell = int(cell)
     if cell is None or (isinstance(cell, float) and is_missing(cell)):
         return ""
-    return str(cell).strip()
+    return str(to_plain_items(cell)).strip()
+
+
+def to_plain_items(cell: Any) -> Any:
+    """Return a list or a dict as JSON would hold it: decimals become numbers, and times text. Other cells are kept."""
+    if isinstance(cell, dict):
+        return {key: _to_plain_item(item) for key, item in cell.items()}
+    if isinstance(cell, list) and not set(map(type, cell)) <= {int, float, str}:  # embeddings need no conversion
+        return list(map(_to_plain_item, cell))
+    return cell
+
+
+def _to_plain_item(item: Any) -> Any:
+    if isinstance(item, Decimal):
+        return parse_cell(f"{item:f}")
+    if isinstance(item, time | timedelta):
+        return str(item)
+    return to_plain_items(item)
 
 
 def cell_value(cell: Any) -> str:
@@ -115,9 +132,11 @@ def parse_cell_seconds(
         ValueError, ArithmeticError: The cell is not a time or a number.
         SettingsError: The cell is ambiguous, or needs `fps`.
     """
+    if isinstance(cell, time) and cell.tzinfo is None:  # 00:00:01 to a table library; with a zone, it is a time of day
+        cell = timedelta(hours=cell.hour, minutes=cell.minute, seconds=cell.second, microseconds=cell.microsecond)
     if isinstance(cell, timedelta):  # it has its own unit
         return Decimal(cell // timedelta(microseconds=1)) / 1_000_000
-    if isinstance(cell, bool) or not isinstance(cell, (int, float, str)):
+    if isinstance(cell, bool) or not isinstance(cell, (int, float, Decimal, str)):
         raise ValueError
     text = str(cell).strip()
     if not commas and unit in ("", "s") and PLAIN_NUMBER.fullmatch(text):  # fast path

@@ -95,6 +95,9 @@ NON_TIME_COLUMN = re.compile(
     r"(?i)unnamed|label|class|categor|id$|index|idx|width|height|size|bytes|count|num|score|conf|split|fold|year|track|"
     r"quality|relevan|rating|valence|arousal|view|like|comment|annotat|lead_time|^frame_timestamp|^(age|lat|lon)|^[xywh]?\d?$"
 )
+# The names that pandas and Arrow give to columns without a header. Those of `UNNAMED_INDEX` usually hold row numbers.
+UNNAMED_INDEX = re.compile(r"|Unnamed: 0(\.\d+)*|__index_level_\d+__")
+UNNAMED_COLUMN = re.compile(rf"\d+|Unnamed: \d+|{UNNAMED_INDEX.pattern}")
 # Columns that describe a segment, and so cannot identify its video.
 DESCRIPTION_COLUMN = re.compile(
     r"(?i)^(unnamed.*|index|)$|label|class|categor|text|caption|sentence|word|title|descri|note|comment|annotat|"
@@ -483,10 +486,14 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
     unknown: list[str] = []
     has_time = "start" in columns or "end" in columns
     for name in rows[0]:
-        if name in columns.values() or not _may_hold_times(name):
+        is_unnamed = UNNAMED_COLUMN.fullmatch(name)
+        if name in columns.values() or not (is_unnamed or _may_hold_times(name)):
             continue
         cells = [cell_value(row[name]) for row in rows if cell_value(row[name])]
-        if not has_time and _holds_ranges(name, cells):
+        if is_unnamed:
+            if _all_parse_as_times(cells) and not _holds_row_numbers(name, cells, list(rows[0])):
+                unknown.append(name)
+        elif not has_time and _holds_ranges(name, cells):
             ranges.append(name)
         elif _clearly_holds_times(name, cells):
             raise ColumnError(
@@ -503,6 +510,13 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
 def _may_hold_times(column: str) -> bool:
     # A column named `clip` has the role "video", but may hold a time range.
     return column_role(column) in ("", "when", "video") and not NON_TIME_COLUMN.search(column)
+
+
+def _holds_row_numbers(column: str, cells: list[str], names: Sequence[str]) -> bool:
+    """Return whether an unnamed column is the index of a DataFrame. In CSV, the index is the first column."""
+    if not column and column != names[0]:
+        return False
+    return UNNAMED_INDEX.fullmatch(column) is not None and all(cell.isdigit() for cell in cells)
 
 
 def _holds_ranges(column: str, cells: list[str]) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-import logging
 import os
 import sys
 from collections import Counter
@@ -15,12 +14,9 @@ import numpy as np
 
 from ..._utils.data_frames import SAVE_HINT, DataFrame, is_data_frame
 from ...errors import SettingsError
-from ...messages import Message
+from .binary_tables import read_range_index
 from .cells import TableRow
-from .columns import column_role
 from .limits import check_column_count
-
-log = logging.getLogger(__name__)
 
 TableSource = str | os.PathLike[str] | DataFrame
 
@@ -43,8 +39,9 @@ def read_data_frame_rows(frame: Any) -> Iterator[TableRow]:
         names = frame.columns
         columns = [_convert_polars_column(column) for column in frame.get_columns()]
     elif _is_instance(frame, "pyarrow", "Table") or _is_instance(frame, "pyarrow", "RecordBatch"):
-        names = frame.schema.names
-        columns = [column.to_pylist() for column in frame.columns]
+        index = read_range_index(frame.schema, frame.num_rows)
+        names = [*frame.schema.names, *index]
+        columns = [*map(_convert_arrow_column, frame.columns), *map(list, index.values())]
     else:
         found = f"{type(frame).__module__.partition('.')[0]}'s {type(frame).__name__}"
         raise SettingsError(f"expected a table of pandas, Polars or Arrow, found {found}", hints=[SAVE_HINT])
@@ -61,16 +58,13 @@ def _is_instance(value: object, library: str, class_name: str) -> bool:
 
 
 def _list_pandas_columns(frame: Any) -> tuple[list[str], list[Any]]:
-    """Return the names and the columns that `to_parquet` writes. These include the index, unless it is a range."""
+    """Return the names and the columns that `to_parquet` saves, with the index unless it is an unnamed range."""
     names = [_name_column(label) for label in frame.columns]
     columns = [column for _, column in frame.items()]  # not a dict
     for number in range(frame.index.nlevels):
         level = frame.index.get_level_values(number)
         has_own_name = level.name is not None and _name_column(level.name) not in names
-        if _is_instance(level, "pandas", "RangeIndex"):
-            if has_own_name and column_role(_name_column(level.name)):  # `set_index` gives one for 0, 2, 4
-                cause = f"ignoring the index {level.name!r}, because it is a RangeIndex"
-                log.warning(Message("{}: {}", DATA_FRAME_NAME, cause, hints=["call reset_index() to use it"]))
+        if _is_instance(level, "pandas", "RangeIndex") and not has_own_name:
             continue
         names.append(_name_column(level.name) if has_own_name else f"__index_level_{number}__")
         columns.append(level)
@@ -90,6 +84,18 @@ def _convert_pandas_column(column: Any) -> list[Any]:
 def _convert_polars_column(column: Any) -> list[Any]:
     cells: list[Any] = column.to_list()
     return list(map(_to_plain_value, cells)) if _is_instance(column.dtype, "polars", "Object") else cells
+
+
+def _convert_arrow_column(column: Any) -> list[Any]:
+    cells: list[Any] = column.to_pylist()
+    return list(map(_convert_interval, cells)) if str(column.type) == "month_day_nano_interval" else cells
+
+
+def _convert_interval(cell: Any) -> Any:
+    """Convert DuckDB's INTERVAL to a timedelta, unless it counts months, which have no fixed length."""
+    if cell is None or cell.months:
+        return cell
+    return datetime.timedelta(days=cell.days, microseconds=cell.nanoseconds // 1000)
 
 
 def _to_plain_value(cell: Any) -> Any:

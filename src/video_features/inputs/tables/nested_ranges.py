@@ -21,7 +21,7 @@ from typing import Any
 from ...errors import SettingsError, pluralize, short_repr
 from ...messages import Hint, Message
 from ...settings.column_map import KEYS, ColumnMap, Meaning
-from .cells import TableRow, cell_value, parse_time_pair, try_parse_time
+from .cells import TableRow, cell_value, parse_time_pair, to_plain_items, try_parse_time
 from .column_mapping import MAX_SEARCHED_ROWS
 from .columns import PATH_ROLES, SAMPLE_ROWS, column_role, column_unit, flatten_known_cells
 from .label_files import CONVERT_HINT
@@ -190,7 +190,7 @@ def _list_ranges(cell: Any) -> list[Any] | None:
 def find_nested_column(row: Mapping[str, Any]) -> str | None:
     """Return the column that contains a list of time ranges, if the row has no range of its own."""
     containers = (name for name, cell in row.items() if not isinstance(cell, str) or cell.startswith(("[", "{")))
-    nested = next((name for name in containers if NESTED_RANGES.search(str(row[name]))), None)
+    nested = next((name for name in containers if NESTED_RANGES.search(str(to_plain_items(row[name])))), None)
     if nested is None or any(_has_time(name, cell) for name, cell in row.items() if name != nested):
         return None
     return nested

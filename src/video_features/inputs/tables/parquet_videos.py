@@ -15,6 +15,7 @@ from ...media.file_kinds import AUDIO_SUFFIXES, VIDEO_SIGNATURE, classify_file
 from ...messages import Hint, Message
 from ...storage.paths.locations import display_location, is_remote, parse_location
 from ..scanning.archive_scan import get_member_location, warn_skipped_columns
+from .binary_tables import read_range_index
 from .cells import TableRow, has_media_suffix, path_exists
 from .columns import column_role
 
@@ -114,11 +115,15 @@ def _iter_rows(archive: Archive, table: Any, location: str, has_root: bool) -> I
     columns = [name for name in table.schema_arrow.names if name not in file_columns and column_role(name) != "file"]
     batches = table.iter_batches(columns=columns, use_threads=False) if columns else ()
     other_cells = chain.from_iterable(batch.to_pylist() for batch in batches)
+    index = read_range_index(table.schema_arrow, table.metadata.num_rows)
+    index = {name: values for name, values in index.items() if column_role(name) != "file"}
     with translate_damage():
         for number, member in enumerate(islice(archive.iter_members(), table.metadata.num_rows), 1):
             # A member has a `target` if its row holds a path instead of bytes. `video_root` applies to that path.
             path = member.target if has_root and member.target else get_member_location(location, member)
-            yield TableRow(f"row {number}", {"path": path, **next(other_cells, {})}, derived_from={"path": "its files"})
+            cells = {"path": path, **next(other_cells, {})}
+            cells.update((name, values[number - 1]) for name, values in index.items())
+            yield TableRow(f"row {number}", cells, derived_from={"path": "its files"})
     # Optional members are the files in media columns other than the main column.
     skipped_members = [member for member in archive.list_members() if member.is_optional]
     if skipped_members:

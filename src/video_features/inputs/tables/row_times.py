@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import datetime
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from decimal import Decimal
 from typing import Any
 
@@ -50,13 +51,17 @@ class RowTimeParser:
         self._reported_roles: set[str] = set()  # the roles for which a missing value has already caused a warning
         self._has_decimal_commas = False
         self._negative_starts: list[Decimal] = []
+        self._clock_times = _ClockTimeCheck()
         self._origins = TimecodeOrigins(warn)
 
     def detect_decimal_commas(self, sample: list[TableRow], columns: dict[str, str]) -> None:
         """Decide from the first rows with these columns whether a comma in a time is a decimal point."""
         self._has_decimal_commas = _uses_decimal_commas(sample, columns)
 
-    def warn_about_negative_starts(self) -> None:
+    def warn_about_all_rows(self) -> None:
+        """Log the warnings that need the entire table."""
+        if not self._precut:
+            self._clock_times.warn_if_ambiguous(self._warn)
         if self._negative_starts and not self._precut:
             count, lowest = pluralize(len(self._negative_starts), "range"), float(min(self._negative_starts))
             self._warn(f"reading {count} with a negative start from 0 s; the lowest start is {lowest:g} s")
@@ -71,6 +76,7 @@ class RowTimeParser:
         cells = _get_time_cells(row, columns)
         if self._precut and NO_TIME in map(try_parse_time, cells.values()):
             return None, None
+        self._clock_times.add(cells.values())
         fps = self._fps
         if "fps" in columns:
             fps = parse_cell_fps(row.cells[columns["fps"]]) or self._fps
@@ -154,6 +160,26 @@ class RowTimeParser:
         except (ValueError, ArithmeticError):
             error_type = SettingsError if column_map.has_times else ColumnError  # the guess may be wrong
             raise error_type(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
+
+
+class _ClockTimeCheck:
+    """Detects minutes and seconds, such as 01:02, that Excel or a table library has read as hours and minutes."""
+
+    def __init__(self) -> None:
+        self._latest = datetime.time()
+        self._has_seconds = False
+
+    def add(self, cells: Iterable[Any]) -> None:
+        for cell in cells:
+            if isinstance(cell, datetime.time) and cell.tzinfo is None:
+                self._latest = max(self._latest, cell)
+                self._has_seconds |= bool(cell.second or cell.microsecond)
+
+    def warn_if_ambiguous(self, warn: Callable[[str], None]) -> None:
+        if self._latest > datetime.time() and not self._has_seconds:
+            cause = f"all times are whole minutes, such as {self._latest}, and are read as hours, minutes and seconds"
+            hint = f"if {self._latest:%H:%M} was meant as minutes and seconds, load the time columns as text"
+            warn(Message("{}", cause, hints=[hint]))
 
 
 def _uses_decimal_commas(rows: list[TableRow], columns: dict[str, str]) -> bool:
