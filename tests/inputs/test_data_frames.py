@@ -218,6 +218,11 @@ def test_decimals_and_intervals_of_duckdb_are_times(columns, column_map, caplog)
     assert_warnings(get_warnings(caplog))
 
 
+def test_search_for_decimals_ends_in_deeply_nested_json():
+    Path("t.json").write_text('[{"path": "a.mp4", "tree": ' + "[" * 500 + "]" * 500 + "}]")
+    assert len(vf.read_segment_table("t.json")) == 1
+
+
 def test_nested_decimal_ranges_are_not_ignored_silently(caplog):
     assert list_ranges(query_duckdb("SELECT 'a.mp4' AS path, [[1.5, 2.5]] AS spans")) == [(None, None)]
     assert_warnings(get_warnings(caplog), "ignoring the time ranges nested in 'spans'")

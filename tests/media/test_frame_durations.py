@@ -214,7 +214,8 @@ def test_skipped_gaps_are_not_copied_for_each_gap(tmp_path: Path, monkeypatch: p
     video = write_video(tmp_path / "a.ts", gray_frames(40), pts=lambda k: k + k // 10 * 60 * 25, codec="mpeg2video")
     features = extracted(video, fps=5).features
     assert features is not None
-    assert np.array(features.record["source"]["gaps"]) == pytest.approx(np.array([[0.4, 60.4], [60.8, 120.8], [121.2, 181.2]]))
+    gaps = np.array(features.record["source"]["gaps"])
+    assert gaps == pytest.approx(np.array([[0.4, 60.4], [60.8, 120.8], [121.2, 181.2]]))
     samplers = [sampler for sampler, name in assigned if name == "skipped_gaps"]
     assert len(samplers) == len(set(samplers)) > 0
 

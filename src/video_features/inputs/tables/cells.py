@@ -42,6 +42,7 @@ TIME_PAIR = re.compile(
     rf"(?i)[\[(]?\s*(?:{BRACKETED_TIME}[,;\s]\s*(?!-){BRACKETED_TIME}|{DASHED_TIME}\s*(?:-+>?|[–—~]|to|bis)\s*{DASHED_TIME})\s*[\])]?"
 )
 LENIENT_FPS = Decimal(1000)  # so high that the frames field of any timecode is valid
+MAX_CONVERTED_DEPTH = 32  # JSON, which needs no conversion, may be nested deeply enough to exceed the recursion limit
 
 NumberedLines = Iterator[tuple[int, str]]  # (1-based number, line)
 
@@ -76,21 +77,23 @@ def cell_text(cell: Any) -> str:
     return str(to_plain_items(cell)).strip()
 
 
-def to_plain_items(cell: Any) -> Any:
+def to_plain_items(cell: Any, depth: int = 0) -> Any:
     """Return a list or a dict as JSON would hold it: decimals become numbers, and times text. Other cells are kept."""
+    if depth > MAX_CONVERTED_DEPTH:
+        return cell
     if isinstance(cell, dict):
-        return {key: _to_plain_item(item) for key, item in cell.items()}
+        return {key: _to_plain_item(item, depth) for key, item in cell.items()}
     if isinstance(cell, list) and not set(map(type, cell)) <= {int, float, str}:  # embeddings need no conversion
-        return list(map(_to_plain_item, cell))
+        return [_to_plain_item(item, depth) for item in cell]
     return cell
 
 
-def _to_plain_item(item: Any) -> Any:
+def _to_plain_item(item: Any, depth: int) -> Any:
     if isinstance(item, Decimal):
         return parse_cell(f"{item:f}")
     if isinstance(item, time | timedelta):
         return str(item)
-    return to_plain_items(item)
+    return to_plain_items(item, depth + 1)
 
 
 def cell_value(cell: Any) -> str:
