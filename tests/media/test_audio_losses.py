@@ -130,6 +130,52 @@ def test_an_unfinished_download_that_ends_in_zeros_fails(tmp_path):
         read(path)
 
 
+@pytest.mark.parametrize("filled", [100 * 1152, 100 * 1152 + 500])  # a frame has 1152 bytes and 24 ms
+def test_an_unfinished_mp2_download_is_reported(tmp_path, filled):
+    path = tmp_path / "a.mp2"
+    with av.open(str(path), "w") as container:
+        stream = container.add_stream("mp2", rate=RATE, layout="mono", bit_rate=384_000)
+        frame = av.AudioFrame.from_ndarray(np.full((1, 250 * 1152), 1000, np.int16), layout="mono")
+        frame.sample_rate = RATE
+        container.mux([*stream.encode(frame), *stream.encode()])
+    path.write_bytes(path.read_bytes()[:filled].ljust(250 * 1152, b"\0"))
+    samples, warnings = read(path)
+    assert len(samples) / RATE == pytest.approx(2.4, abs=0.03)
+    assert_warnings(warnings, "the last 60% of the file is unreadable")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("encoder", ["-f mp2", "-c:a libtwolame -f mp2", "-f mp3", "-f flac", "-f ac3", "-f eac3"])
+def test_zeros_in_raw_audio_are_reported_only_if_they_replace_frames(tmp_path, encoder):
+    def count_reports(data: bytes) -> int:
+        path.write_bytes(data)
+        return sum("unfinished download" in warning for warning in read(path)[1])
+
+    path = tmp_path / f"a.{encoder.split()[-1]}"
+    noise_then_silence = "-f lavfi -i anoisesrc=d=3:a=0.2:seed=1 -af apad=whole_dur=6"
+    ffmpeg(noise_then_silence, encoder, "-seekable 0", path)
+    data = path.read_bytes()
+    for ending in (b"", b"TAG".ljust(128, b"\0"), bytes(4096), bytes(200_000)):
+        assert count_reports(data + ending) == 0
+    assert count_reports(data[: len(data) // 3 + 50].ljust(len(data), b"\0")) == 1
+    assert count_reports(data + bytes(2 << 20)) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "source", ["anullsrc=d=0.1", "anullsrc=d=2", "anoisesrc=d=0.05:a=0.2:seed=1,apad=whole_dur=0.12"]
+)
+def test_silent_mp2_frames_that_end_in_zeros_are_no_loss(tmp_path, source):
+    ffmpeg("-f lavfi -i", source, "-c:a libtwolame", tmp_path / "a.mp2")
+    assert_warnings(read(tmp_path / "a.mp2")[1])
+
+
+def test_long_padding_after_a_declared_length_is_no_loss(tmp_path):
+    path = write(tmp_path, "mp3", seconds=2)
+    path.write_bytes(path.read_bytes() + bytes(2 << 20))
+    assert_warnings(read(path)[1])
+
+
 def test_an_unfinished_ogg_download_is_reported(tmp_path):
     path = write(tmp_path, "opus")
     data = path.read_bytes()

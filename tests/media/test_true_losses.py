@@ -218,6 +218,25 @@ def test_unfilled_end_of_a_fragmented_mp4_is_reported_at_a_low_rate():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("fps", [None, 0.2])
+@pytest.mark.parametrize(("name", "codec"), [("a.ivf", "libvpx"), ("a.ivf", "libvpx-vp9"), ("a.mjpeg", "mjpeg")])
+def test_unfilled_end_of_a_piped_video_is_reported_but_padding_is_not(name, codec, fps):
+    ffmpeg(pattern(10), f"-c:v {codec} -deadline realtime -g 10 -seekable 0", name)
+    data, extractor = Path(name).read_bytes(), load("colour", fps=fps)
+    for zeros in (0, 4096, 200_000):
+        Path(name).write_bytes(data + bytes(zeros))
+        assert get_losses(extractor.extract(name)) == []
+    with av.open(name) as container:
+        sizes = [packet.size for packet in container.demux()]
+    frames = len(sizes) // 2
+    headers = 32 + 12 * (frames + 1) if name == "a.ivf" else 0
+    filled = headers + sum(sizes[:frames]) + sizes[frames] // 2
+    Path(name).write_bytes(data[:filled].ljust(len(data), b"\0"))
+    expected = f"the last {1 - filled / len(data):.0%} of the file is unreadable"
+    assert sum(expected in loss for loss in get_losses(extractor.extract(name))) == 1
+
+
+@pytest.mark.slow
 def test_silence_and_black_frames_are_no_unfilled_end():
     """Without compression, both are zeros, and they may be the last bytes of a file that has no trailer."""
     fragments = "-movflags frag_keyframe+empty_moov+skip_trailer"

@@ -7,9 +7,10 @@ original file, and some files have timestamps that do not start at 0.
 from __future__ import annotations
 
 import io
+import re
 from typing import IO, TYPE_CHECKING
 
-from ..audio.losses import has_last_ogg_page
+from ..audio.losses import MAX_MP3_FRAME_BYTES, has_last_ogg_page, skip_tags
 from ..containers.container import MATROSKA, MP4, Container
 from ..formats.wav import WavHeader
 from ..parsers import container_elements
@@ -20,6 +21,11 @@ if TYPE_CHECKING:
 
 # FFmpeg derives the duration of these formats from the timestamps, so truncation leaves no trace.
 FORMATS_WITHOUT_LENGTH = {"mpeg", "mpegts", "nut", "ogg"}
+# These hold only compressed frames, so that zeros are never silence or black. FFmpeg may return the zeros at the end of
+# such a file as a packet, or as a part of the last one. "mp3" includes MP2.
+RAW_AUDIO_FORMATS = {"aac", "ac3", "dts", "eac3", "flac", "loas", "mlp", "mp3", "truehd"}
+RAW_VIDEO_FORMATS = {"h264", "hevc", "ivf", "jpeg_pipe", "m4v", "mjpeg", "mpegvideo"}
+RAW_FORMATS = RAW_AUDIO_FORMATS | RAW_VIDEO_FORMATS
 ELEMENT_PARSERS: dict[str, container_elements.ElementParser] = {
     MP4: container_elements.parse_mp4_box,
     MATROSKA: container_elements.parse_ebml_element,
@@ -34,10 +40,17 @@ MAX_PADDING_SHARE = 0.05
 MAX_PADDING_BYTES = 16 << 20  # even in a large file
 MAX_SHORT_FILE_PADDING_BYTES = 1 << 20  # whatever their share, unless the file looks unfinished
 MAX_CLUSTER_BYTES = 1 << 16
+SECTOR_BYTES = 512
+MIN_UNFILLED_BYTES = 8  # a complete frame may end in a few zeros
+AC3_SYNC_WORD = re.compile(rb"\x0b\x77")
+IVF_FRAME_HEADER_BYTES = 12  # the position of a packet includes them, but its size does not
+JPEG_END = b"\xff\xd9"
+ID3_HEADER_BYTES = 10  # of an ID3v2 tag at the start of a file
+MP3_LENGTH_HEADERS = (b"Xing", b"Info", b"VBRI")  # in the first frame
 TS_LAYOUTS = ((188, 0), (192, 0), (192, 4), (204, 0))  # (bytes per packet, offset of the sync byte); M2TS has 192
 PACK_BYTES = 2048  # of most MPEG program streams
 ID3_TAG_BYTES = 128  # an ID3v1 tag at the end of a file
-FLAC_CRC_POLYNOMIAL = 0x8005
+CRC_POLYNOMIAL = 0x8005
 # kbit/s by an MP3 frame's bit rate index, for MPEG-2 and for MPEG-1.
 MP3_BIT_RATES = (
     (0, 8, 16, 24, 32, 40, 48, 56, 64, 80, 96, 112, 128, 144, 160, 0),
@@ -79,33 +92,47 @@ def is_truncated(container: Container, last_packet: Packet[Stream] | None) -> bo
 
 def measure_unfilled_end(container: Container, last_packet: Packet[Stream] | None) -> float:
     """Return the share of zeros at the end of a preallocated file that declares no length, or 0 for mere padding."""
-    if container.is_live or not _lacks_declared_length(container):
+    if container.is_live:
         return 0
     size = container.handle.size or 0
     max_padding = min(MAX_PADDING_SHARE * size, MAX_PADDING_BYTES)
-    position = 0
+    is_raw = container.format in RAW_FORMATS
     if last_packet is not None:  # sparse decoding bypasses the track, which then has no last packet
-        position = last_packet.pos or 0
-        if size - position - last_packet.size <= max_padding:
+        filled_bytes = len(bytes(last_packet).rstrip(b"\0")) if is_raw else last_packet.size
+        if size - (last_packet.pos or 0) - filled_bytes <= max_padding:
             return 0
+    if not _lacks_declared_length(container):
+        return 0
     with container.open_binary() as file:
         data_end = _find_trailing_zeros(file, size)
     zeros = size - data_end
-    # Zeros that the index covers may be the uncompressed silence or black frames of any stream.
-    if zeros <= max_padding or size - find_last_indexed_byte(container) <= max_padding:
+    if zeros <= max_padding:
         return 0
-    if zeros <= MAX_SHORT_FILE_PADDING_BYTES and not _looks_unfinished(container, position, data_end, size):
+    # Zeros that the index covers may be the uncompressed silence or black frames of any stream.
+    if not is_raw and size - find_last_indexed_byte(container) <= max_padding:
+        return 0
+    if zeros <= MAX_SHORT_FILE_PADDING_BYTES and not _looks_unfinished(container, last_packet, data_end, size):
         return 0
     return zeros / size
 
 
 def _lacks_declared_length(container: Container) -> bool:
-    """Besides `FORMATS_WITHOUT_LENGTH`, this is true for a fragmented MP4, and a file that was written to a pipe."""
+    """Besides `FORMATS_WITHOUT_LENGTH`, this is true for raw streams, fragmented MP4, and files written to a pipe."""
     if container.format == MP4:
         return not any(stream.frames for stream in container.handle.streams)
-    if container.format in ELEMENT_PARSERS:
+    if container.format == "mp3":
+        return not _has_mp3_length_header(container)
+    if container.format in (*ELEMENT_PARSERS, "flac", "ivf"):
         return container.end_seconds is None
-    return container.format in FORMATS_WITHOUT_LENGTH
+    return container.format in (*FORMATS_WITHOUT_LENGTH, *RAW_FORMATS)
+
+
+def _has_mp3_length_header(container: Container) -> bool:
+    with container.open_binary() as file:
+        file.seek(0)
+        file.seek(skip_tags(file.read(ID3_HEADER_BYTES)))
+        first_frame = file.read(MAX_MP3_FRAME_BYTES)
+    return any(header in first_frame for header in MP3_LENGTH_HEADERS)
 
 
 def _find_trailing_zeros(file: IO[bytes], end: int) -> int:
@@ -119,8 +146,13 @@ def _find_trailing_zeros(file: IO[bytes], end: int) -> int:
     return 0
 
 
-def _looks_unfinished(container: Container, packet_position: int, data_end: int, size: int) -> bool:
+def _looks_unfinished(container: Container, last_packet: Packet[Stream] | None, data_end: int, size: int) -> bool:
     """A download has the size of the complete file, and stops anywhere. A recorder pads after a whole packet."""
+    if container.format in RAW_FORMATS:
+        if last_packet is None:
+            return False
+        return _stops_within_frame(container, last_packet) or _has_room_for_whole_frames(container, last_packet, size)
+    packet_position = 0 if last_packet is None else last_packet.pos or 0
     if container.format == "ogg":
         with container.open_binary() as file:
             return not has_last_ogg_page(file, packet_position)
@@ -132,6 +164,38 @@ def _looks_unfinished(container: Container, packet_position: int, data_end: int,
     else:
         return exceeds_cluster
     return any(size % length == 0 and (exceeds_cluster or data_end % length != 0) for length in lengths)
+
+
+def _stops_within_frame(container: Container, last_packet: Packet[Stream]) -> bool:
+    """Return True if the zeros of a raw stream start inside its last frame, as far as the format shows that."""
+    frame = bytes(last_packet)
+    filled = frame.rstrip(b"\0")
+    if not filled:  # in IVF, a header has announced this frame; elsewhere, the packet is merely the zeros
+        return container.format == "ivf" and not last_packet.is_corrupt
+    if container.format == "flac":
+        return not _ends_with_crc(filled)
+    if container.format in ("ac3", "eac3"):  # a packet may have several frames, and the CRC omits their sync words
+        return not any(_ends_with_crc(filled[sync.end() :]) for sync in AC3_SYNC_WORD.finditer(filled))
+    if container.format in ("jpeg_pipe", "mjpeg"):
+        return JPEG_END not in filled
+    has_frame_sizes = container.format in ("aac", "ivf", "loas", "mp3")
+    zeros = len(frame) - len(filled)
+    ends_file = (container.handle.size or 0) - (last_packet.pos or 0) - len(frame) <= IVF_FRAME_HEADER_BYTES
+    if not has_frame_sizes or ends_file or zeros < MIN_UNFILLED_BYTES:
+        return False
+    # Some encoders end every silent or static frame in zeros. The previous frame then ends in many zeros too.
+    with container.open_binary() as file:
+        file.seek(max(0, (last_packet.pos or 0) - zeros // 2))
+        return any(file.read(zeros // 2))
+
+
+def _has_room_for_whole_frames(container: Container, last_packet: Packet[Stream], size: int) -> bool:
+    """Return True if more frames of the same size would exactly fill an audio file, as at a constant bit rate."""
+    if container.format != "mp3" or not any(bytes(last_packet)):
+        return False
+    room = size - (last_packet.pos or 0) - last_packet.size
+    is_padded_to_cluster = room <= MAX_CLUSTER_BYTES and size % SECTOR_BYTES == 0
+    return room > 0 and room % last_packet.size == 0 and not is_padded_to_cluster
 
 
 def find_last_indexed_byte(container: Container) -> int:
@@ -149,10 +213,15 @@ def _is_complete_mp3_frame(packet: Packet[Stream]) -> bool:
 
 
 def _is_complete_flac_frame(packet: Packet[Stream]) -> bool:
-    """Verify the CRC-16 in the last two bytes of a frame."""
-    frame = bytes(packet)
-    if frame[-ID3_TAG_BYTES:].startswith(b"TAG"):
-        frame = frame[:-ID3_TAG_BYTES]
+    return _ends_with_crc(bytes(packet))
+
+
+def _ends_with_crc(frame: bytes) -> bool:
+    """Verify the CRC-16 in the last two bytes of a FLAC or AC-3 frame, which a tag and zeros may follow."""
+    frame = frame.rstrip(b"\0")  # zeros do not change whether the CRC is 0
+    tag_start = frame.find(b"TAG", max(0, len(frame) - ID3_TAG_BYTES))
+    if tag_start >= 0:
+        frame = frame[:tag_start]
     checksum = 0
     for byte in frame:
         checksum ^= byte << 8
@@ -160,7 +229,7 @@ def _is_complete_flac_frame(packet: Packet[Stream]) -> bool:
             has_carry = checksum & 0x8000
             checksum = (checksum << 1) & 0xFFFF
             if has_carry:
-                checksum ^= FLAC_CRC_POLYNOMIAL
+                checksum ^= CRC_POLYNOMIAL
     return checksum == 0  # the CRC of data that ends with its own CRC is 0
 
 

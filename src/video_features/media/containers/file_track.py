@@ -274,10 +274,7 @@ class FileTrack(Generic[S, StreamT_co]):
         if end is None:
             raise MediaError(f"{location}: no {self.sample_noun} in the {self.kind} stream could be decoded")
         if share := measure_unfilled_end(self.container, self._last_packet):
-            self.warn_about_loss(
-                f"the {self.kind} ends at {float(end):.2f} s, and the last {share:.0%} of the file is unreadable: "
-                "it has only zeros, as in an unfinished download"
-            )
+            self._warn_about_unfilled_end(share)
         if self._error is not None:  # decoding failed, and no later sample was decoded
             expected_end = max(self._packets_end, declared_end or 0)
             if self._is_data_missing(expected_end, end, self._end_tolerance):
@@ -295,6 +292,12 @@ class FileTrack(Generic[S, StreamT_co]):
             end = max(end, file_end)
         if declared_end is not None and not self.is_end_estimated:
             self._check_reaches_declared_end(end, declared_end, file_end)
+
+    def _warn_about_unfilled_end(self, share: float) -> None:
+        self.warn_about_loss(
+            f"the {self.kind} ends at {float(self.decoded_until or 0):.2f} s, and the last {share:.0%} of the file is "
+            "unreadable: it has only zeros, as in an unfinished download"
+        )
 
     @property
     def _end_tolerance(self) -> Fraction | int:
