@@ -17,6 +17,7 @@ from typing import Any
 
 import fsspec
 import numpy as np
+import pandas as pd
 import pytest
 from click.testing import CliRunner, Result
 from torch.nn import Identity
@@ -494,6 +495,63 @@ def test_forbidden_part_of_an_output_folder_is_a_warning(
     Path("out/lost+found").mkdir()
     fail_to_read(monkeypatch, forbidden, errno.EACCES)
     assert listed()["v/b.avi"] == 2 and "skipping the outputs there that cannot be read" in caplog.text
+
+
+@pytest.mark.sample(quick=3)
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EIO])
+@pytest.mark.parametrize("is_list", [False, True])
+@pytest.mark.parametrize(
+    ("format", "ending"),
+    [
+        ("numpy", "out/colour"),
+        ("numpy", "_colour.json"),
+        ("safetensors", "out/colour"),
+        ("parquet", "unpacked/parquet"),
+        ("parquet", ".parquet"),
+        ("hdf5", "unpacked/hdf5"),
+        ("webdataset", "unpacked/webdataset"),
+        ("lance", "unpacked/lance"),
+    ],
+)
+def test_run_stops_if_it_cannot_list_its_outputs(format: str, ending: str, is_list: bool, number: int) -> None:
+    def update(*paths: str) -> None:
+        videos = pd.DataFrame({"path": paths}) if is_list else "v"
+        extract_colour(videos, format=format, recursive=not is_list)
+
+    write(v__a=1, v__sub__a=2)
+    update("v/a.avi", "v/sub/a.avi")
+    write(v__b=3)
+    with pytest.MonkeyPatch.context() as patch:
+        fail_to_read(patch, ending, number)
+        with pytest.raises(OutputError, match=re.escape(os.strerror(number))):
+            update("v/sub/a.avi", "v/b.avi")
+    assert sorted(features.name for features in iter_features("out")) == ["a", "sub/a"]
+
+
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EIO])
+def test_run_on_one_folder_stops_if_a_subfolder_of_its_outputs_cannot_be_listed(number: int) -> None:
+    write(v__a=1, v__sub__a=2)
+    extract_colour(recursive=True)
+    write(v__sub__a=3)
+    with pytest.MonkeyPatch.context() as patch:
+        fail_to_read(patch, "out/colour/sub", number)
+        with pytest.raises(OutputError, match=re.escape(os.strerror(number))):
+            extract_colour("v/sub", overwrite=True)
+    assert listed() == {"v/a.avi": 1, "v/sub/a.avi": 2}
+
+
+@pytest.mark.sample(quick=2)
+@pytest.mark.parametrize(
+    ("forbidden", "recursive"), [("out/clip", True), ("out/colour/lost+found", True), ("a_colour.json", False)]
+)
+def test_run_continues_beside_what_others_own(forbidden: str, recursive: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(v__a=1, w__b=2)
+    extract_colour()
+    Path("out/clip").mkdir()
+    Path("out/colour/lost+found").mkdir()
+    fail_to_read(monkeypatch, forbidden, errno.EACCES)
+    assert [outcome.status for outcome in extract_colour("w", recursive=recursive)] == ["done"]
+    assert status("out")
 
 
 @pytest.mark.parametrize("format", ["numpy", "parquet"])

@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from .._utils.logs import log_and_ignore
-from ..errors import OutputError, SettingsError, missing_extra_message, pluralize
+from ..errors import OutputError, SettingsError, is_access_error, missing_extra_message, pluralize
 from ..extraction import Extractor
 from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
@@ -335,9 +335,11 @@ def _list_video_files(
 
 def _find_outputs(root: Path, provenance: Provenance, omissions: Omissions | None) -> Iterator[SavedOutput]:
     try:
-        outputs = iter_outputs(root / provenance.feature, omissions)
-    except OutputError:  # every video has failed
-        return
+        outputs = iter_outputs(root / provenance.feature, omissions, is_required=True)
+    except OutputError as error:
+        if is_access_error(error):
+            raise
+        return  # every video has failed
     settings = get_linked_settings(provenance.as_json())
     yield from (output for output in outputs if get_linked_settings(output.metadata_json) == settings)
 

@@ -148,7 +148,8 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
         raise SettingsError(Message("{}: {}", Setting("folder"), EMPTY_PATH_MESSAGE))
     root = parse_location(folder)
     groups = list_run_groups(RunLog(root))
-    index = open_run_index(RunSettings(output_path=root), {group.provenance.feature for group in groups})
+    features = {group.provenance.feature for group in groups}
+    index = open_run_index(RunSettings(output_path=root), features, skips_forbidden=True)
     counted = [_count_videos(group, index, verify=verify) for group in groups]
     open_catalog(root).save()  # cache the metadata that was read, for the next command
     names = get_extractor_names(groups)

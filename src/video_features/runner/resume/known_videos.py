@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cached_property, lru_cache
 
-from ...errors import VideoFeaturesError, is_access_error
+from ...errors import OutputError, VideoFeaturesError, is_access_error
 from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, is_same_content
 from ...media.timeline.segments import Segment
@@ -20,6 +20,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.caching.catalog_entry import CatalogEntry, get_segment_key
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import is_folder, list_outputs
+from ...outputs.readers.layouts.sidecar_outputs import UnreadableSidecarError
 from ...outputs.readers.videos.name_origins import get_relative_location, is_users_copy
 from ...outputs.readers.videos.saved_videos import FileState, SavedSource, SavedVideo
 from ...settings import RunSettings
@@ -43,8 +44,14 @@ def open_run_index(run: RunSettings, features: Iterable[str], **options: bool) -
     return OutputIndex(run.output_path, list_run_outputs(run, features, **options))
 
 
-def list_run_outputs(run: RunSettings, features: Iterable[str], **options: bool) -> list[SavedOutput]:
-    """List the outputs in a run's output folder, but not the unrelated folders beside them. See `list_outputs`."""
+def list_run_outputs(
+    run: RunSettings, features: Iterable[str], *, skips_forbidden: bool = False, **options: bool
+) -> list[SavedOutput]:
+    """List the outputs in a run's output folder, but not the unrelated folders beside them. See `list_outputs`.
+
+    Raises OutputError if outputs of `features` cannot be listed, because a run must not take them for absent. With
+    `skips_forbidden`, a permission error is only a warning, as it always is for the outputs of other features.
+    """
     assert run.output_path is not None
     try:
         is_folder(run.output_path)  # raises if the path does not exist
@@ -53,8 +60,12 @@ def list_run_outputs(run: RunSettings, features: Iterable[str], **options: bool)
             raise
         return []  # nothing has been written yet
     limit = MAX_STREAMED_OUTPUTS if run.streams_list and not (run.recursive or run.prune) else None
-    subfolders = {*registry.names(), *features}
-    return list_outputs(run.output_path, subfolders=subfolders, limit=limit, omissions=None, **options)
+    own = set(features)
+    subfolders = {*registry.names(), *own}
+    required = () if skips_forbidden else own
+    return list_outputs(
+        run.output_path, subfolders=subfolders, required=required, limit=limit, omissions=None, **options
+    )
 
 
 def count_missing(index: OutputIndex, features: Collection[str]) -> int:
@@ -76,6 +87,7 @@ class KnownVideos:
         self._run = run
         self._features = features
         self._index = index
+        self._sidecar_error: OutputError | None = None  # why the listing is empty
         # {(sample key, model label): {SHA-256: output names}}. The cheap key comes first, so that a video is hashed in
         # full only if it may match a known video.
         self._names = defaultdict[Hashable, dict[str | None, list[str]]](dict)
@@ -103,12 +115,19 @@ class KnownVideos:
             # A video whose array was deleted keeps its output name.
             trusts_folders = not self._run.recursive
             return open_run_index(self._run, self._features, with_unfinished=True, trusts_folders=trusts_folders)
-        except VideoFeaturesError as error:
-            if self._run.recursive:  # a recursive run needs the listing to choose free output names
+        except UnreadableSidecarError as error:  # may be another user's, which need not stop the other videos
+            if self._run.recursive:  # `check_complete` would raise it for the first video
                 raise
+            self._sidecar_error = error
             log.warning("%s; renamed and copied videos are extracted again", error)
             assert self._run.output_path is not None
             return OutputIndex(self._run.output_path, [])
+
+    def check_complete(self) -> None:
+        """Raise OutputError unless all outputs are known. Otherwise, a video with outputs could get a second name."""
+        self.list_outputs()
+        if self._sidecar_error is not None:
+            raise self._sidecar_error
 
     def list_sources_at(self, task: Task) -> list[SavedSource]:
         """Return the recorded video files that have the same path and time range as the task."""
@@ -164,6 +183,8 @@ class KnownVideos:
         # Skip remote files, files whose name is fixed by an ID or `input_root`, and tasks that have fallback names.
         if not task.is_local or task.video.id is not None or task.spare_names or self._run.input_root is not None:
             return None
+        if self._run.overwrite:  # without its longer name, the video would replace the outputs of a namesake
+            self.check_complete()
         # The videos that were extracted from this path, except for videos that have since moved away.
         sources = [source for source in self.list_sources_at(task) if not source.is_former]
         if only_if_changed:

@@ -79,6 +79,7 @@ class OutputNames:
         candidates = self._list_candidate_names(task)
         if not candidates:
             return task
+        self._known.check_complete()
         name = self._find_existing_name(task, candidates)
         if name is None:
             name = self._choose_new_name(task, candidates)

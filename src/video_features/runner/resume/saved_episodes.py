@@ -51,6 +51,7 @@ def keep_saved_ranges(videos: Iterable[Video], context: RunContext) -> Iterator[
             yield video
             continue
         if saved is None:
+            context.known.check_complete()
             saved = _group_by_stem(context.known.list_outputs())
         start, end = video.columns.legacy_range
         legacy = replace(video, start_seconds=start, end_seconds=end)

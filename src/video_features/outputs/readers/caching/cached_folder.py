@@ -39,6 +39,7 @@ class CachedFolder:
         with_unfinished: Also find the sidecars that lack some of their arrays.
         trusts_folders: Take a folder's outputs from the catalog if no file in it was created, renamed or removed.
         omissions: If given, records what is left out.
+        is_required: Raise an error for anything in the folder that is forbidden, instead of skipping it.
     """
 
     storage: Storage
@@ -48,6 +49,7 @@ class CachedFolder:
     with_unfinished: bool = False
     trusts_folders: bool = False
     omissions: Omissions | None = field(default=None, compare=False, repr=False)
+    is_required: bool = False
 
     def __reduce__(self) -> Any:
         return type(self), (self.storage, self.name)  # another process lists the folder again
@@ -73,10 +75,12 @@ class CachedFolder:
         return _Children(children.keys(), folders, frozenset(broken_links))
 
     def raise_unless_forbidden(self, error: OutputError) -> None:
-        """Raise `error`, unless it is a local permission error, which only logs one warning per folder.
+        """Raise `error`, unless it is a local permission error in a folder that is not required. Then warn once.
 
         A shared output folder may contain files of other users, which must not prevent reading the rest.
         """
+        if self.is_required and self.parts[-1] != "lost+found":  # only root may list that folder of a volume
+            raise error
         if self.local_path is None or not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
             raise error
         _warn_once(self.local_path, str(error))

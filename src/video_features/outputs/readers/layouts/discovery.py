@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import islice, repeat, takewhile
 from pathlib import Path
 from stat import S_ISDIR
@@ -52,6 +53,7 @@ def list_outputs(
     root: Location,
     *,
     subfolders: Collection[str] | None = None,
+    required: Collection[str] = (),
     with_unfinished: bool = False,
     trusts_folders: bool = False,
     limit: int | None = None,
@@ -61,6 +63,7 @@ def list_outputs(
 
     Args:
         subfolders: Look only into these subfolders.
+        required: The `subfolders` in which a permission error is raised like any other, and skips nothing.
         with_unfinished: Also return the outputs that have lost some of their arrays.
         trusts_folders: Use the cached listing of a folder whose modification time is unchanged. The cached listing
             misses files that were edited in place and arrays without a sidecar, so the caller must verify the outputs
@@ -69,7 +72,7 @@ def list_outputs(
         omissions: Records what is left out. A cached listing does not show that, see `trusts_folders`.
 
     Raises:
-        OutputError: `root` is not a folder.
+        OutputError: `root` is not a folder, or a part of it cannot be read.
     """
     _check_is_folder(root)
     catalog = open_catalog(root)
@@ -79,7 +82,8 @@ def list_outputs(
     if subfolders is None:
         found = _walk_outputs(folder)
     else:
-        found = _walk_subfolders(subfolder for subfolder in folder.list_subfolders() if subfolder.name in subfolders)
+        chosen = [subfolder for subfolder in folder.list_subfolders() if subfolder.name in subfolders]
+        found = _walk_subfolders(replace(subfolder, is_required=subfolder.name in required) for subfolder in chosen)
     outputs = list(islice(found, limit))
     # A listing that `limit` has cut short does not show which cached entries are stale.
     is_complete_listing = len(outputs) != limit
@@ -89,10 +93,12 @@ def list_outputs(
     return outputs
 
 
-def iter_outputs(location: Location, omissions: Omissions | None = None) -> Iterator[SavedOutput]:
+def iter_outputs(
+    location: Location, omissions: Omissions | None = None, *, is_required: bool = False
+) -> Iterator[SavedOutput]:
     """Yield the finished outputs below a folder lazily, for callers that may stop early. Sidecars are not cached."""
     _check_is_folder(location)
-    return _walk_outputs(CachedFolder(open_storage(location), omissions=omissions))
+    return _walk_outputs(CachedFolder(open_storage(location), omissions=omissions, is_required=is_required))
 
 
 def list_first_outputs(root: Location, subfolder: str, count: int) -> list[SavedOutput]:

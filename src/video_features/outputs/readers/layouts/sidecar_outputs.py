@@ -24,6 +24,10 @@ from ..caching.catalog_entry import STEM, CatalogEntry, OutputKind
 from .array_files import load_array_files
 
 
+class UnreadableSidecarError(OutputError):
+    """A sidecar file exists, but cannot be read. Unlike an unreadable folder or shard, it hides only one output."""
+
+
 @dataclass(eq=False)
 class SidecarOutput(CatalogedOutput):
     """Array files with a sidecar. Unless `is_finished`, some of the arrays are missing."""
@@ -179,7 +183,7 @@ def _parse_sidecar(folder: CachedFolder, name: str, key: int) -> CatalogEntry | 
         if error.errno in VERDICT_ERRNOS:  # the file cannot exist, for example because its name is too long
             return None
         location = join_location(folder.location, name)
-        raise OutputError(f"{location}: cannot be read ({format_exception(error)})") from error
+        raise UnreadableSidecarError(f"{location}: cannot be read ({format_exception(error)})") from error
     provenance = metadata.provenance
     suffix = f"_{provenance.feature}{SIDECAR_SUFFIX}"
     if not name.endswith(suffix) or not metadata.shapes:
