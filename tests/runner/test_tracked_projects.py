@@ -268,6 +268,56 @@ def test_status_agrees_with_extract_about_a_video_replaced_in_a_copy(keeps_origi
     assert summarize() == (2, 2, [])
 
 
+@pytest.mark.sample(quick=2)
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+@pytest.mark.parametrize("videos", ["v", ["v/a.avi", "v/b.avi"]])
+def test_status_of_a_copy_ignores_a_change_in_the_original(videos: Any, format: str) -> None:
+    write_gray_video("v/a.avi", 10)
+    write_gray_video("v/b.avi", 20)
+    extract_colour(videos, format=format)
+    enter_copy(keeps_original=True)
+    write_gray_video("../project/v/a.avi", 30)
+    for _ in range(2):
+        assert [(report.videos, report.done) for report in status("out")] == [(2, 2)]
+        assert get_statuses(videos, format=format) == ["skipped", "skipped"]
+
+
+@pytest.mark.sample(quick=2)
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+@pytest.mark.parametrize("has_run", [True, False])
+@pytest.mark.parametrize("deleted", ["v/day1/b.avi", "v/day2"])
+def test_video_deleted_from_a_copy_is_kept_with_a_warning(
+    deleted: str, has_run: bool, format: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    for path, level in {"v/day1/a.avi": 10, "v/day1/b.avi": 20, "v/day2/c.avi": 30}.items():
+        write_gray_video(path, level)
+    extract_colour(recursive=True, format=format)
+    enter_copy(keeps_original=True)
+    if has_run:
+        extract_colour(recursive=True, format=format)
+    READERS["table"]()
+    assert get_warnings(caplog) == []
+    Path(deleted).rename("../trash")
+    path = "v/day2/c.avi" if deleted == "v/day2" else deleted
+    original = Path("../project", path).resolve()
+    warning = f"{Path(path).resolve()}: not found in this copy, so the original is listed instead, as {original}"
+    READERS["table"]()
+    extract_colour(recursive=True, format=format, prune=True)
+    assert_warnings(get_warnings(caplog), warning, warning)
+    assert get_levels() == [("day1/a", 10), ("day1/b", 20), ("day2/c", 30)]
+
+
+@pytest.mark.sample(quick=1)
+@pytest.mark.parametrize("destination", ["../out", "results/out", "../other/out"])
+def test_outputs_that_moved_alone_are_no_copy(destination: str, caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("v/a.avi", 10)
+    write_gray_video("../other/v/b.avi", 20)
+    extract_colour()
+    os.renames("out", destination)
+    open_index(destination).warn_about_missing()
+    assert get_warnings(caplog) == []
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_recipe_file_is_not_written_from_former_content(

@@ -317,6 +317,7 @@ class DryRun:
             pruned = decide_removals(index, PruneScope(index, self._folders, self._run))
             pruned += decide_duplicate_removals(index, self._folder.context, self._videos, self._folders)
             index = self._simulate_removals(pruned, index)
+            index.warn_about_deleted_from_copy()
         if datasets := list_datasets(self._videos):
             surplus = SurplusOutputs(datasets, index, self._run)
             episodes = surplus.decide_removals() if self._run.prune else []

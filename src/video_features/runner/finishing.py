@@ -32,6 +32,7 @@ def prune_outputs(prepared: PreparedRun) -> int:
     removals = decide_removals(index, scope)
     removals += decide_duplicate_removals(index, prepared.context, prepared.inputs.listed, prepared.inputs.folders)
     removed = _remove(prepared, removals, scope.is_gone)
+    index.warn_about_deleted_from_copy()
     return count_removed_videos(removed)
 
 

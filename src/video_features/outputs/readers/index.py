@@ -32,6 +32,7 @@ from .layouts.discovery import list_outputs
 from .omissions import Omissions
 from .videos.expected_videos import RunGroup, list_run_groups
 from .videos.output_listing import OutputListing
+from .videos.project_copies import find_deleted_from_copy
 from .videos.saved_videos import FileState, SavedVideo, get_fingerprint, locate_video
 from .videos.video_names import Match, VideoNames, list_lookup_names
 
@@ -419,12 +420,30 @@ class OutputIndex:
         return OutputIndex(self.root, kept)
 
     def warn_about_missing(self, videos: Collection[SavedVideo] | None = None) -> None:
-        """Log one warning if any of `videos` is missing. By default, all videos are checked."""
+        """Log one warning if any of `videos` is missing, and one for those that only the original of a copy still has.
+
+        By default, all videos are checked.
+        """
         candidates = self.listing.iter_displaced_videos() if videos is None else videos
         paths = {video.path for video in candidates if video.is_missing}
         if paths:
             advice = "`extract` finds moved videos, and `extract --prune` removes the outputs of deleted ones"
             log.warning("%s: not found; %s", describe_paths(paths), advice)
+        self.warn_about_deleted_from_copy(videos)
+
+    def warn_about_deleted_from_copy(self, videos: Collection[SavedVideo] | None = None) -> None:
+        """Log one warning if videos were deleted from a copy of a project, and so have their original paths again."""
+        originals = find_deleted_from_copy(self.listing)
+        if videos is not None:
+            paths = {video.path for video in videos}
+            originals = {deleted: original for deleted, original in originals.items() if original in paths}
+        if originals:
+            log.warning(
+                "%s: not found in this copy, so the original is listed instead, as %s; `extract --prune` keeps the "
+                "outputs of a video as long as its original exists",
+                describe_paths(originals),
+                escape_unprintable(originals[min(originals)]),
+            )
 
     def warn_about_changed(self, videos: Collection[SavedVideo] | None = None) -> None:
         """Log one warning if videos have changed since extraction.

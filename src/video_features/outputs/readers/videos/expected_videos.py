@@ -31,6 +31,7 @@ from ...provenance import Provenance, segment_as_json
 from ...run_log import LoggedOutcome, RunLog, RunMetadata
 from ..base import SavedOutput
 from ..caching.catalog_entry import get_segment_key
+from .name_origins import get_relative_location
 from .output_listing import OutputListing
 from .saved_videos import SavedVideo
 
@@ -288,14 +289,28 @@ class RunGroup:
 
 
 def _find_saved_video(video: Video, run: RunMetadata, index: VideoIndex) -> SavedVideo | None:
-    """Look up an input by its logged path, and then by the form of that path that metadata stores."""
+    """Look up an input by its logged path, then by the form of that path that metadata stores, and then in a copy."""
     if has_empty_range(video):
         return None
     saved_video = index.get_by_path(video.path, video.segment, video.id)
-    if saved_video is None and run.folders and not is_remote(video.path):
+    if saved_video is not None or is_remote(video.path):
+        return saved_video
+    address = video.path
+    if run.folders:
         address = local_address(to_local_path(video.path), run.folders)
-        return index.get_by_path(address, video.segment, video.id)
-    return saved_video
+        saved_video = index.get_by_path(address, video.segment, video.id)
+    return saved_video or _find_in_copy(address, video, index)
+
+
+def _find_in_copy(address: str, video: Video, index: VideoIndex) -> SavedVideo | None:
+    """Return the video that a copy of the project has in place of `address`, whatever the original has there now."""
+    positions = index.listing.lookup.find_recorded_path(address)
+    if not positions:
+        return None
+    place = get_relative_location(index.listing.outputs[positions[0]])
+    if place is None or place == address:
+        return None
+    return index.get_by_path(place, video.segment, video.id)
 
 
 def _find_finished_in_place(

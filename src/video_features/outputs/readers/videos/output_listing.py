@@ -109,12 +109,12 @@ class OutputListing:
 
     def iter_displaced_videos(self) -> Iterator[SavedVideo]:
         """Yield the videos that may have been moved, changed or deleted, some of them more than once."""
-        return (groups.videos[position] for position, groups in self._iter_grouped(self._displaced))
+        return (groups.videos[position] for position, groups in self._iter_grouped(self.displaced))
 
     def iter_possibly_changed_videos(self) -> Iterator[SavedVideo]:
         """Like `iter_displaced_videos`, but include the videos in a copy of a project whose original is unchanged."""
         in_copy = (position for position, output in enumerate(self.outputs) if may_differ_in_copy(output))
-        positions = sorted({*self._displaced, *in_copy})
+        positions = sorted({*self.displaced, *in_copy})
         return (groups.videos[position] for position, groups in self._iter_grouped(positions))
 
     def find_unchosen(self) -> set[int]:
@@ -156,7 +156,8 @@ class OutputListing:
         return len(variants) > len(models)
 
     @cached_property
-    def _displaced(self) -> list[int]:
+    def displaced(self) -> list[int]:
+        """The positions of the outputs whose video is not unchanged at its recorded path."""
         return self.lookup.list_displaced()
 
     def _iter_grouped(self, positions: Sequence[int]) -> Iterator[tuple[int, _Groups]]:

@@ -217,7 +217,7 @@ class VideoLocation:
 
     @cached_property
     def has_left_recorded_path(self) -> bool:
-        return self.metadata.is_local and not _exists(self.metadata.path)
+        return self.metadata.is_local and not may_exist(self.metadata.path)
 
     @cached_property
     def unchanged_path(self) -> str | None:
@@ -249,7 +249,7 @@ def locate_video(metadata: SourceMetadata, output_folder: str | None, *, in_full
     In a copy of a project, a run compares the copy's own file, even if the original still has the recorded content.
     """
     path = metadata.resolve_relative_path(output_folder) or metadata.path
-    if path != metadata.path and not _exists(path):
+    if path != metadata.path and not may_exist(path):
         path = metadata.path
     return VideoLocation(path, metadata, output_folder, in_full)
 
@@ -264,7 +264,7 @@ def may_differ_in_copy(output: SavedOutput) -> bool:
     if relative_path is None or output.local_folder is None:
         return False
     path = os.path.normpath(f"{output.local_folder}/{relative_path}")
-    return path != entry.path and _exists(path) and not is_unchanged_at(path, entry)
+    return path != entry.path and may_exist(path) and not is_unchanged_at(path, entry)
 
 
 def get_file_key(output: SavedOutput) -> Hashable:
@@ -542,7 +542,7 @@ def _follow_respelling(source: SavedSource, stored_path: str, others: list[Saved
         successor.metadata = replace(successor.metadata, former_paths=list(former_paths))
 
 
-def _exists(path: str) -> bool:
+def may_exist(path: str) -> bool:
     """Return whether a path exists. If a permission or network error prevents the check, assume that it does."""
     try:
         stat_source(path)
