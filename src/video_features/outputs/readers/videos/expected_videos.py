@@ -327,16 +327,15 @@ def _find_finished_in_place(
     if has_empty_range(video):
         return None
     lookup = index.listing.lookup
-    positions = lookup.find_recorded_path(video.path)
-    if not positions and not URL_PREFIX.match(video.path):
-        # Metadata may store a local path in another form than the run log does.
-        positions = lookup.find_recorded_path(addresses.get(video.path))
+    path = video.path
+    if not lookup.find_recorded_path(path) and not URL_PREFIX.match(path):
+        path = addresses.get(path)  # metadata may store a local path in another form than the run log does
     segment_key = get_segment_key(video.segment) if video.is_part else ""
-    for position in positions:
+    for position in lookup.find_recorded_range(path, segment_key):
         output = index.listing.outputs[position]
         entry = output.entry
         # `entry.key` is 0 if the output is not in the catalog. A video without an ID accepts any file stem.
-        is_match = entry.key and entry.segment_key == segment_key and video.id in (None, entry.stem)
+        is_match = entry.key and video.id in (None, entry.stem)
         if is_match and is_finished(output, run):
             return ExpectedVideo(video, run, None, [output], is_settled=True)
     return None

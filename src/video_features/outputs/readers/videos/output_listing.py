@@ -241,6 +241,9 @@ class EntryLookup:
     def find_recorded_path(self, path: str) -> Sequence[int]:
         return self._by_path.get(path, ())
 
+    def find_recorded_range(self, path: str, segment_key: str) -> Sequence[int]:
+        return self._by_path_and_segment.get((path, segment_key), ())
+
     def with_related(self, positions: Iterable[int]) -> list[int]:
         """Return the sorted `positions`, plus the positions of all outputs that may belong to the same videos."""
         found = set(positions)
@@ -318,6 +321,10 @@ class EntryLookup:
     @cached_property
     def _by_path(self) -> dict[str, list[int]]:
         return _group_positions(entry.path for entry in self._entries)
+
+    @cached_property
+    def _by_path_and_segment(self) -> dict[tuple[str, str], list[int]]:
+        return _group_positions((entry.path, entry.segment_key) for entry in self._entries)
 
     def _get_logged_sample(self, entry: CatalogEntry) -> str | None:
         return self._fingerprints.complete(
