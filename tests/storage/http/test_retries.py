@@ -39,3 +39,16 @@ def test_hub_ratelimit_header_is_honored(monkeypatch: pytest.MonkeyPatch) -> Non
 
     assert call_with_retries(answer, "https://hub.invalid/a", (1.0,)) == "a file"
     assert 55 <= clock.waited <= 66.1
+
+
+@pytest.mark.parametrize(("headers", "shortest", "longest"), [({}, 60, 62.4), ({"Retry-After": "40"}, 40, 48)])
+def test_deadline_replaces_the_number_of_pauses(monkeypatch, headers, shortest, longest) -> None:
+    """A second wait of 40 s would end after the deadline, so it does not begin."""
+    clock = Clock(monkeypatch)
+
+    def fail() -> None:
+        raise RetryableError("503 Service Unavailable", 503, headers)
+
+    with pytest.raises(RetryableError):
+        call_with_retries(fail, "https://models.invalid/v1", (1.0, 2.0), deadline_seconds=60)
+    assert shortest <= clock.waited <= longest + 0.1

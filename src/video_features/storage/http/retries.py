@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import random
 import re
 import socket
@@ -77,7 +78,12 @@ def format_http_status(status: int) -> str:
 
 
 def call_with_retries(
-    request: Callable[[], T], url: str, pauses: Sequence[float], *, max_wait: float = MAX_RETRY_WAIT_SECONDS
+    request: Callable[[], T],
+    url: str,
+    pauses: Sequence[float],
+    *,
+    max_wait: float = MAX_RETRY_WAIT_SECONDS,
+    deadline_seconds: float | None = None,
 ) -> T:
     """Call `request`, retrying while it raises RetryableError. The last failure is re-raised.
 
@@ -87,10 +93,13 @@ def call_with_retries(
             has progressed does not count, and the pauses start over.
         max_wait: The longest total wait for `Retry-After`, in seconds. After a host has refused requests for this
             long, its `Retry-After` is ignored until a request succeeds.
+        deadline_seconds: Retry for this long after the first failure, repeating the last pause. A `Retry-After` beyond
+            the deadline ends the retries at once.
     """
     host = url_host(url)
     waited = 0.0
     attempts = 0
+    failing_since = math.inf
     while True:
         attempts += 1
         # If any request to this host was rate limited, first wait until that limit ends.
@@ -108,6 +117,9 @@ def call_with_retries(
                 continue
             now = time.monotonic()
             retry_after = error.retry_after
+            failing_since = min(failing_since, now)
+            if deadline_seconds is not None and now + (retry_after or 0) >= failing_since + deadline_seconds:
+                raise
             # Time that other requests have already spent waiting for this host also counts toward `max_wait`.
             refused_seconds = 0.0 if retry_after is None else _record_refusal(host, now)
             spent_seconds = max(waited, refused_seconds)
@@ -117,7 +129,7 @@ def call_with_retries(
                 pause = max(retry_after, pause)
                 if error.status == HTTPStatus.TOO_MANY_REQUESTS:
                     _rate_limited_until[host] = now + retry_after
-            elif attempts > len(pauses):
+            elif deadline_seconds is None and attempts > len(pauses):
                 advice = f"; retry in {retry_after:.0f} s" if retry_after else ""
                 error.args = (f"{error}, after {attempts} tries{advice}",)
                 raise
