@@ -23,7 +23,7 @@ from support.running import check_line, extract_all
 from support.waiting import wait_until
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import MediaError, ServerError, SettingsError, extract, iter_features, load, load_features, plan
-from video_features.models._vlm import chat_client
+from video_features.models._vlm import chat_client, server_connection
 
 DARK = {"dark": "Is it dark?"}
 COMMAND = [sys.executable, "-m", "video_features", "extract"]
@@ -48,6 +48,7 @@ def clock(monkeypatch):
     """Make the pauses between retries take no real time."""
     clock = Clock(monkeypatch)
     monkeypatch.setattr(chat_client, "time", clock)
+    monkeypatch.setattr(server_connection, "time", clock)
     return clock
 
 
@@ -74,13 +75,14 @@ def test_message_has_each_frame_after_its_time_and_then_the_prompt(server, caplo
     for chat in server.questions:
         texts = [part.get("text") for part in chat.parts]
         assert texts == ["Frame at 0.20 s:", None, "Frame at 0.70 s:", None, "What is {here}?"]
-        assert {key: value for key, value in chat.body.items() if key != "messages"} == {
-            "model": "mock",
+        assert chat.body["model"] == "mock"
+        assert chat.fields == {
             "temperature": 0,
             "max_tokens": 7,
             "reasoning_effort": "none",
             "chat_template_kwargs": {"enable_thinking": False},
         }
+    assert len(server.chats) == 3  # two time steps, and the check for dropped frames
     assert_warnings(get_warnings(caplog))
 
 
@@ -285,7 +287,10 @@ def test_choice_of_the_served_model(server):
             caption(server, model=name)
 
 
-@pytest.mark.parametrize(("models", "cause"), [([], "lists no model"), ([".."], "cannot be saved"), ([5], "no list")])
+@pytest.mark.parametrize(
+    ("models", "cause"),
+    [([], "lists no model"), ([".."], "cannot be saved"), (["é" * 128], "cannot be saved"), ([5], "no list")],
+)
 def test_unusable_list_of_models(server, models, cause):
     server.models = models
     with pytest.raises(ServerError, match=cause):
@@ -355,32 +360,229 @@ def test_caption_that_is_cut_off_is_marked_and_thoughts_are_removed(server, capl
     assert_warnings(get_warnings(caplog), "1 caption is cut off")
 
 
+PREFERRED_FIELDS = {"reasoning_effort": "none", "chat_template_kwargs": {"enable_thinking": False}, "temperature": 0}
+# What a server refuses in a request's fields.
+RULES = {
+    "template": lambda fields: "chat_template_kwargs" in fields,
+    "effort": lambda fields: "reasoning_effort" in fields,
+    "old limit": lambda fields: "max_tokens" in fields,
+    "new limit": lambda fields: "max_completion_tokens" in fields,
+    "low limit": lambda fields: fields.get("max_tokens", fields.get("max_completion_tokens")) < 16,
+    "logprobs": lambda fields: fields.get("top_logprobs", 0) > 5,
+    "temperature": lambda fields: "temperature" in fields,
+    "logprobs with thoughts": lambda fields: "logprobs" in fields and "reasoning_effort" not in fields,
+}
+
+
+def refuse_fields(server, rules, status=400):
+    def intercept(chat, request):
+        return any(RULES[rule](chat.fields) for rule in rules) and send_error(request, status, "Nope")
+
+    server.intercept = intercept
+
+
+def preferred_without(*names):
+    return {name: value for name, value in PREFERRED_FIELDS.items() if name not in names}
+
+
 @pytest.mark.parametrize(
-    ("field", "status", "message"),
+    ("rules", "status", "omitted", "limit", "warnings"),
     [
-        ("reasoning_effort", 400, "{'loc': ('body', 'reasoning_effort'), 'msg': \"Input should be 'low'\"}"),
-        ("reasoning_effort", 422, "Unexpected fields in the request"),
-        ("chat_template_kwargs", 400, "Unrecognized request argument supplied: chat_template_kwargs"),
+        (["template", "new limit"], 422, ["chat_template_kwargs"], "max_tokens", []),
+        (["effort"], 403, ["reasoning_effort"], "max_tokens", ["thoughts count toward max_tokens"]),
+        (["old limit"], 413, [], "max_completion_tokens", []),
+        (["temperature"], 400, ["temperature"], "max_tokens", ["may vary"]),
+        (
+            ["template", "effort", "old limit", "temperature"],
+            400,
+            PREFERRED_FIELDS,
+            "max_completion_tokens",
+            ["may vary", "thinking"],
+        ),
     ],
 )
-def test_refused_way_to_stop_thinking_is_left_out(server, field, status, message):
-    server.intercept = lambda chat, request: field in chat.body and send_error(request, status, message)
-    (outcome,) = caption(server)
-    assert outcome.features.texts == ["5 15"]
-    assert server.chats[-1].body.keys() & {"reasoning_effort", "chat_template_kwargs"} == (
-        {"reasoning_effort", "chat_template_kwargs"} - {field}
-    )
+def test_caption_gives_up_only_the_refused_fields(server, caplog, rules, status, omitted, limit, warnings):
+    refuse_fields(server, rules, status)
+
+    (outcome,) = caption(server, steps=4, stack_size=1)
+
+    assert outcome.features.texts == ["2", "7", "12", "17"]
+    assert server.questions[-1].fields == {**preferred_without(*omitted), limit: 200}
+    tried = [str(chat.fields) for chat in server.probes]
+    assert len(tried) == len(set(tried)) <= 16  # one search serves the concurrent requests
+    assert_warnings(get_warnings(caplog), *warnings)
 
 
-def test_refused_clip_does_not_turn_thinking_on_for_the_next(server):
-    server.intercept = lambda chat, request: len(chat.frames) > 1 and send_error(request, 422, "Too many tokens")
+@pytest.mark.parametrize(
+    ("rules", "omitted", "expected"),
+    [
+        (["logprobs"], [], {"max_tokens": 1, "top_logprobs": 5}),
+        (["low limit"], [], {"max_tokens": 16, "top_logprobs": 20}),
+        (
+            ["template", "old limit", "low limit", "logprobs", "logprobs with thoughts"],
+            ["chat_template_kwargs"],
+            {"max_completion_tokens": 16, "top_logprobs": 5},
+        ),
+    ],
+)
+def test_ask_gives_up_only_the_refused_fields(server, caplog, rules, omitted, expected):
+    refuse_fields(server, rules)
+
+    (outcome,) = extract_all("a.mkv", "ask", server=server.address, questions=DARK, stack_size=1)
+
+    assert outcome.features.measures["dark"] == pytest.approx([0.75])
+    assert server.questions[-1].fields == {**preferred_without(*omitted), "logprobs": True, **expected}
+    assert_warnings(get_warnings(caplog))
+
+
+def test_raised_token_limit_causes_a_warning(server, caplog):
+    refuse_fields(server, ["low limit"])
+    caption(server, max_tokens=5)
+    assert_warnings(get_warnings(caplog), "refuses max_tokens=5, so the limit is 16")
+
+
+def test_server_that_ignores_the_thinking_fields_causes_a_warning(server, caplog):
+    server.edit = lambda completion: completion["usage"].update(completion_tokens_details={"reasoning_tokens": 90})
+    caption(server)
+    assert_warnings(get_warnings(caplog), "does not turn thinking off")
+
+
+def test_server_that_accepts_no_form_gets_no_further_frames(server, clock):
+    def refuse(chat, request):
+        return send_error(
+            request, 400, "Unknown field" if "reasoning_effort" in chat.body else "Images are not allowed"
+        )
+
+    server.intercept = refuse
+    extractor = load("caption", server=server.address, stack_size=1)
+    for _ in range(2):
+        with pytest.raises(ServerError, match=r"small gray image \(400 Bad Request: Images are not allowed\)"):
+            extractor.extract("a.mkv")
+        clock.sleep(60)
+    assert (len(server.questions), len(server.probes)) == (1, 17)
+
+    server.intercept = lambda chat, request: None
+    assert extractor.extract("a.mkv").texts == ["10"]
+
+
+def test_refused_clip_changes_no_field(server):
+    server.intercept = lambda chat, request: len(chat.frames) > 1 and send_error(request, 422, "Bad reasoning_effort")
     write_stills(1)
     extractor = load("caption", server=server.address)
-    with pytest.raises(MediaError, match="Too many tokens"):
+    with pytest.raises(MediaError, match="Bad reasoning_effort"):
         extractor.extract("a.mkv")
     extractor.extract("clips/00.mkv")
 
-    assert server.questions[-1].body.keys() >= {"reasoning_effort", "chat_template_kwargs"}
+    assert server.questions[-1].fields == {**PREFERRED_FIELDS, "max_tokens": 200}
+    assert len(server.probes) == 1
+
+
+def test_check_for_dropped_frames_works_without_a_low_limit(server):
+    refuse_fields(server, ["low limit"])
+    server.max_frames = 1
+    with pytest.raises(ServerError, match="drops frames"):
+        caption(server)
+
+
+@pytest.mark.parametrize("status", [400, 402, 500])
+def test_failed_check_for_dropped_frames_costs_no_caption(server, clock, caplog, status):
+    server.intercept = lambda chat, request: chat.is_check and send_error(request, status, "Nope")
+    (outcome,) = caption(server, steps=2)
+    assert outcome.features.texts == ["2 7", "12 17"]
+    retrying = ["retrying for up to 120 s"] if status == 500 else []
+    assert_warnings([text for text in get_warnings(caplog) if "retrying in" not in text], *retrying, "unchecked")
+
+
+def refuse_frame(server, number, status=403):
+    server.intercept = lambda chat, request: number in chat.frame_numbers and send_error(request, status, "Flagged")
+
+
+def test_refused_step_is_named_and_can_be_salvaged(server, caplog):
+    def run(**settings):
+        return extract_all("a.mkv", "caption,ask", "out", server=server.address, **steps, **settings)
+
+    steps = {"every": "0.5s", "stack_size": 1, "questions": DARK}
+    refuse_frame(server, 12)
+    for outcome in run():
+        assert outcome.status == "failed"
+        assert "from 1 s to 1.5 s: the server returned 403 Forbidden: Flagged; salvage=True" in outcome.reason
+
+    run(salvage=True)
+
+    captions, answers = (load_features("out", video="a.mkv", feature=name) for name in ("caption", "ask"))
+    assert captions.texts == ["2", "7", "", "17"]
+    assert captions.measures["caption_truncated"].tolist() == [0, 0, 0, 0]
+    np.testing.assert_allclose(answers.measures["dark"], [0.75, 0.75, np.nan, 0.75])
+    ending = "for the time step from 1 s to 1.5 s: the server returned 403 Forbidden: Flagged"
+    assert captions.warnings == (f"caption has an empty text {ending}",)
+    assert answers.warnings == (f"ask has NaN {ending}",)
+    assert_warnings(sorted(get_warnings(caplog)), "ask has NaN", "caption has an empty text")
+    assert [outcome.status for outcome in run(verify=True) + run(salvage=True)] == ["skipped"] * 4
+
+
+def test_refused_segment_is_salvaged_with_its_time_in_the_video(server):
+    Path("segments.csv").write_text("path,start_seconds,end_seconds\na.mkv,0,0.5\na.mkv,1,1.5\n")
+    refuse_frame(server, 12)
+    (outcome,) = caption(server, segments="segments.csv", stack_size=1, salvage=True)
+    assert outcome.features.texts == ["2", ""]
+    assert "from 1 s to 1.5 s" in outcome.features.warnings[0]
+
+
+def test_persistent_server_error_is_not_salvaged(server, clock):
+    refuse_frame(server, 12, status=503)
+    (outcome,) = caption(server, every="0.5s", stack_size=1, salvage=True)
+    assert outcome.status == "failed" and not list_saved()
+
+
+def test_change_of_the_replies_model_stops_the_run(server):
+    def name_model(completion):
+        is_early = completion["choices"][0]["message"]["content"] in ("0", "1", "nothing")
+        completion["model"] = "mock-2026-01-31" if is_early else "other"
+
+    write_stills(4)
+    server.edit = name_model
+    with pytest.raises(ServerError, match="changed its model during the run, from mock-2026-01-31 to other"):
+        caption(server, "clips", batch_size=1)
+    assert list_saved() == ["00", "01"]
+
+
+@pytest.mark.slow
+def test_worker_that_sees_only_another_model_saves_nothing(server):
+    """Each of two workers gets all its replies from one model, as behind a gateway with two backends."""
+    write_stills(1)
+    write_video(Path("clips/01.mkv"), gray_frames(2), fps=Fraction(10))
+
+    def name_model(chat, request):
+        wait_until(lambda: len(server.questions) == 2)
+        name = "first" if len(chat.parts) <= 3 else "second"
+        return send_json(request, {"model": name, "choices": [{"message": {"content": name}}]})
+
+    server.intercept = name_model
+    with start_command(server, "--workers", "2", "--batch-size", "1") as process:
+        output = process.communicate()[1]
+    assert process.returncode == 1 and "changed its model" in output
+    assert len(list_saved()) <= 1
+
+
+def test_list_of_models_may_be_a_bare_array(server):
+    server.list_models = lambda request: send_json(request, [{"id": "other"}, {"id": "team/vision"}])
+    (outcome,) = caption(server, model="team/vision")
+    assert outcome.features.model_name == "team/vision"
+
+
+def test_server_without_a_list_needs_the_models_name(server, clock):
+    server.list_models = lambda request: send_error(request, 404, "No route")
+    server.intercept = lambda chat, request: chat.number == 1  # hangs up, after which a list would be read again
+    with pytest.raises(ServerError, match="no list of models, give model"):
+        caption(server)
+    (outcome,) = caption(server, model="mine")
+    assert (outcome.features.model_name, outcome.features.texts) == ("mine", ["5 15"])
+
+
+def test_unlisted_name_shows_the_closest(server):
+    server.models = [*(f"models/embedding-{number}" for number in range(99)), "models/flash-2.5"]
+    with pytest.raises(SettingsError, match=r'closest that it lists: models/flash-2.5, .*model="models/flash-2.5"'):
+        caption(server, model="flash-2.5")
 
 
 def abort(request):
@@ -399,6 +601,10 @@ TRANSIENT_FAULTS = {
     "hang-up": lambda request: True,
     "cut short": cut_short,
     "abort": abort,
+    "429 inside": lambda request: send_json(request, {"error": {"code": 429, "message": "slow down"}}),
+    "502 in a choice": lambda request: send_json(
+        request, {"choices": [{"message": {"content": "5"}, "error": {"code": "502", "message": "provider"}}]}
+    ),
 }
 
 
@@ -476,6 +682,8 @@ def send_bytes(body):
 CONTEXT_ERROR = "the request exceeds the available context size"
 FAULTS_OF_ONE_VIDEO = {
     "context": (lambda request: send_error(request, 400, CONTEXT_ERROR), f"{CONTEXT_ERROR}; lower stack_size"),
+    "moderation": (lambda request: send_error(request, 403, "Flagged"), "403 Forbidden: Flagged"),
+    "403 inside": (lambda request: send_json(request, {"error": {"code": 403, "message": "No"}}), "403 Forbidden: No"),
     "refusal": (reply_with(message={"content": None, "refusal": "No\x1b[2J"}), "refuses to answer (No\\x1b[2J)"),
     "filter": (reply_with(message={"content": "A"}, finish_reason="content_filter"), "(content_filter)"),
     "empty": (reply_with(message={"content": " \n"}), "the answer is empty (finish_reason 'stop')"),

@@ -27,6 +27,7 @@ class EmbeddingSpan:
     language: str = ""  # the spoken language, as a code such as "fr"
     # The scores of all classes, for pooling. They are dropped when the time step is stored.
     scores: ClassScores | None = field(default=None, repr=False, compare=False)
+    loss: str = ""  # a warning that the time step has no result, which is saved with the features
 
     def with_scores(self, scores: ClassScores | None) -> EmbeddingSpan:
         """Return the span with these scores and their best classes, if there are any."""

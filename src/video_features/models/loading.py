@@ -177,6 +177,14 @@ def build_run_extractors(
     return extractors
 
 
+def share_run_folder(extractors: Sequence[Extractor], folder: Path | None) -> None:
+    """Let the extractors that use a server compare its model with the other workers, in `WorkerConfig.run_folder`."""
+    if folder is not None:
+        from ._vlm.served_stream import share_folder  # other features need none of its imports
+
+        share_folder(extractors, folder)
+
+
 def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> None:
     """Make the extractors of one run warn if the user's settings fill their inputs with repeated frames or silence."""
     presets = find_recipe(recipe).settings if recipe is not None and recipe in list_recipes() else {}

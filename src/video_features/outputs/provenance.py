@@ -311,7 +311,7 @@ class SourceMetadata:
         columns: The digests of the cells that a `VideoModel` has read from the video's row in the input table.
         default_name: The output name that the run derived from a local video's path, or "" if the user gave an ID. An
             output under any other name is the user's. None in legacy metadata.
-        losses: The warnings about frames or audio that could not be decoded. None if nothing was lost.
+        losses: The warnings about undecodable frames or audio, and refused time steps. None if nothing was lost.
         gaps: The start and end in seconds of each time range that was lost, or that `fps` skipped as a timestamp gap.
             None if there is none, and in legacy metadata.
     """

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -29,7 +30,13 @@ from ..media.timeline.segments import Segment
 from ..messages import Message
 from ..models import registry
 from ..models.custom.base import CustomFeature, PackedSettings
-from ..models.loading import build_run_extractors, enable_cpu_batches, match_labels_by_stem, obtain_weights
+from ..models.loading import (
+    build_run_extractors,
+    enable_cpu_batches,
+    match_labels_by_stem,
+    obtain_weights,
+    share_run_folder,
+)
 from ..outputs.buffers import Staging
 from ..outputs.provenance import TrackedModel
 from ..outputs.sink_factory import create_sink
@@ -70,6 +77,7 @@ class WorkerConfig:
             versions of the model's code count as the same model.
         has_conversion_failed: Whether a conversion to OpenVINO has killed a worker, so that workers must use PyTorch.
         origins: See `Request.origins`.
+        run_folder: A temporary folder that the workers on this machine share, if the run uses a model's server.
     """
 
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
@@ -80,6 +88,7 @@ class WorkerConfig:
     tracked: dict[str, TrackedModel] = field(default_factory=dict)
     has_conversion_failed: bool = False
     origins: SettingOrigins = field(default_factory=SettingOrigins)
+    run_folder: Path | None = None
 
     def __getstate__(self) -> dict[str, Any]:
         packed = dict(self.by_feature)
@@ -124,6 +133,7 @@ class WorkerConfig:
                 )
         if self.has_several_videos:
             match_labels_by_stem(extractors)
+        share_run_folder(extractors, self.run_folder)
         return extractors
 
     def create_processor(self, threads: int | None = None, device: str | None = None) -> VideoProcessor:

@@ -216,8 +216,9 @@ class FeatureSettings:
     )
     salvage: bool = setting(
         False,
-        "Read damaged and truncated files as far as FFmpeg can, however much is lost. Other files are not affected, "
-        "so their outputs stay valid with and without this setting.",
+        "Read damaged and truncated files as far as FFmpeg can, however much is lost, and save a video although a "
+        "model's server refuses some of its time steps. Other files are not affected, so their outputs stay valid "
+        "with and without this setting.",
         group=Group.DECODING,
         changes_values=False,
         is_recorded_by_default=False,

@@ -50,7 +50,16 @@ class Chat:
     @property
     def is_check(self) -> bool:
         """Whether the first frame's image is left out, as when the client checks for dropped frames."""
-        return self.parts[1]["type"] == "text"
+        return self.parts[0]["type"] == self.parts[1]["type"] == "text"
+
+    @property
+    def is_probe(self) -> bool:
+        """Whether the only image is the client's gray one, which has no time before it."""
+        return self.parts[0]["type"] == "image_url"
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        return {name: value for name, value in self.body.items() if name not in ("model", "messages")}
 
 
 @dataclass
@@ -61,6 +70,7 @@ class ChatServer:
         intercept: Called with each request for a completion. It may wait, or reply by itself and return True.
         edit: May change a completion before it is sent.
         max_frames: The model sees only this many of the last frames, as with Ollama.
+        list_models: May replace the reply to `/models`, by sending its own and returning True.
     """
 
     models: list[str] = field(default_factory=lambda: ["mock"])
@@ -68,17 +78,23 @@ class ChatServer:
     max_frames: int = 1000
     intercept: Callable[[Chat, Request], object] = lambda chat, request: None
     edit: Callable[[dict[str, Any]], object] = lambda completion: None
+    list_models: Callable[[Request], object] = lambda request: None
     address: str = ""
     chats: list[Chat] = field(default_factory=list)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     @property
     def questions(self) -> list[Chat]:
-        return [chat for chat in self.chats if not chat.is_check]
+        return [chat for chat in self.chats if not chat.is_check and not chat.is_probe]
+
+    @property
+    def probes(self) -> list[Chat]:
+        return [chat for chat in self.chats if chat.is_probe]
 
     def answer(self, request: Request) -> None:
         if request.path == "/v1/models":
-            send_json(request, {"object": "list", "data": [{"id": name, "object": "model"} for name in self.models]})
+            if self.list_models(request) is not True:
+                send_json(request, {"data": [{"id": name, "object": "model"} for name in self.models]})
             return
         if request.path != "/v1/chat/completions":
             send_json(request, {"detail": "Not Found"}, 404)

@@ -365,6 +365,8 @@ class FeaturePipeline(Pipeline):
         if self._checks[key].is_finite(step_index, checked):
             for name, value in arrays.items():
                 self._buffers[name].append(value)
+        if embedding.span.loss:
+            self._source.warnings.add(embedding.span.loss)
         # Drop the scores of all classes, which may be far larger than the embedding. The top classes are kept.
         span = embedding.span
         self._spans[key].append(span if span.scores is None else replace(span, scores=None))
@@ -424,6 +426,7 @@ class FeaturePipeline(Pipeline):
             predictions=predictions,
             languages=_list_languages(spans),
             skipped_gaps=self.sampler.skipped_gaps,
+            step_losses=[str(span.loss) for span in spans if span.loss],
         )
 
     def _get_runtime_names(self) -> dict[str, str]:

@@ -80,6 +80,7 @@ class ResultBuilder:
         languages: list[str] | None = None,
         cell_hashes: dict[str, str] | None = None,
         skipped_gaps: Sequence[tuple[Fraction, Fraction]] = (),
+        step_losses: Sequence[str] = (),
     ) -> Features:
         """Return the features with their metadata and the source's warnings. Most arguments are fields of `Features`.
 
@@ -89,9 +90,10 @@ class ResultBuilder:
             languages: The spoken languages, most frequent first.
             cell_hashes: The hash of each cell of the input table that the model has read, by column.
             skipped_gaps: The timestamp gaps in which no frames were sampled, in seconds.
+            step_losses: The warnings about time steps without a result. They concern only this feature.
         """
         assert self._source_metadata is not None
-        losses = self._source.warnings.list_losses(self._media_types)
+        losses = [*self._source.warnings.list_losses(self._media_types), *step_losses]
         gaps = sorted([*self._source.warnings.list_gaps(self._media_types), *skipped_gaps])
         source = replace(
             self._source_metadata,

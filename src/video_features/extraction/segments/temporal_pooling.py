@@ -67,7 +67,7 @@ class SegmentPooler:
         if self._nearest is None:
             return None
         nearest = self._nearest.span
-        span = EmbeddingSpan(start, end, nearest.padding, nearest.classes, nearest.text)
+        span = EmbeddingSpan(start, end, nearest.padding, nearest.classes, nearest.text, loss=nearest.loss)
         if not self._takes_mean:
             return TimedEmbedding(span, self._nearest.value)
         value = (self._sum / self._total_weight).astype(np.float32)

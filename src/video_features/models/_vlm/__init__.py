@@ -1,7 +1,7 @@
 """What `caption` and `ask` share: a family whose model is a chat model that takes images.
 
 frames → clip_chain ─┬→ local_stream  → chat_prompts → modeling_vlm
-                     └→ served_stream → request_pool → chat_client
+                     └→ served_stream → request_pool → chat_client → server_connection
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from ...extraction import RGB, Extractor, Paper, Window
 from ...extraction.inference.model_host import ModelHost
 from ...extraction.truncation_notice import count_truncated, describe_truncation
 from ...messages import Hint, Message, Setting
+from ...outputs.file_names import NameLimits
 from ...outputs.provenance import Provenance
 from ...results import Features
 from ...runtimes.base import Placement
@@ -148,13 +149,14 @@ class VisionLanguageModel(TransformersModel):
     has_texts = False
 
     def __init__(self, settings: VisionLanguageSettings, *, predict: bool = False) -> None:
-        self.client = None if settings.server is None else ChatClient(settings.server)
-        if self.client is None:
+        self.client: ChatClient | None = None
+        if settings.server is None:
             super().__init__(settings, predict=predict)
             return
         if settings.weights is not None:
             raise SettingsError(Message("{server} has its own weights"), hints=[Hint("remove {weights}")])
-        name = self.client.select_model(settings.model_name)
+        self.client = ChatClient(settings.server, settings.model_name)
+        name = self.client.model.name
         _check_folder_name(name, self.client.address)
         # The server chooses its own precision, so the outputs record none of ours.
         served = replace(settings, model_name=name, precision="fp32", tf32=False, weights_key=None)
@@ -216,6 +218,7 @@ class VisionLanguageModel(TransformersModel):
             "window": Window(self.settings.stack_size, self.settings.stack_size),
             "has_texts": self.has_texts,
             "compute": self.compute,
+            "salvages": self.settings.salvage,
         }
         stream: ChatStream
         if self.client is None:
@@ -238,15 +241,17 @@ def limit_silence(extractor: Extractor, seconds: float) -> None:
     """Set how long an extractor with a server waits while none of its requests is answered."""
     for stream in extractor.streams:
         if isinstance(stream, ServedStream):
-            stream.client.max_silence_seconds = seconds
+            stream.client.connection.max_silence_seconds = seconds
 
 
 def _check_folder_name(model_name: str, address: str) -> None:
-    """Raise ServerError if a served model's name, which becomes a folder's, could lead out of the output folder."""
+    """Raise ServerError if a served model's name, which becomes a folder's, is too long or could lead elsewhere."""
     has_windows_separator = sys.platform == "win32" and "\\" in model_name
-    if not model_name.strip(". ") or not model_name.isprintable() or has_windows_separator:
+    folder_name = f"_{model_name}" if model_name.startswith(".") else model_name  # as in `get_model_folder`
+    is_too_long = len(folder_name.encode(errors="replace")) > NameLimits.name
+    if not model_name.strip(". ") or not model_name.isprintable() or has_windows_separator or is_too_long:
         cause = f"{address}: the outputs cannot be saved under its model's name, {short_repr(model_name)}"
-        raise ServerError(cause, hints=["restart the server with a plain name, or alias, for the model"])
+        raise ServerError(cause, hints=["restart the server with a short, plain name, or alias, for the model"])
 
 
 def shrink(rgb: RGB, max_side: int) -> RGB:

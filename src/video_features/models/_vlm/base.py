@@ -9,6 +9,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from ...errors import MediaError
 from ...extraction import Stream
 from ...extraction.stream import Chain
 from ...runtimes.base import Array
@@ -19,6 +20,13 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 THOUGHTS_START, THOUGHTS_END = "<think>", "</think>"
+
+
+class RefusedClipError(MediaError):
+    """A working model gives no answer about one clip.
+
+    With `salvage`, the message is saved with the video's other time steps, so it must not have the server's address.
+    """
 
 
 @dataclass(frozen=True)
@@ -61,9 +69,11 @@ class ChatStream(Stream, ABC):
 
     Attributes:
         compute: The feature's own part: it prompts this stream about a clip, and returns the step's result.
+        salvages: Whether a refused time step is saved without an answer, instead of failing its video.
     """
 
     compute: Callable[[ChatStream, Clip], StepResult]
+    salvages: bool = False
 
     def create_chain(self, sampler: Any) -> Chain:
         from .clip_chain import ClipChain  # which imports this module

@@ -16,19 +16,21 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, NamedTuple, TypeVar
 
+import numpy as np
 from PIL import Image
 
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped, set_stop_condition, wait_for_result
-from ...errors import SettingsError
+from ...errors import MediaError, SettingsError
 from ...extraction.flow_notices import warn_once
 from ...extraction.inference.window_planning import ClipPlanner
 from ...extraction.sampling.base import Sampler
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media import Frame
+from ...media.timeline.segments import format_seconds
 from ...messages import Hint, Message, either
 from ...runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ...runtimes.timing import timed
-from .base import ChatStream, Clip
+from .base import ChatStream, Clip, RefusedClipError
 
 T = TypeVar("T")
 
@@ -131,9 +133,24 @@ def _compute_step(stream: ChatStream, clip: Clip, span: EmbeddingSpan) -> TimedE
     try:
         raise_if_stopped()
         values, text = stream.compute(stream, clip)
+    except RefusedClipError as refusal:
+        return _salvage_step(stream, span, refusal)
     finally:
         set_stop_condition(lambda: False)  # the thread may belong to a pool
     return TimedEmbedding(EmbeddingSpan(span.seconds, span.end_seconds, text=text), values)
+
+
+def _salvage_step(stream: ChatStream, span: EmbeddingSpan, refusal: RefusedClipError) -> TimedEmbedding:
+    """Return a refused time step without an answer. Raises MediaError unless the stream salvages."""
+    step = f"the time step from {format_seconds(span.seconds)} to {format_seconds(span.end_seconds)}"
+    if not stream.salvages:
+        hint = Hint("{salvage} saves the video without the refused steps' answers", salvage=True)
+        raise MediaError(Message("{}: {}", step, refusal), hints=[hint]) from None
+    filler = "an empty text" if stream.has_texts else "NaN"
+    loss = Message("{} has {} for {}: {}", stream.key, filler, step, refusal)
+    assert isinstance(stream.embedding_shape, tuple)
+    values = np.full(stream.embedding_shape, 0 if stream.has_texts else np.nan, np.float32)  # a text's values are flags
+    return TimedEmbedding(EmbeddingSpan(span.seconds, span.end_seconds, loss=loss), values)
 
 
 class ClipLimit:

@@ -7,23 +7,26 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from PIL import Image
 
 from ..._utils.signals import raise_if_stopped, set_stop_condition, wait_for_result
 from ...errors import MediaError, ServerError, pluralize
-from ...extraction import Stream
+from ...extraction import Extractor, Stream
 from ...extraction.flow_notices import warn_once
-from ...messages import Hint, either
+from ...messages import Hint, Message, either, to_message
 from ...runtimes.conversion_status import report_pass_advanced
-from .base import ChatStream, Clip, Reply, YesOrNo, format_frame_time, remove_thoughts
-from .chat_client import ChatClient, Completion, to_image_part, to_text_part
+from .base import ChatStream, Clip, RefusedClipError, Reply, YesOrNo, format_frame_time, remove_thoughts
+from .chat_client import LOGPROBS_HINT, ChatClient
+from .chat_protocol import Completion, Content, to_image_part, to_text_part
+from .request_form import ReplySpec
 from .request_pool import RequestPool, get_request_pool
 
 T = TypeVar("T")
 
-TOP_LOGPROBS = 20  # the most that vLLM and Ollama return
+NO_USAGE = "it reports no token usage"
 LARGER_CONTEXT_HINT = "enlarge its context, for Ollama with OLLAMA_CONTEXT_LENGTH or the model's num_ctx"
 
 
@@ -46,7 +49,7 @@ class _PromptSize(NamedTuple):
 
 @dataclass
 class _CheckedSizes:
-    """The prompts that the server has read completely, since the client's reconnection number `num_reconnects`."""
+    """The prompts that need no further check, since the client's reconnection number `num_reconnects`."""
 
     sizes: list[_PromptSize] = field(default_factory=list)
     num_reconnects: int = 0
@@ -75,20 +78,24 @@ class ServedStream(ChatStream):
         return self._pool.start_clip(work)
 
     def generate_text(self, clip: Clip, prompt: str, max_tokens: int) -> Reply:
-        (completion,) = self._complete_all(clip, [prompt], max_tokens=max_tokens)
+        (completion,) = self._complete_all(clip, [prompt], ReplySpec(max_tokens))
+        self._warn_about_token_limit(completion, max_tokens)
         reply = Reply(remove_thoughts(completion.text), is_truncated=completion.finish_reason == "length")
         if not reply.text:
-            hints = [Hint("if the model cannot stop thinking, raise {max_tokens}")] if reply.is_truncated else []
-            raise MediaError(self._describe_empty_reply(completion), hints=hints)
+            hints = []
+            if reply.is_truncated or completion.has_thoughts:
+                hints.append(Hint("if the model cannot stop thinking, raise {max_tokens}"))
+            raise RefusedClipError(_describe_empty_reply(completion), hints=hints)
         return reply
 
     def score_answers(self, clip: Clip, prompts: Sequence[str]) -> list[YesOrNo]:
         answers = []
-        for completion in self._complete_all(clip, prompts, max_tokens=1, logprobs=True, top_logprobs=TOP_LOGPROBS):
-            if not completion.top_tokens and not completion.text:
-                raise MediaError(self._describe_empty_reply(completion))
+        for completion in self._complete_all(clip, prompts, ReplySpec(max_tokens=1, has_logprobs=True)):
             if not completion.top_tokens:
-                raise self.client.explain_missing_logprobs()
+                raise self._explain_missing_logprobs(completion)
+            if completion.has_thoughts or self._may_think:
+                cause = f"{self.client.address} does not turn thinking off"
+                warn_once(self, "thinking first", f"{cause}, so {self.key} works only if its model never thinks")
             answers.append(YesOrNo(_sum_spellings(completion, "yes"), _sum_spellings(completion, "no")))
         return answers
 
@@ -96,68 +103,130 @@ class ServedStream(ChatStream):
     def _pool(self) -> RequestPool:
         return get_request_pool(self.client.address, self.max_requests)
 
-    def _describe_empty_reply(self, completion: Completion) -> str:
-        return f"{self.client.address}: the answer is empty (finish_reason {completion.finish_reason[:40]!a})"
+    @property
+    def _may_think(self) -> bool:
+        """Whether the server has refused the protocol's field to stop thinking. Many ignore the other field."""
+        return "reasoning_effort" not in self.client.form.thinking_fields
 
-    def _complete_all(self, clip: Clip, prompts: Sequence[str], **options: Any) -> list[Completion]:
+    def _warn_about_token_limit(self, completion: Completion, max_tokens: int) -> None:
+        address, min_limit = self.client.address, self.client.form.min_token_limit
+        if completion.has_thoughts or self._may_think:
+            warning = Message("{} does not turn thinking off, and any thoughts count toward {max_tokens}", address)
+            warn_once(self, "thinking", warning)
+        if max_tokens < min_limit:
+            warning = Message("{} refuses {max_tokens}, so the limit is {}", address, min_limit, max_tokens=max_tokens)
+            warn_once(self, "token limit", warning)
+
+    def _explain_missing_logprobs(self, completion: Completion) -> Exception:
+        if completion.text:
+            cause = f"{self.client.address} returns no log probabilities (logprobs), which {self.key} needs"
+            return ServerError(cause, hints=[LOGPROBS_HINT])
+        if completion.finish_reason == "length":  # thoughts have used up the limit, as they would for any clip
+            hint = f"{self.key} needs log probabilities (logprobs) from a model that can stop thinking"
+            return ServerError(f"{self.client.address}: {_describe_empty_reply(completion)}", hints=[hint])
+        return RefusedClipError(_describe_empty_reply(completion))
+
+    def _complete_all(self, clip: Clip, prompts: Sequence[str], spec: ReplySpec) -> list[Completion]:
         """Return the reply to each prompt. The first goes ahead, so that the server's cache serves the others."""
 
         def complete_first() -> tuple[Completion, list[Future[Completion]]]:
-            first = self._complete(clip, prompts[0], **options)
-            requests = [partial(self._complete, clip, prompt, **options) for prompt in prompts[1:]]
+            first = self._complete(clip, prompts[0], spec)
+            requests = [partial(self._complete, clip, prompt, spec) for prompt in prompts[1:]]
             return first, [self._pool.submit(request, is_follow_up=True) for request in requests]
 
         first, others = wait_for_result(self._pool.submit(complete_first))
         completions = [first, *map(wait_for_result, others)]
+        if not self.client.form.has_temperature:
+            cause = f"{self.client.address} refuses a temperature of 0, so its answers may vary from run to run"
+            warn_once(self, "temperature", cause)
         prompt, completion = max(zip(prompts, completions, strict=True), key=lambda pair: len(pair[0]))
-        self._check_no_frame_is_dropped(clip, prompt, completion)
+        self._check_no_frame_is_dropped(clip, prompt, spec, completion.prompt_tokens)
         return completions
 
-    def _complete(self, clip: Clip, prompt: str, *, omits_first_image: bool = False, **options: Any) -> Completion:
+    def _complete(self, clip: Clip, prompt: str, spec: ReplySpec) -> Completion:
         """Send one request, from a thread of the pool."""
-
-        def is_canceled() -> bool:
-            report_pass_advanced()  # every wait of the client asks this, and has a time limit of its own
-            return clip.canceled.is_set()
-
-        set_stop_condition(is_canceled)
-        raise_if_stopped()
-        content = []
-        for index, (frame, seconds) in enumerate(zip(clip.frames, clip.seconds, strict=True)):
-            content.append(to_text_part(format_frame_time(seconds)))
-            if index > 0 or not omits_first_image:
-                content.append(frame.part)
-        completion = self.client.complete([*content, to_text_part(prompt)], **options)
-        if completion.refusal and not omits_first_image:
-            raise MediaError(f"{self.client.address}: the model refuses to answer ({completion.refusal})")
+        _stop_with_clip(clip)
+        completion = self.client.complete(_to_content(clip), prompt, spec)
+        if completion.refusal:
+            raise RefusedClipError(f"the model refuses to answer ({completion.refusal})")
         return completion
 
-    def _check_no_frame_is_dropped(self, clip: Clip, prompt: str, completion: Completion) -> None:
+    def _check_no_frame_is_dropped(self, clip: Clip, prompt: str, spec: ReplySpec, num_tokens: int | None) -> None:
         """Raise ServerError if the model sees no fewer tokens without the first frame, as with Ollama's full context.
 
         That takes a further request, which is sent only for a prompt that is larger than all before it.
         """
-        if completion.prompt_tokens is None:
-            cause = f"{self.client.address} reports no token usage, so it is unchecked whether it drops frames"
-            warn_once(self, "no usage", cause)
+        if num_tokens is None:
+            self._warn_unchecked(NO_USAGE)
             return
         widths, heights = zip(*(frame.size for frame in clip.frames), strict=True)
         size = _PromptSize(len(clip.frames), max(widths), max(heights), len(prompt))
         checked = self._checked
         with checked.lock:
-            if checked.num_reconnects != self.client.num_reconnects:
-                checked.sizes, checked.num_reconnects = [], self.client.num_reconnects
+            if checked.num_reconnects != self.client.connection.num_reconnects:
+                checked.sizes, checked.num_reconnects = [], self.client.connection.num_reconnects
             if any(map(size.fits_into, checked.sizes)):
                 return
-            request = partial(self._complete, clip, prompt, omits_first_image=True, max_tokens=1)
-            shorter = wait_for_result(self._pool.submit(request, is_follow_up=True))
-            if shorter.prompt_tokens is not None and shorter.prompt_tokens >= completion.prompt_tokens:
+            fewer_tokens = self._count_tokens_without_first_image(clip, prompt, spec)
+            if fewer_tokens is not None and fewer_tokens >= num_tokens:
                 raise ServerError(
-                    f"{self.client.address} drops frames: its model sees {completion.prompt_tokens} tokens of "
+                    f"{self.client.address} drops frames: its model sees {num_tokens} tokens of "
                     f"{pluralize(size.frames, 'frame')}, and no fewer without the first",
                     hints=[either(LARGER_CONTEXT_HINT, Hint("lower {stack_size} or {max_side}"))],
                 )
             checked.sizes.append(size)
+
+    def _count_tokens_without_first_image(self, clip: Clip, prompt: str, spec: ReplySpec) -> int | None:
+        """Return None, with a warning, if the request fails. That must not cost the answer that has arrived."""
+
+        def count() -> int | None:
+            _stop_with_clip(clip)
+            return self.client.count_prompt_tokens(_to_content(clip, omits_first_image=True), prompt, spec)
+
+        try:
+            num_tokens = wait_for_result(self._pool.submit(count, is_follow_up=True))
+        except (MediaError, ServerError) as error:
+            self._warn_unchecked(to_message(error).cause)
+            return None
+        if num_tokens is None:
+            self._warn_unchecked(NO_USAGE)
+        return num_tokens
+
+    def _warn_unchecked(self, reason: str) -> None:
+        warning = Message("{}: it is unchecked whether it drops frames ({})", self.client.address, reason)
+        warn_once(self, "unchecked frames", warning)
+
+
+def share_folder(extractors: Sequence[Extractor], folder: Path) -> None:
+    """Give the served models of a run the temporary folder that all its workers share."""
+    for extractor in extractors:
+        for stream in extractor.streams:
+            if isinstance(stream, ServedStream):
+                stream.client.model.shared_folder = folder
+
+
+def _stop_with_clip(clip: Clip) -> None:
+    """Make the waits of this thread end once the clip is canceled."""
+
+    def is_canceled() -> bool:
+        report_pass_advanced()  # every wait of the client asks this, and has a time limit of its own
+        return clip.canceled.is_set()
+
+    set_stop_condition(is_canceled)
+    raise_if_stopped()
+
+
+def _to_content(clip: Clip, *, omits_first_image: bool = False) -> Content:
+    content = []
+    for index, (frame, seconds) in enumerate(zip(clip.frames, clip.seconds, strict=True)):
+        content.append(to_text_part(format_frame_time(seconds)))
+        if index > 0 or not omits_first_image:
+            content.append(frame.part)
+    return content
+
+
+def _describe_empty_reply(completion: Completion) -> str:
+    return f"the answer is empty (finish_reason {completion.finish_reason[:40]!a})"
 
 
 def _sum_spellings(completion: Completion, word: str) -> float:

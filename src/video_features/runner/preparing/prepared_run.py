@@ -12,13 +12,14 @@ from pathlib import Path
 
 from ..._utils.garbage_collection import garbage_collection_paused
 from ..._utils.log_once import warn_if_unsupported
+from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_on_interrupt
 from ...errors import escape_unprintable
 from ...extraction import Extractor
 from ...inputs.tasks import flatten_tasks
 from ...media.video_spec import Video
 from ...messages import Hint
-from ...models.loading import obtain_weights, warn_without_classes
+from ...models.loading import obtain_weights, share_run_folder, warn_without_classes
 from ...outputs.base import Sink
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.run_log import RunLog
@@ -27,7 +28,9 @@ from ...runtimes.devices import Device
 from ...settings import RunSettings
 from ...settings.parsing import get_model_name
 from ...settings.recipes import Recipe
+from ...settings.vision_language_settings import count_requests
 from ...storage.paths.locations import Location, display_location
+from ...storage.temporary_download import create_temporary_folder
 from ...storage.write_guard import warn_if_named_like_a_file
 from ..benchmark_files import get_recipe_to_write
 from ..engines.executor_factory import check_engine_output_path, get_local_devices, probing_for_engine
@@ -131,6 +134,10 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         known_videos = None if sink.root is None else KnownVideos(run, features)
         context = RunContext.from_extractors(extractors, sink, run, request.origins, known_videos)
         decider = UpdateDecider(context)
+        if any(map(count_requests, request.features.values())):
+            with log_and_ignore(OSError, log, "The workers cannot share a temporary folder"):
+                config = replace(config, run_folder=create_temporary_folder(decider))
+            share_run_folder(extractors, config.run_folder)
         _check_models(run, extractors, devices)
         if sink.root is None:  # nothing is saved
             check_needs_no_files(run, extractors)

@@ -1,0 +1,127 @@
+"""Chooses one of a server's models, and checks that the same model writes all replies of a run."""
+
+from __future__ import annotations
+
+import difflib
+import logging
+import threading
+from pathlib import Path
+
+from ...errors import MediaError, ServerError, SettingsError
+from ...messages import Hint
+from ...storage.atomic_write import short_hash
+from ...storage.http.retries import RetryableError
+from .server_connection import ADDRESS_HINT, ServerConnection, StatusError
+
+log = logging.getLogger(__name__)
+
+NO_LIST_STATUSES = (404, 405, 501)
+MAX_SHOWN_NAMES = 5
+
+
+class ServedModel:
+    """The listed model of the requested name or, for "", the server's only model.
+
+    Attributes:
+        name: The listed name, which requests and outputs use. Replies may have another, such as one with a date.
+        shared_folder: Where the workers of a run agree on the name in the replies. A worker that starts after a change
+            of the model could not notice it by itself.
+    """
+
+    def __init__(self, connection: ServerConnection, requested: str) -> None:
+        self.shared_folder: Path | None = None
+        self._connection = connection
+        self._requested = requested
+        self._lock = threading.Lock()
+        self._reply_name = ""
+        self._other_reply_name = ""
+        self.name = self._select()
+
+    def check_is_listed(self) -> None:
+        """Raise ServerError if the server has restarted without the model. llama-server answers to any name."""
+        names = self._list_names()
+        if names is not None and self.name not in names:
+            cause = f"{self._connection.address} no longer serves {self.name}"
+            raise ServerError(cause, hints=["restart it with that model"])
+
+    def check_reply(self, reply_name: str) -> None:
+        """Raise ServerError if a reply names another model than the run's first reply."""
+        if not reply_name:
+            return
+        with self._lock:
+            if not self._reply_name:
+                self._reply_name = self._agree_with_workers(reply_name)
+        if reply_name != self._reply_name:
+            self._other_reply_name = reply_name
+            self.raise_if_changed()
+
+    def raise_if_changed(self) -> None:
+        if self._other_reply_name:
+            change = f"from {self._reply_name} to {self._other_reply_name}"
+            raise ServerError(
+                f"{self._connection.address} has changed its model during the run, {change}",
+                hints=["once it serves only the first model, rerun to resume"],
+            )
+
+    def _agree_with_workers(self, reply_name: str) -> str:
+        """Return the name in the first reply that any worker has received. Each worker appends a line to one file."""
+        if self.shared_folder is None:
+            return reply_name
+        path = self.shared_folder / short_hash(f"{self._connection.address} {self._requested}", 16)
+        try:
+            with path.open("a", encoding="utf-8") as file:
+                file.write(f"{reply_name}\n")
+            return path.read_text(encoding="utf-8").partition("\n")[0]
+        except OSError as error:  # as on another machine of a Ray cluster
+            log.debug("The served model is not compared with that of other workers: %s", error)
+            return reply_name
+
+    def _select(self) -> str:
+        names = self._list_names()
+        if names is None or self._requested in names:
+            return self._requested
+        address, quote = self._connection.address, self._connection.quote
+        if not names:
+            raise ServerError(f"{address} lists no model", hints=["load one into the server"])
+        if not self._requested and len(names) == 1:
+            return names[0]
+        if f"{self._requested}:latest" in names:  # Ollama's default tag
+            return f"{self._requested}:latest"
+        problem = "has several models; it lists"
+        if self._requested:
+            problem = f"has no model named {self._requested}; the closest that it lists:"
+            names = _find_closest(self._requested, names)
+        hint = Hint("choose one, as in {model_name}", model_name=quote(names[0]))
+        raise SettingsError(f"{address} {problem} {quote(', '.join(names))}", hints=[hint])
+
+    def _list_names(self) -> list[str] | None:
+        """Return None if the server has no list, and the user has named the model."""
+        connection = self._connection
+        try:
+            reply = connection.send("models")
+            models = reply if isinstance(reply, list) else reply["data"]
+            names = [model["id"] for model in models or ()]  # Ollama sends null for an empty list
+            if not all(isinstance(name, str) and name for name in names):
+                raise TypeError
+        except StatusError as error:
+            if error.status not in NO_LIST_STATUSES:
+                raise connection.explain_status(error) from None
+            if self._requested:
+                log.debug("Continuing without a list of models: %s", error)
+                return None
+            hint = Hint("if it only has no list of models, give {model_name}")
+            raise ServerError(connection.explain_status(error), hints=[hint]) from None
+        except RetryableError as error:
+            raise connection.explain_outage(error) from None
+        except MediaError as error:
+            raise ServerError(error, hints=[ADDRESS_HINT]) from None
+        except (LookupError, TypeError):
+            raise ServerError(f"{connection.address}: the reply is no list of models", hints=[ADDRESS_HINT]) from None
+        return list(dict.fromkeys(names))
+
+
+def _find_closest(requested: str, names: list[str]) -> list[str]:
+    """Return the most similar names. Those that contain the requested name come first, such as `models/NAME`."""
+    containing = sorted((name for name in names if requested.casefold() in name.casefold()), key=len)
+    similar = difflib.get_close_matches(requested, names, n=MAX_SHOWN_NAMES, cutoff=0)
+    return list(dict.fromkeys([*containing, *similar]))[:MAX_SHOWN_NAMES]

@@ -1,0 +1,199 @@
+"""Exchanges JSON with a model's server: the key, retries, and an error for each way in which a request fails."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import logging
+import math
+import os
+import time
+import urllib.parse
+from typing import Any
+
+from ..._utils.signals import raise_if_stopped
+from ...errors import MediaError, ServerError, SettingsError, describe_os_error, escape_unprintable, shorten
+from ...messages import AnyHint, Hint, Message
+from ...settings import RunSettings
+from ...storage.http.connection import CERTIFICATE_ADVICE, is_certificate_error
+from ...storage.http.json_endpoint import MAX_REPLY_BYTES, HttpReply, send_request
+from ...storage.http.retries import (
+    RetryableError,
+    call_with_retries,
+    format_http_status,
+    is_connection_lost,
+    is_retryable_status,
+)
+from ...storage.paths.locations import display_location
+from .chat_protocol import find_embedded_error, read_error_reason, was_aborted
+
+log = logging.getLogger(__name__)
+
+KEY_VARIABLE = "VIDEO_FEATURES_API_KEY"
+MAX_FAILING_SECONDS = 120.0
+WARN_AFTER_SECONDS = 10.0  # of failures
+PAUSES_SECONDS = (0.5, 1.0, 2.0, 4.0, 5.0)
+MAX_REASON_CHARACTERS = 400
+ADDRESS_HINT = Hint("check that the server runs, and that {server} has its port and path")
+
+
+class StatusError(Exception):
+    """A reply whose status is neither a success nor worth a retry. Its text is the status with the server's reason."""
+
+    def __init__(self, problem: str, status: int) -> None:
+        super().__init__(problem)
+        self.status = status
+
+
+class ServerConnection:
+    """Sends requests to one server. Threads may share a connection.
+
+    Attributes:
+        address: The server's URL without credentials, for messages.
+        max_silence_seconds: How long to wait while the server answers no request at all.
+        num_reconnects: How often the connection was lost. The server may have restarted with other options.
+    """
+
+    def __init__(self, address: str) -> None:
+        self.address = display_location(address)
+        self.max_silence_seconds = RunSettings.stall_limit_seconds
+        self.num_reconnects = 0
+        self._url = urllib.parse.urlsplit(address)
+        self._headers = {"Content-Type": "application/json", "Accept": "application/json"}
+        self._secrets: list[str] = []
+        self._authorize()
+        self._was_reached = False
+        self._answered_at = -math.inf
+        self._has_warned = False
+
+    def send(self, path: str, body: bytes | None = None) -> Any:
+        """POST a body, or GET without one, and return the JSON of the reply.
+
+        Raises:
+            RetryableError: The request has failed for `MAX_FAILING_SECONDS`.
+            StatusError: The server has rejected the request.
+            MediaError: The reply is malformed.
+            ServerError: The server cannot be reached, or stays silent.
+        """
+        failing_since = math.inf
+        was_disconnected = False
+        max_silence = self.max_silence_seconds if body else min(self.max_silence_seconds, MAX_FAILING_SECONDS)
+
+        def attempt() -> Any:
+            nonlocal failing_since, was_disconnected
+            try:
+                return self.send_once(path, body, max_silence)
+            except RetryableError as error:
+                was_disconnected |= error.status is None
+                failing_since = min(failing_since, time.monotonic())
+                if time.monotonic() - failing_since > WARN_AFTER_SECONDS and not self._has_warned:
+                    self._has_warned = True
+                    log.warning("%s: %s; retrying for up to %g s", self.address, error, MAX_FAILING_SECONDS)
+                raise
+
+        try:
+            return call_with_retries(attempt, self.address, PAUSES_SECONDS, deadline_seconds=MAX_FAILING_SECONDS)
+        finally:
+            if was_disconnected and body is not None:
+                self.num_reconnects += 1
+
+    def send_once(self, path: str, body: bytes | None, max_silence: float = MAX_FAILING_SECONDS) -> Any:
+        """Like `send`, but without retries."""
+        sent_at = time.monotonic()
+
+        def check_wait() -> None:
+            raise_if_stopped()
+            if time.monotonic() - max(sent_at, self._answered_at) > max_silence:
+                hint = Hint("if it is only slow, lower {batch_size} or raise {stall_limit_seconds}")
+                hints = [ADDRESS_HINT] if body is None else [hint]
+                raise ServerError(f"{self.address} has answered no request for {max_silence:g} s", hints=hints)
+
+        url = self._url._replace(path=f"{self._url.path.rstrip('/')}/{path}")
+        try:
+            reply = send_request(url, body, self._headers, send_seconds=max_silence, on_wait=check_wait)
+        except (OSError, http.client.HTTPException) as error:
+            raise self._explain_connection_error(error) from None
+        self._was_reached = True
+        document = self._read_reply(reply)
+        self._answered_at = time.monotonic()
+        return document
+
+    def quote(self, text: str) -> str:
+        """Return a server's text as one short, printable line. A server may repeat the key that it has refused."""
+        for secret in filter(None, self._secrets):
+            text = text.replace(secret, "…")
+        return escape_unprintable(shorten(" ".join(text.split()), MAX_REASON_CHARACTERS))
+
+    def explain_status(self, error: StatusError) -> ServerError:
+        hint: AnyHint = ADDRESS_HINT if self._url.path.strip("/") else Hint("the path in {server} is usually /v1")
+        if error.status in (401, 403):
+            hint = self.suggest_key()
+        elif error.status == 402:
+            hint = "add credit to the account, and rerun to resume"
+        elif 300 <= error.status < 400:
+            hint = Hint("redirects are not followed, so give the final address as {server}")
+        return ServerError(f"{self.address} returned {error}", hints=[hint])
+
+    def explain_outage(self, failure: RetryableError) -> ServerError:
+        cause = f"{self.address} has failed for {MAX_FAILING_SECONDS:g} s ({failure})"
+        if failure.retry_after:
+            cause = f"{self.address} returned {failure}, and asks to wait another {failure.retry_after:.0f} s"
+        return ServerError(cause, hints=["once it works again, rerun to resume"])
+
+    def suggest_key(self) -> AnyHint:
+        hint = f"set {KEY_VARIABLE} to the server's key"
+        if self._url.username is None:
+            return hint
+        return Hint("correct the login in {server}, or remove it and {}", hint)
+
+    def _read_reply(self, reply: HttpReply) -> Any:
+        if reply.status != 200:
+            raise self._to_error(reply.status, read_error_reason(reply.body), reply)
+        if len(reply.body) > MAX_REPLY_BYTES:
+            raise MediaError(f"{self.address}: the reply exceeds {MAX_REPLY_BYTES // 10**6} MB")
+        try:
+            document = json.loads(reply.body)
+        except (ValueError, RecursionError):
+            text = self.quote(reply.body.decode(errors="replace"))
+            raise MediaError(f"{self.address}: the reply is not JSON ({text})") from None
+        embedded_error = find_embedded_error(document)
+        if embedded_error is not None:
+            status, reason = embedded_error
+            raise self._to_error(status, reason, reply)
+        if was_aborted(document):
+            raise RetryableError("the server has aborted the request", reply.status)
+        return document
+
+    def _to_error(self, status: int, reason: str, reply: HttpReply) -> Exception:
+        problem = format_http_status(status) + (f": {self.quote(reason)}" if reason else "")
+        if is_retryable_status(status):
+            return RetryableError(problem, status, reply.headers)
+        return StatusError(problem, status)
+
+    def _explain_connection_error(self, error: Exception) -> Exception:
+        reason = self.quote(describe_os_error(error))
+        if is_certificate_error(error):
+            return ServerError(f"{self.address}: {reason}", hints=[CERTIFICATE_ADVICE])
+        is_other_protocol = type(error) is http.client.BadStatusLine  # its subclass stands for a hang-up
+        if self._was_reached or (is_connection_lost(error) and not is_other_protocol):
+            return RetryableError(f"the connection failed ({reason})")
+        return ServerError(f"{self.address} cannot be reached ({reason})", hints=[ADDRESS_HINT])
+
+    def _authorize(self) -> None:
+        key = os.environ.get(KEY_VARIABLE, "").strip()
+        if not (key.isascii() and key.isprintable()):
+            raise SettingsError(f"{KEY_VARIABLE} has characters that an HTTP header cannot hold")
+        if key and self._url.username is not None:
+            cause = Message("{server} has a login, and {} is set, but a request takes only one of them", KEY_VARIABLE)
+            raise SettingsError(cause, hints=["remove the other"])
+        if key:
+            self._headers["Authorization"] = f"Bearer {key}"
+            self._secrets.append(key)
+        elif self._url.username is not None:
+            user, password = (urllib.parse.unquote(part or "") for part in (self._url.username, self._url.password))
+            login = base64.b64encode(f"{user}:{password}".encode()).decode()
+            self._headers["Authorization"] = f"Basic {login}"
+            self._secrets += [login, password or user]
+        if self._url.query:
+            self._secrets.append(self._url.query)
