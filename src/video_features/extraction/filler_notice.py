@@ -21,11 +21,12 @@ from ..settings import FeatureSettings
 from ..settings.lengths import Length
 from ..settings.sampling_choices import SamplingChoices
 from ..settings.shared import is_set, is_shared
-from .flow_notices import REPEATED_FRAMES, warn_once
+from .flow_notices import REPEATED_FRAMES
 from .sampling.base import Sampler
 from .sampling.timeline import StepGrid
 from .sampling.visual_sampler import VisualSampler
 from .stream import ModelSlot, Stream, flatten_streams
+from .warn_once import warn_once
 
 MAX_FILLER_SHARE = Fraction(1, 4)
 MIN_CONTEXT_SECONDS = 1  # for a speech encoder

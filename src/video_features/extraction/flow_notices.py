@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import logging
 from dataclasses import dataclass
-from weakref import WeakKeyDictionary
 
 import numpy as np
 
 from ..errors import escape_unprintable
-from ..messages import LOG_TOPIC, Hint, to_message
+from ..messages import Hint, to_message
 from ..runtimes.memory_budget import format_gigabytes
 from .inference.batching import PendingWindow
 from .sampling.base import Sampler
-from .stream import ModelSlot, Stream
-
-log = logging.getLogger(__name__)
+from .stream import Stream
+from .warn_once import warn_once
 
 LARGE_FRAME_PIXELS = 10**6  # more than 720p, and over twice the size of Sintel's and KITTI's frames
 SMALLER_FRAMES_HINT = Hint("to use less memory, reduce the frames with {side_size}")
 REPEATED_FRAMES = "repeated frames"  # a topic of `warn_once`
-
-_logged_topics: WeakKeyDictionary[ModelSlot, set[str]] = WeakKeyDictionary()
 
 
 @dataclass
@@ -68,10 +63,3 @@ def warn_if_flow_is_large(stream: Stream, location: str, height: int, width: int
         cause += f", about {format_gigabytes(num_pairs * pair_bytes)} for {escape_unprintable(location)}"
     hint = Hint("{side_size} makes it smaller and faster, and is closer to the model's training size", side_size=480)
     warn_once(stream, "large flow", to_message(cause, hints=[hint]))
-
-
-def warn_once(stream: Stream, topic: str, message: str) -> None:
-    topics = _logged_topics.setdefault(stream.vf_model_slot, set())
-    if topic not in topics:
-        topics.add(topic)
-        log.warning(message, extra={LOG_TOPIC: f"{stream.model}: {topic}"})

@@ -16,7 +16,7 @@ import numpy as np
 
 from ..errors import SettingsError
 from ..extraction import ModelCard
-from ..extraction.flow_notices import warn_once
+from ..extraction.warn_once import warn_once
 from ..messages import Message, Setting, to_message
 from ..settings import setting
 from ..settings.questions import QUESTION_HINT, Questions

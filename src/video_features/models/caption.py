@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from ..extraction import ModelCard
-from ..extraction.flow_notices import warn_once
+from ..extraction.warn_once import warn_once
 from ..messages import Hint, Message, to_message
 from ..results.vectors import CAPTION, TRUNCATED_MEASURE
 from ..settings import Bounds, setting

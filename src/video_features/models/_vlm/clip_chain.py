@@ -21,10 +21,10 @@ from PIL import Image
 
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped, set_stop_condition, wait_for_result
 from ...errors import MediaError, SettingsError
-from ...extraction.flow_notices import warn_once
 from ...extraction.inference.window_planning import ClipPlanner
 from ...extraction.sampling.base import Sampler
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
+from ...extraction.warn_once import warn_once
 from ...media import Frame
 from ...media.timeline.segments import format_seconds
 from ...messages import Hint, Message, either

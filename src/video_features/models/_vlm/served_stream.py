@@ -15,7 +15,7 @@ from PIL import Image
 from ..._utils.signals import raise_if_stopped, set_stop_condition, wait_for_result
 from ...errors import MediaError, ServerError, pluralize
 from ...extraction import Extractor, Stream
-from ...extraction.flow_notices import warn_once
+from ...extraction.warn_once import warn_once
 from ...messages import Hint, Message, either, to_message
 from ...runtimes.conversion_status import report_pass_advanced
 from .base import ChatStream, Clip, RefusedClipError, Reply, YesOrNo, format_frame_time, remove_thoughts
