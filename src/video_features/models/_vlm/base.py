@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from ...errors import MediaError
 from ...extraction import Stream
-from ...extraction.stream import Chain
 from ...runtimes.base import Array
 
 if TYPE_CHECKING:
@@ -65,7 +64,7 @@ class StepResult(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class ChatStream(Stream, ABC):
-    """A stream that sends the frames of each time step to a chat model.
+    """A stream that sends the frames of each time step to a chat model. Its chain is a `ClipChain`.
 
     Attributes:
         compute: The feature's own part: it prompts this stream about a clip, and returns the step's result.
@@ -74,11 +73,6 @@ class ChatStream(Stream, ABC):
 
     compute: Callable[[ChatStream, Clip], StepResult]
     salvages: bool = False
-
-    def create_chain(self, sampler: Any) -> Chain:
-        from .clip_chain import ClipChain  # which imports this module
-
-        return ClipChain(self, sampler)
 
     @abstractmethod
     def prepare_frame(self, image: Image.Image) -> Any:

@@ -18,7 +18,7 @@ from ...runtimes.base import Array, Session
 from ...runtimes.devices import is_allocation_failure
 from ...runtimes.thread_pools import get_thread_pools
 from .base import ChatStream, Clip, Reply, YesOrNo, remove_thoughts
-from .clip_chain import ClipLimit
+from .clip_chain import ClipChain, ClipLimit
 
 T = TypeVar("T")
 
@@ -28,6 +28,9 @@ MAX_CLIPS = 2  # one runs, and the next is ready
 @dataclass(frozen=True, kw_only=True, eq=False)
 class LocalStream(ChatStream):
     """A `ChatStream` whose `build_model` returns a `ChatModel`."""
+
+    def create_chain(self, sampler: Any) -> ClipChain:
+        return ClipChain(self, sampler)
 
     def prepare_frame(self, image: Image.Image) -> Image.Image:
         return image

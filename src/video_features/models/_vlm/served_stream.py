@@ -21,6 +21,7 @@ from ...runtimes.conversion_status import report_pass_advanced
 from .base import ChatStream, Clip, RefusedClipError, Reply, YesOrNo, format_frame_time, remove_thoughts
 from .chat_client import LOGPROBS_HINT, ChatClient
 from .chat_protocol import Completion, Content, to_image_part, to_text_part
+from .clip_chain import ClipChain
 from .request_form import ReplySpec
 from .request_pool import RequestPool, get_request_pool
 
@@ -63,6 +64,9 @@ class ServedStream(ChatStream):
     client: ChatClient
     max_requests: int
     _checked: _CheckedSizes = field(default_factory=_CheckedSizes, init=False, repr=False)
+
+    def create_chain(self, sampler: Any) -> ClipChain:
+        return ClipChain(self, sampler)
 
     def chain(self) -> list[Stream]:
         return []
