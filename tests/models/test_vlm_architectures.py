@@ -17,7 +17,7 @@ from support.mocks.simulated_precision import simulated_bf16_cpu
 from support.models import tiny_vlm
 from support.models.hub_models import download_or_skip
 from support.models.tiny_vlm import MODELS, NOISE, NOISE_FPS, QUESTIONS, PlainScript, write_noise
-from video_features import extract, load, open_video
+from video_features import SettingsError, extract, load, open_video
 from video_features.models import _vlm
 from video_features.models._vlm import encoder_cache
 
@@ -110,6 +110,26 @@ def test_published_form_has_shards_in_bf16_and_a_tied_head(name, checkpoint, vid
     script = PlainScript(folder, MODELS[name].min_video_frames)
     expected = script.ask(NOISE, NOISE_FPS, MIDDLES[3], questions=QUESTIONS.values())
     np.testing.assert_allclose(ask(folder, video, 3), expected, atol=TOLERANCE)
+
+
+@pytest.mark.slow
+def test_stop_string_of_the_checkpoint_ends_the_caption(checkpoint, video, tmp_path):
+    whole = PlainScript(checkpoint("smolvlm")).caption(NOISE, NOISE_FPS, MIDDLES[3], prompt=PROMPT, max_tokens=8)
+    folder = shutil.copytree(checkpoint("smolvlm"), tmp_path / "stopping")
+    config = json.loads((folder / "generation_config.json").read_text())
+    (folder / "generation_config.json").write_text(json.dumps({**config, "stop_strings": [whole[0]]}))
+    features = load("caption", model=folder, prompt=PROMPT, max_tokens=8, stack_size=3, device="cpu").extract(video)
+    (caption,) = features.texts
+    assert caption and whole.startswith(caption) and len(caption) < len(whole)
+    assert features.measures["caption_truncated"].tolist() == [0]
+
+
+@pytest.mark.slow
+def test_encoder_decoder_model_is_refused(checkpoint, tmp_path):
+    folder = shutil.copytree(checkpoint("smolvlm"), tmp_path / "seq2seq")
+    tiny_vlm.transformers.Pix2StructConfig().save_pretrained(folder)
+    with pytest.raises(SettingsError, match="is an encoder-decoder model"):
+        load("caption", model=folder)
 
 
 @pytest.mark.slow

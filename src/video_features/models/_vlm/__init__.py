@@ -283,11 +283,12 @@ def _check_architecture(checkpoint: TransformersCheckpoint) -> bool:
     from transformers import MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING
 
     config = checkpoint.load_config()
+    hint = Hint("give a chat model that takes images, such as {model_name}", model_name=DEFAULT_MODEL)
     if type(config) not in MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING:
-        raise SettingsError(
-            f"{checkpoint.name} has the model type {config.model_type}, which does not write text about images",
-            hints=[Hint("give a chat model that takes images, such as {model_name}", model_name=DEFAULT_MODEL)],
-        )
+        cause = f"{checkpoint.name} has the model type {config.model_type}, which does not write text about images"
+        raise SettingsError(cause, hints=[hint])
+    if config.is_encoder_decoder:
+        raise SettingsError(f"{checkpoint.name} is an encoder-decoder model, which is not supported", hints=[hint])
     return True
 
 

@@ -85,11 +85,12 @@ class ChatModel(nn.Module):
                 pad_token_id=end_tokens[0],
                 logits_processor=[check_logits],
                 use_cache=True,
+                tokenizer=self.prompter.tokenizer,  # for the checkpoint's `stop_strings`
             )
-        num_prompt_tokens = 0 if self.model.config.is_encoder_decoder else inputs["input_ids"].shape[1]
-        tokens = sequences[0, num_prompt_tokens:].tolist()
-        is_truncated = tokens[-1] not in end_tokens
-        text = self.prompter.tokenizer.decode(tokens if is_truncated else tokens[:-1], skip_special_tokens=True)
+        tokens = sequences[0, inputs["input_ids"].shape[1] :].tolist()
+        has_end_token = tokens[-1] in end_tokens
+        text = self.prompter.tokenizer.decode(tokens[:-1] if has_end_token else tokens, skip_special_tokens=True)
+        is_truncated = not has_end_token and len(tokens) == max_tokens  # a stop string ends a reply sooner
         return first_logits[0], (text, is_truncated)
 
     def score_answers(self, batch: Sequence[Mapping[str, Any]]) -> tuple[Tensor, list[list[float]]]:
