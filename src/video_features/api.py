@@ -237,7 +237,8 @@ def extract(
         normalize: Whether to scale each embedding to unit length.
         colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
             declared in the file.
-        salvage: Whether to read damaged and truncated files as far as FFmpeg can, however much is lost.
+        salvage: Whether to read damaged and truncated files as far as FFmpeg can, however much is lost. It also
+            saves a video although a model's server refuses some of its time steps.
         device: "cpu", "cuda:N", "mps" or a `torch.device`. By default, a GPU if one is available.
         devices: Several devices, such as ["cuda:0", "cuda:1"], with one process each.
         workers: The number of worker processes, spread over the devices. Each decodes one video at a time.
@@ -419,7 +420,8 @@ def load(
         normalize: Whether to scale each embedding to unit length.
         colors: The matrix that converts YUV to RGB: "bt601" uses BT.601 for every video, and "tagged" uses the matrix
             declared in the file.
-        salvage: Whether to read damaged and truncated files as far as FFmpeg can, however much is lost.
+        salvage: Whether to read damaged and truncated files as far as FFmpeg can, however much is lost. It also
+            saves a video although a model's server refuses some of its time steps.
         batch_size: Inputs per forward pass.
         fast: Whether to use the fastest settings that give practically the same results, such as bf16.
         precision: The inference precision.

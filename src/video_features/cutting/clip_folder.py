@@ -293,4 +293,4 @@ def _escape_column(column: str) -> str:
 def _format_cell(value: Any) -> Any:
     if isinstance(value, str) and isinstance(parse_cell(value), str):  # a number such as -1E3 needs no escaping
         return escape_formula(value)
-    return json.dumps(value, ensure_ascii=False) if isinstance(value, list | dict) else value
+    return json.dumps(value, ensure_ascii=False, default=str) if isinstance(value, list | dict) else value
