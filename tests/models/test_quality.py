@@ -13,11 +13,14 @@ import pytest
 from PIL import Image, ImageFilter
 
 from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import write_video
 from support.media.synthetic_footage import Frames, film, photo, with_bars
+from support.running import extract_all
 from video_features import SettingsError, extract, load, load_features, plan
 from video_features.extraction.extractor import run_extractors
 from video_features.media import open_source
 from video_features.models import quality
+from video_features.outputs.provenance import REVISION_KEY, get_library_versions
 
 pytestmark = pytest.mark.slow
 NOISE = 0.002  # motion below this counts as none; a fifth of the threshold that the manual suggests
@@ -164,6 +167,19 @@ def test_dark_gray_content_is_not_a_bar(kind: str) -> None:
     else:
         frame = np.pad(frame[:40, :400], ((160, 160), (120, 120)), constant_values=18)
     assert not measure(to_still(frame))["borders"].any()
+
+
+@pytest.mark.parametrize(("level", "is_outdated"), [(16, True), (0, False), (100, False)])
+def test_rerun_finds_legacy_outputs_with_gray_bars(level, is_outdated, tmp_path, monkeypatch) -> None:
+    frame = np.pad(np.full((96, 160), 150), ((16, 16), (0, 0)), constant_values=level)
+    video = write_video(tmp_path / "a.mp4", to_still(frame))
+    with monkeypatch.context() as legacy:
+        legacy.setitem(get_library_versions(), REVISION_KEY, "11")
+        extract_all(video, "quality", tmp_path / "out")
+    (outcome,) = extract_all(video, "quality", tmp_path / "out")
+    assert outcome.status == "skipped" and ["gray bars" in text for text in outcome.warnings] == [True] * is_outdated
+    (outcome,) = extract_all(video, "quality", tmp_path / "out", overwrite=True)
+    assert outcome.status == ("done" if is_outdated else "skipped")
 
 
 def test_dark_content_is_not_a_bar() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 from typing import NamedTuple
 
 import cv2
@@ -69,6 +70,10 @@ class Margins(NamedTuple):
     left: int
     right: int
 
+    def crop(self, gray: Gray) -> Gray:
+        height, width = gray.shape
+        return gray[self.top : height - self.bottom, self.left : width - self.right]
+
 
 class ActiveImage(NamedTuple):
     """A frame without its bars, resized to `SHORTER_SIDE`."""
@@ -88,6 +93,10 @@ def to_active_image(gray: Gray) -> ActiveImage:
     area = _find_active_area(gray)
     active = area.crop(gray, EDGE_LINES)
     return ActiveImage(resize(active, get_scaled_size(active, SHORTER_SIDE)), area)
+
+
+def shows_gray_bars(gray: Gray) -> bool:
+    return _find_gray_bars(_find_margins(gray > MAX_BLACK_LEVEL).crop(gray)) is not None
 
 
 def to_small_gray(rgb: RGB) -> Gray:
@@ -134,11 +143,10 @@ def _to_slice(start: float, stop: float, length: int, margin: int) -> slice:
 def _find_active_area(gray: Gray) -> ActiveArea:
     """Detect black or dark gray bars on all four sides. A blank frame has none."""
     height, width = gray.shape
-    top, bottom, left, right = _find_margins(gray > MAX_BLACK_LEVEL)
+    black = _find_margins(gray > MAX_BLACK_LEVEL)
     # Gray bars lie within the black ones, if those were added after the wrong conversion.
-    inner = _find_gray_bars(gray[top : height - bottom, left : width - right])
-    if inner is not None:
-        top, bottom, left, right = top + inner.top, bottom + inner.bottom, left + inner.left, right + inner.right
+    inner = _find_gray_bars(black.crop(gray))
+    top, bottom, left, right = black if inner is None else map(operator.add, black, inner)
     return ActiveArea(top / height, 1 - bottom / height, left / width, 1 - right / width)
 
 
