@@ -145,6 +145,18 @@ def test_an_unfinished_mp2_download_is_reported(tmp_path, filled):
 
 
 @pytest.mark.slow
+def test_an_mp2_download_that_stops_between_frames_of_two_sizes_is_reported(tmp_path):
+    path = tmp_path / "a.mp2"
+    ffmpeg("-f lavfi -i anoisesrc=d=6:r=44100:a=0.2:seed=1 -b:a 384k", path)  # frames have 1253 or 1254 bytes
+    data = path.read_bytes()
+    with av.open(str(path)) as container:
+        starts = [packet.pos for packet in container.demux()]
+    for filled in starts[90:94]:
+        path.write_bytes(data[:filled].ljust(len(data), b"\0"))
+        assert_warnings(read(path)[1], "of the file is unreadable")
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("encoder", ["-f mp2", "-c:a libtwolame -f mp2", "-f mp3", "-f flac", "-f ac3", "-f eac3"])
 def test_zeros_in_raw_audio_are_reported_only_if_they_replace_frames(tmp_path, encoder):
     def count_reports(data: bytes) -> int:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import io
 import re
+from fractions import Fraction
 from typing import IO, TYPE_CHECKING
 
 from ..audio.losses import MAX_MP3_FRAME_BYTES, has_last_ogg_page, skip_tags
@@ -190,12 +191,25 @@ def _stops_within_frame(container: Container, last_packet: Packet[Stream]) -> bo
 
 
 def _has_room_for_whole_frames(container: Container, last_packet: Packet[Stream], size: int) -> bool:
-    """Return True if more frames of the same size would exactly fill an audio file, as at a constant bit rate."""
+    """Return True if more frames at the same bit rate would exactly fill an audio file."""
     if container.format != "mp3" or not any(bytes(last_packet)):
         return False
     room = size - (last_packet.pos or 0) - last_packet.size
     is_padded_to_cluster = room <= MAX_CLUSTER_BYTES and size % SECTOR_BYTES == 0
-    return room > 0 and room % last_packet.size == 0 and not is_padded_to_cluster
+    frame_bytes = _get_mean_frame_bytes(last_packet)
+    if room <= 0 or is_padded_to_cluster:
+        return False
+    # At 44.1 kHz, some frames have one more byte, which keeps the bit rate exact. Other encoders never add that byte.
+    return room % last_packet.size == 0 or abs(room - round(room / frame_bytes) * frame_bytes) < 1
+
+
+def _get_mean_frame_bytes(packet: Packet[Stream]) -> Fraction:
+    """Return the mean size of MP2 or MP3 frames at this frame's bit rate, which is a whole number of kbit/s."""
+    seconds = (packet.duration or 0) * (packet.time_base or 0)
+    if not seconds:
+        return Fraction(packet.size)
+    kilobits_per_second = max(1, round(8 * packet.size / seconds / 1000))
+    return Fraction(1000 * kilobits_per_second * seconds, 8)
 
 
 def find_last_indexed_byte(container: Container) -> int:
