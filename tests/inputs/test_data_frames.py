@@ -283,12 +283,23 @@ def test_named_range_index_is_a_column(caplog):
     """In pandas 3, `set_index` turns evenly spaced integers into a RangeIndex."""
     frame = pd.DataFrame({"video": "a.mp4", "end": [1, 3, 5]}, index=pd.RangeIndex(0, 6, 2, name="start"))
     frame.to_parquet("t.parquet", row_group_size=2)
-    for source in (frame, "t.parquet", pq.read_table("t.parquet"), pd.read_parquet("t.parquet")):
+    for source in (frame, "t.parquet", pd.read_parquet("t.parquet")):
         assert list_ranges(source) == [(0, 1), (2, 3), (4, 5)]
     frame = pd.DataFrame({"video": PATHS[:2]}, index=pd.RangeIndex(1, 3, name="id"))
     frame.to_parquet("t.parquet")
     for source in (frame, "t.parquet"):
         assert [video.id for video in vf.read_list(source)] == ["1", "2"]
+    assert_warnings(get_warnings(caplog))
+
+
+def test_range_index_of_an_arrow_table_is_used_with_a_warning(caplog):
+    """A sorted table has the same metadata as the original, so its rows would silently get the wrong starts."""
+    frame = pd.DataFrame({"video": "a.mp4", "end": [7, 8, 9]}, index=pd.RangeIndex(0, 6, 2, name="start"))
+    assert list_ranges(pa.table(frame)) == [(0, 7), (2, 8), (4, 9)]
+    assert_warnings(get_warnings(caplog), "wrong if the table was reordered")
+    caplog.clear()
+    reordered = pa.table(frame.reset_index()).sort_by([("end", "descending")])
+    assert list_ranges(reordered) == [(4, 9), (2, 8), (0, 7)]
     assert_warnings(get_warnings(caplog))
 
 

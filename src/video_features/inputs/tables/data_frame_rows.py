@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import datetime
+import logging
 import os
 import sys
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from typing import Any
 
@@ -14,9 +15,13 @@ import numpy as np
 
 from ..._utils.data_frames import SAVE_HINT, DataFrame, is_data_frame
 from ...errors import SettingsError
+from ...messages import Message
 from .binary_tables import read_range_index
 from .cells import TableRow
+from .columns import column_role
 from .limits import check_column_count
+
+log = logging.getLogger(__name__)
 
 TableSource = str | os.PathLike[str] | DataFrame
 
@@ -40,6 +45,7 @@ def read_data_frame_rows(frame: Any) -> Iterator[TableRow]:
         columns = [_convert_polars_column(column) for column in frame.get_columns()]
     elif _is_instance(frame, "pyarrow", "Table") or _is_instance(frame, "pyarrow", "RecordBatch"):
         index = read_range_index(frame.schema, frame.num_rows)
+        _warn_about_unstored_index(index)
         names = [*frame.schema.names, *index]
         columns = [*map(_convert_arrow_column, frame.columns), *map(list, index.values())]
     else:
@@ -51,6 +57,13 @@ def read_data_frame_rows(frame: Any) -> Iterator[TableRow]:
             raise SettingsError(f"two columns are called {name!r}", hints=["rename or remove one"])
     for number, cells in enumerate(zip(*columns, strict=True), 1):
         yield TableRow(f"row {number}", dict(zip(names, cells, strict=True)))
+
+
+def _warn_about_unstored_index(names: Iterable[str]) -> None:
+    """Arrow keeps a RangeIndex as metadata, which `sort_by` and `take` leave in its former order without a trace."""
+    for name in filter(column_role, names):
+        cause = f"{name!r} is no column but a RangeIndex of pandas, whose values are wrong if the table was reordered"
+        log.warning(Message("{}: {}", DATA_FRAME_NAME, cause, hints=["call reset_index() before converting to Arrow"]))
 
 
 def _is_instance(value: object, library: str, class_name: str) -> bool:
