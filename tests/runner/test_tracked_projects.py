@@ -307,6 +307,17 @@ def test_video_deleted_from_a_copy_is_kept_with_a_warning(
     assert get_levels() == [("day1/a", 10), ("day1/b", 20), ("day2/c", 30)]
 
 
+def test_video_that_moved_back_within_a_project_is_no_copy(caplog: pytest.LogCaptureFixture) -> None:
+    write_gray_video("v/a.avi", 10)
+    write_gray_video("v/b.avi", 20)
+    extract_colour()
+    Path("v").rename("keep")
+    extract_colour("keep")
+    os.renames("keep/b.avi", "v/b.avi")
+    open_index("out").warn_about_missing()
+    assert get_warnings(caplog) == []
+
+
 @pytest.mark.sample(quick=1)
 @pytest.mark.parametrize("destination", ["../out", "results/out", "../other/out"])
 def test_outputs_that_moved_alone_are_no_copy(destination: str, caplog: pytest.LogCaptureFixture) -> None:

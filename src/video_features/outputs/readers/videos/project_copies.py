@@ -4,12 +4,14 @@
     /copy/videos/a.mp4           /original/videos/a.mp4           /copy, /original    shows that /copy is a copy
     /copy/videos/b.mp4 (gone)    /original/videos/b.mp4           /copy, /original    so this video was deleted from it
 
-Without a video such as `a.mp4`, the outputs were moved without their videos, or the entire copy was deleted.
+Without a video such as `a.mp4`, the outputs were moved without their videos, or the entire copy was deleted. Videos
+that were moved between two folders of one project have such paths too, but left no original, and took no outputs along.
 """
 
 from __future__ import annotations
 
 import os
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import cache
 
@@ -25,18 +27,30 @@ def find_deleted_from_copy(listing: OutputListing) -> dict[str, str]:
     """Return `{deleted path in the copy: the original's file, which is now the video's path}`."""
     find_roots = cache(_find_roots)
     displaced = set(listing.displaced)
-    copies = set[Roots]()
+    present = defaultdict[Roots, list[tuple[SavedOutput, str]]](list)  # each with its path in the original
     absent: list[tuple[int, str, str, Roots]] = []
     for position, place, original in _iter_places(listing.outputs):
         roots = find_roots(_get_folder(place), _get_folder(original))
         is_unchanged = place == listing.outputs[position].entry.path and position not in displaced
         if is_unchanged or may_exist(place):
-            copies.add(roots)
+            present[roots].append((listing.outputs[position], original))
         else:
             absent.append((position, place, original, roots))
+    candidates = {roots for *_, roots in absent}
+    copies = {roots for roots in candidates if _is_copy(roots, present[roots])}
     places = {original: place for _, place, original, roots in absent if roots in copies}
     videos = listing.list_videos(position for position, _, original, _ in absent if original in places)
     return {places[video.path]: video.path for video in videos if video.path in places and not video.is_missing}
+
+
+def _is_copy(roots: Roots, present: Sequence[tuple[SavedOutput, str]]) -> bool:
+    """Return whether one of the videos below the first root has its outputs there too, or still has an original."""
+    root, _ = roots
+    for output, original in present:
+        has_outputs = tuple(split_path(output.local_folder or "")[: len(root)]) == root
+        if has_outputs or may_exist(original):
+            return True
+    return False
 
 
 def _iter_places(outputs: Sequence[SavedOutput]) -> Iterator[tuple[int, str, str]]:
