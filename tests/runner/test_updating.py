@@ -22,7 +22,7 @@ import pytest
 from click.testing import CliRunner, Result
 from torch.nn import Identity
 
-from plugins import colour
+from plugins import channel, colour
 from support.media.media_files import gray_frames, write_video
 from support.mocks.file_calls import fail_to_read, make_read_only
 from support.platforms import is_case_sensitive, portable
@@ -552,6 +552,21 @@ def test_run_continues_beside_what_others_own(forbidden: str, recursive: bool, m
     fail_to_read(monkeypatch, forbidden, errno.EACCES)
     assert [outcome.status for outcome in extract_colour("w", recursive=recursive)] == ["done"]
     assert status("out")
+
+
+def test_run_needs_only_the_folder_of_its_own_model(monkeypatch: pytest.MonkeyPatch) -> None:
+    def update(**settings: Any) -> list[str]:
+        outcomes = extract("v", channel.Channel, model="red_1", output="out", recursive=True, **settings)
+        return [outcome.status for outcome in outcomes]
+
+    write(v__a=1)
+    Path("out/channel/other").mkdir(parents=True)
+    fail_to_read(monkeypatch, "out/channel/other", errno.EACCES)
+    assert update() == ["done"]
+    assert update(prune=True) == ["skipped"]
+    fail_to_read(monkeypatch, "out/channel/red_1", errno.EACCES)
+    with pytest.raises(OutputError, match="red_1: cannot be listed"):
+        update()
 
 
 @pytest.mark.parametrize("format", ["numpy", "parquet"])

@@ -27,6 +27,7 @@ from ..messages import Hint, Message
 from ..models.registry import is_restorable
 from ..outputs.code_versions import get_linked_settings
 from ..outputs.edited_files import can_open
+from ..outputs.file_names import get_model_folder
 from ..outputs.formats import Format, list_array_formats, pt
 from ..outputs.provenance import Provenance, get_revision
 from ..outputs.readers.base import SavedOutput
@@ -334,8 +335,9 @@ def _list_video_files(
 
 
 def _find_outputs(root: Path, provenance: Provenance, omissions: Omissions | None) -> Iterator[SavedOutput]:
+    _, _, model_folder = get_model_folder(provenance).partition("/")
     try:
-        outputs = iter_outputs(root / provenance.feature, omissions, is_required=True)
+        outputs = iter_outputs(root / provenance.feature, omissions, required=(model_folder,))
     except OutputError as error:
         if is_access_error(error):
             raise

@@ -41,7 +41,7 @@ from ..settings.views import read_shared
 from ..storage.paths.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .notices import warn_about_stride_gaps, warn_about_unused_prompts
-from .preparing.checks import check_distinct_folders, check_no_broken_shards
+from .preparing.checks import check_distinct_folders, check_no_broken_shards, list_model_folders
 from .preparing.run_videos import collect_request_videos, iter_named_tasks, resolve_folders
 from .request import Request
 from .resume.known_videos import count_missing
@@ -236,7 +236,8 @@ class DryRun:
         if has_several_videos(self._videos):
             match_labels_by_stem(self._extractors)
         self._request = request
-        self._folder = PredictedFolder(self._extractors, self._run, self._features, request.origins)
+        model_folders = list_model_folders(self._extractors)
+        self._folder = PredictedFolder(self._extractors, self._run, model_folders, request.origins)
         self._videos = list(keep_saved_ranges(self._videos, self._folder.context))
         self._mixed_settings = MixedSettingsNotice(self._folder.context)
         self._unverified = UnverifiedOutputsNotice(self._folder.context, request.recipe)

@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 def prune_outputs(prepared: PreparedRun) -> int:
     """Remove stale duplicates and the outputs of videos that are gone, and return the number of these videos."""
-    index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
+    index = open_run_index(prepared.run, prepared.model_folders, with_unfinished=True)
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
     removals = decide_removals(index, scope)
     removals += decide_duplicate_removals(index, prepared.context, prepared.inputs.listed, prepared.inputs.folders)
@@ -38,7 +38,7 @@ def prune_outputs(prepared: PreparedRun) -> int:
 
 def prune_or_report_episodes(prepared: PreparedRun) -> int:
     """Prune the outputs of deleted episodes or warn about them, and return the number of pruned videos."""
-    index = open_run_index(prepared.run, prepared.features, with_unfinished=prepared.run.prune)
+    index = open_run_index(prepared.run, prepared.model_folders, with_unfinished=prepared.run.prune)
     surplus = SurplusOutputs(prepared.inputs.datasets, index, prepared.run)
     removed = []
     if prepared.run.prune:
@@ -53,7 +53,7 @@ def remove_outdated_outputs(prepared: PreparedRun) -> None:
     # A run that has only skipped a few files does not list the output folder.
     if known is None or not (known.is_listed or prepared.inputs.folders) or not known.has_moved_videos():
         return
-    index = open_run_index(prepared.run, prepared.features, with_unfinished=True)
+    index = open_run_index(prepared.run, prepared.model_folders, with_unfinished=True)
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
     removals = decide_outdated_removals(index, scope, prepared.context, prepared.decider.moved_paths)
     if removals:
@@ -91,7 +91,7 @@ def count_missing_videos(prepared: PreparedRun) -> int | None:
     if not prepared.inputs.folders and not is_local_list:
         return None
     try:
-        index = open_run_index(prepared.run, prepared.features, trusts_folders=True)
+        index = open_run_index(prepared.run, prepared.model_folders, trusts_folders=True)
         index.warn_about_stale_duplicates()
         return count_missing(index, prepared.features)
     except VideoFeaturesError as error:

@@ -89,6 +89,11 @@ def check_no_broken_shards(run: RunSettings, extractors: Iterable[Extractor]) ->
             sink.get_dataset(_describe_without_weights(extractor)).shards.check_no_broken_links()
 
 
+def list_model_folders(extractors: Iterable[Extractor]) -> list[str]:
+    """Return the folders of the extractors' outputs, relative to the output root."""
+    return [get_model_folder(_describe_without_weights(extractor)) for extractor in extractors]
+
+
 def _describe_without_weights(extractor: Extractor) -> Provenance:
     return Provenance(extractor.feature, get_recorded_settings(extractor.settings), {}, {})
 

@@ -47,6 +47,7 @@ from .checks import (
     check_fits_dataset,
     check_inputs_before_download,
     check_needs_no_files,
+    list_model_folders,
 )
 from .run_videos import RunVideos, resolve_folders
 
@@ -100,6 +101,10 @@ class PreparedRun:
         """The output folder or URL, or None if no files are written."""
         return self.context.sink.root
 
+    @property
+    def model_folders(self) -> list[str]:
+        return list_model_folders(self.context.extractors)
+
 
 def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
     """Check a request, create its output folder, download its weights and list its videos.
@@ -131,7 +136,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         link_code_versions(extractors, sink, run)
         tracked = {extractor.name: extractor.vf_tracked for extractor in extractors if extractor.vf_tracked is not None}
         config = replace(config, tracked=tracked)
-        known_videos = None if sink.root is None else KnownVideos(run, features)
+        known_videos = None if sink.root is None else KnownVideos(run, list_model_folders(extractors))
         context = RunContext.from_extractors(extractors, sink, run, request.origins, known_videos)
         decider = UpdateDecider(context)
         if any(map(count_requests, request.features.values())):

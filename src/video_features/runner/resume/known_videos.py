@@ -39,18 +39,18 @@ MAX_RECENT_FILES = 64  # whose look-up tables are kept, because a file may have 
 SampleKey = tuple[int | None, str | None, str]
 
 
-def open_run_index(run: RunSettings, features: Iterable[str], **options: bool) -> OutputIndex:
+def open_run_index(run: RunSettings, model_folders: Iterable[str], **options: bool) -> OutputIndex:
     assert run.output_path is not None
-    return OutputIndex(run.output_path, list_run_outputs(run, features, **options))
+    return OutputIndex(run.output_path, list_run_outputs(run, model_folders, **options))
 
 
 def list_run_outputs(
-    run: RunSettings, features: Iterable[str], *, skips_forbidden: bool = False, **options: bool
+    run: RunSettings, model_folders: Iterable[str], *, skips_forbidden: bool = False, **options: bool
 ) -> list[SavedOutput]:
     """List the outputs in a run's output folder, but not the unrelated folders beside them. See `list_outputs`.
 
-    Raises OutputError if outputs of `features` cannot be listed, because a run must not take them for absent. With
-    `skips_forbidden`, a permission error is only a warning, as it always is for the outputs of other features.
+    Raises OutputError if the run's own `model_folders`, such as `clip/RN50`, cannot be listed, because it must not take
+    their outputs for absent. With `skips_forbidden`, a permission error is only a warning, as it is for other models.
     """
     assert run.output_path is not None
     try:
@@ -60,12 +60,16 @@ def list_run_outputs(
             raise
         return []  # nothing has been written yet
     limit = MAX_STREAMED_OUTPUTS if run.streams_list and not (run.recursive or run.prune) else None
-    own = set(features)
-    subfolders = {*registry.names(), *own}
+    own = set(model_folders)
+    subfolders = {*registry.names(), *_get_features(own)}
     required = () if skips_forbidden else own
     return list_outputs(
         run.output_path, subfolders=subfolders, required=required, limit=limit, omissions=None, **options
     )
+
+
+def _get_features(model_folders: Iterable[str]) -> set[str]:
+    return {folder.partition("/")[0] for folder in model_folders}
 
 
 def count_missing(index: OutputIndex, features: Collection[str]) -> int:
@@ -83,9 +87,10 @@ class KnownVideos:
         index: The listing, if the caller already has one.
     """
 
-    def __init__(self, run: RunSettings, features: Sequence[str] = (), index: OutputIndex | None = None) -> None:
+    def __init__(self, run: RunSettings, model_folders: Sequence[str] = (), index: OutputIndex | None = None) -> None:
         self._run = run
-        self._features = features
+        self._model_folders = model_folders
+        self._features = _get_features(model_folders)
         self._index = index
         self._sidecar_error: OutputError | None = None  # why the listing is empty
         # {(sample key, model label): {SHA-256: output names}}. The cheap key comes first, so that a video is hashed in
@@ -114,7 +119,7 @@ class KnownVideos:
         try:
             # A video whose array was deleted keeps its output name.
             trusts_folders = not self._run.recursive
-            return open_run_index(self._run, self._features, with_unfinished=True, trusts_folders=trusts_folders)
+            return open_run_index(self._run, self._model_folders, with_unfinished=True, trusts_folders=trusts_folders)
         except UnreadableSidecarError as error:  # may be another user's, which need not stop the other videos
             if self._run.recursive:  # `check_complete` would raise it for the first video
                 raise

@@ -108,7 +108,7 @@ class MixedSettingsNotice:
                 sample = list_first_outputs(run.output_path, get_model_folder(provenance), MAX_SAMPLED_OUTPUTS)
                 index = OutputIndex(run.output_path, sample)
             elif is_at_end:  # list the folder again, because the run has changed it
-                index = open_run_index(run, [provenance.feature], trusts_folders=True)
+                index = open_run_index(run, [get_model_folder(provenance)], trusts_folders=True)
             else:
                 index = known_videos.list_outputs()
             return _compare_outputs(index, name, provenance, may_differ, only_existing=is_at_end)

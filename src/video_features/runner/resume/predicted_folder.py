@@ -39,7 +39,7 @@ class PredictedFolder:
     """
 
     def __init__(
-        self, extractors: Sequence[Extractor], run: RunSettings, features: Sequence[str], origins: SettingOrigins
+        self, extractors: Sequence[Extractor], run: RunSettings, model_folders: Sequence[str], origins: SettingOrigins
     ) -> None:
         """List the saved outputs, and set up the same `UpdateDecider` as a real run would, without writing anything."""
         self._run = run
@@ -47,14 +47,14 @@ class PredictedFolder:
         self._by_name = defaultdict[tuple[str, str], list[SavedOutput]](list)
         self._saved_weights: dict[str, dict[str, WeightsMetadata]] = {}  # by the model's label
         has_folder = run.writes_files and run.output_path is not None
-        saved_outputs = list_run_outputs(run, features, with_unfinished=True) if has_folder else []
+        saved_outputs = list_run_outputs(run, model_folders, with_unfinished=True) if has_folder else []
         for output in saved_outputs:
             self._by_name[output.name, output.model_label].append(output)
             if output.stored_metadata is not None:
                 self._saved_weights.setdefault(output.model_label, output.stored_metadata.provenance.weights)
         self.has_outputs = bool(self._by_name)
         sink = create_sink(run, cache_listings=True) if self.has_outputs else NullSink()
-        known_videos = KnownVideos(run, features, self.open_index()) if has_folder else None
+        known_videos = KnownVideos(run, model_folders, self.open_index()) if has_folder else None
         # Record in each user-defined model which earlier versions of its code count as the same model.
         link_code_versions(extractors, sink, run, self._get_weights, is_dry_run=True)
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}

@@ -73,7 +73,7 @@ class ReencodedOutputsNotice:
         outputs: Sequence[SavedOutput] = ()
         with log_and_ignore(OutputError, log, "Cannot look for outputs without metadata in %s", folder):
             if is_at_end:
-                outputs = list_run_outputs(run, [provenance.feature])
+                outputs = list_run_outputs(run, [folder])
             elif known.is_listed:
                 outputs = known.list_outputs().listing.outputs
             # A cached listing omits arrays without metadata, which may be all that the folder has.

@@ -74,7 +74,7 @@ def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink |
 
     A link declares that several versions of a user's code are the same model, so their outputs are not recomputed.
     """
-    outputs = list_run_outputs(RunSettings(output_path=root), [current.feature])
+    outputs = list_run_outputs(RunSettings(output_path=root), [get_model_folder(current)])
     # Outputs of one kind have the same model, settings and code. Outputs without metadata have no `kind_text`.
     kinds = Counter(output.entry.kind for output in outputs if output.entry.kind_text)
     accepted = [kind for kind, _ in kinds.most_common() if differs_only_in_code(kind.provenance, current)]

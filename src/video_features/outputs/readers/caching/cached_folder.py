@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterable, KeysView
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
 from ....errors import OutputError, iter_causes
@@ -39,7 +39,7 @@ class CachedFolder:
         with_unfinished: Also find the sidecars that lack some of their arrays.
         trusts_folders: Take a folder's outputs from the catalog if no file in it was created, renamed or removed.
         omissions: If given, records what is left out.
-        is_required: Raise an error for anything in the folder that is forbidden, instead of skipping it.
+        required: The folders in which anything that is forbidden raises an error, instead of being skipped.
     """
 
     storage: Storage
@@ -49,7 +49,7 @@ class CachedFolder:
     with_unfinished: bool = False
     trusts_folders: bool = False
     omissions: Omissions | None = field(default=None, compare=False, repr=False)
-    is_required: bool = False
+    required: tuple[str, ...] = ()
 
     def __reduce__(self) -> Any:
         return type(self), (self.storage, self.name)  # another process lists the folder again
@@ -79,12 +79,21 @@ class CachedFolder:
 
         A shared output folder may contain files of other users, which must not prevent reading the rest.
         """
-        if self.is_required and self.parts[-1] != "lost+found":  # only root may list that folder of a volume
+        if self._is_required:
             raise error
         if self.local_path is None or not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
             raise error
         _warn_once(self.local_path, str(error))
         self.record_error(error)
+
+    @property
+    def _is_required(self) -> bool:
+        """Whether this is a `required` folder, or lies inside or above one."""
+        if self.parts[-1] == "lost+found":  # only root may list that folder of a volume
+            return False
+        own = PurePosixPath(fold_name(self.name))
+        folders = [PurePosixPath(fold_name(name)) for name in self.required]
+        return any(own.is_relative_to(folder) or folder.is_relative_to(own) for folder in folders)
 
     def record_error(self, error: OutputError) -> None:
         """Record that outputs are left out because of an error."""

@@ -63,7 +63,7 @@ def list_outputs(
 
     Args:
         subfolders: Look only into these subfolders.
-        required: The `subfolders` in which a permission error is raised like any other, and skips nothing.
+        required: The folders within `subfolders`, such as `clip/RN50`, in which a permission error is raised.
         with_unfinished: Also return the outputs that have lost some of their arrays.
         trusts_folders: Use the cached listing of a folder whose modification time is unchanged. The cached listing
             misses files that were edited in place and arrays without a sidecar, so the caller must verify the outputs
@@ -83,7 +83,7 @@ def list_outputs(
         found = _walk_outputs(folder)
     else:
         chosen = [subfolder for subfolder in folder.list_subfolders() if subfolder.name in subfolders]
-        found = _walk_subfolders(replace(subfolder, is_required=subfolder.name in required) for subfolder in chosen)
+        found = _walk_subfolders(replace(subfolder, required=tuple(required)) for subfolder in chosen)
     outputs = list(islice(found, limit))
     # A listing that `limit` has cut short does not show which cached entries are stale.
     is_complete_listing = len(outputs) != limit
@@ -94,11 +94,11 @@ def list_outputs(
 
 
 def iter_outputs(
-    location: Location, omissions: Omissions | None = None, *, is_required: bool = False
+    location: Location, omissions: Omissions | None = None, *, required: tuple[str, ...] = ()
 ) -> Iterator[SavedOutput]:
     """Yield the finished outputs below a folder lazily, for callers that may stop early. Sidecars are not cached."""
     _check_is_folder(location)
-    return _walk_outputs(CachedFolder(open_storage(location), omissions=omissions, is_required=is_required))
+    return _walk_outputs(CachedFolder(open_storage(location), omissions=omissions, required=required))
 
 
 def list_first_outputs(root: Location, subfolder: str, count: int) -> list[SavedOutput]:
