@@ -1,6 +1,5 @@
 """What a newcomer to `caption` and `ask` gets to see: a caption, and warnings about common mistakes."""
 
-import shlex
 from fractions import Fraction
 from pathlib import Path
 
@@ -9,7 +8,7 @@ from PIL import Image
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.chat_server import serving_chats
-from support.running import check_line, extract_all, run_cli
+from support.running import check_line, extract_all
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import SettingsError, load, read_segment_table
 
@@ -25,11 +24,15 @@ def server(tmp_path, monkeypatch):
 
 def test_run_shows_a_caption_its_answers_and_a_command_that_lists_all(server):
     line = f"extract caption,ask clips --every 1s --stack-size 2 --questions.dark Dark? --server {server.address} -o o"
+    server.models = ["older"]  # whose outputs are in the same folder
+    check_line(line)
+    server.models = ["mock"]
     for _ in ("done", "skipped"):
         *_, title, caption, answer, listing = check_line(line).splitlines()
         assert title.endswith("a.mkv, 0.0 to 1.0 s:") and [caption, answer] == ["  2 7", "  dark: 0.75"]
     check_line(listing.partition("video-features ")[2])
-    assert [(row.caption, row.dark) for row in read_segment_table("captions.csv")] == [("2 7", 0.75), ("12 17", 0.75)]
+    rows = read_segment_table("captions.csv")
+    assert [(row.text, row.dark_mock) for row in rows] == [("2 7", 0.75), ("12 17", 0.75)]
     assert not check_line(f"{line} --quiet")
 
 
@@ -64,26 +67,35 @@ def write_images(*names):
         Image.new("RGB", (64, 48), "gray").save(Path("clips", name))
 
 
-@pytest.mark.parametrize("names", [["cat.jpg", "more/sofa.PNG"], ["IMG_0001.jpg", "IMG_0002.jpg"]])
-def test_photos_beside_clips_get_a_warning_with_inputs_that_take_both(names, server, caplog):
+@pytest.mark.parametrize("names", [["cat.jpg", "more/sofa.PNG"], ["IMG_0001.jpg", "IMG_0002.jpeg"]])
+def test_photos_beside_clips_get_a_warning_with_a_pattern_that_takes_both(names, server, caplog):
     write_images(*names)
     Path("clips/a.txt").write_text("A caption.")
-    assert len(extract_all("clips", "caption", server=server.address, recursive=True)) == 1
+    Path("clips/day2").mkdir()
+    write_video(Path("clips/day2/a.mkv"), gray_frames(2))
+    settings = {"server": server.address, "recursive": True}
+    assert len(extract_all("clips", "caption", **settings)) == 2
     (warning,) = get_warnings(caplog)
-    assert "skipped 2 photos" in warning
-    inputs = [word.strip('"') for word in shlex.split(warning.rpartition(": ")[2].replace("\\", "/"))]
-    result = run_cli("extract", "caption", *inputs, "-r", "--server", server.address, "-o", "out")
-    assert "2 done, 1 skipped, 0 failed" in result.output, result.output
+    assert "skipped 2 photos" in warning and "other file" not in warning
+    outcomes = extract_all("clips", "caption", pattern=warning.split('"')[1], **settings)
+    assert sorted(outcome.status for outcome in outcomes) == ["done", "done", "skipped", "skipped"]
 
 
-@pytest.mark.parametrize("name", ["a.jpg", "a.mkv.png", "a-thumb.jpg", "cover.jpg", "THMBNL/C0001T01.JPG"])
+def test_pattern_for_photos_names_what_else_it_takes(server, caplog):
+    write_images("a.jpg", "cat.jpg")
+    extract_all("clips", "caption", server=server.address, recursive=True)
+    assert_warnings(get_warnings(caplog), "but also 1 other file, such as a.jpg")
+
+
+@pytest.mark.parametrize("name", ["a.jpg", "a.mkv.png", "a-001.jpg", "thumb_a.jpg", "cover.jpg", "THMBNL/C0001T01.JPG"])
 def test_thumbnails_get_no_warning(name, server, caplog):
     write_images(name)
     extract_all("clips", "caption", server=server.address, recursive=True)
     assert not get_warnings(caplog)
 
 
-def test_folder_of_frames_is_not_taken_for_photos(server, caplog):
-    write_images("b/001.jpg", "b/002.jpg")
+@pytest.mark.parametrize("names", [["b/001.jpg", "b/002.jpg"], [f"frame_{number}.jpg" for number in range(10)]])
+def test_frames_are_not_taken_for_photos(names, server, caplog):
+    write_images(*names)
     extract_all("clips", "caption", server=server.address, recursive=True)
     assert_warnings(get_warnings(caplog), "1 image folder")

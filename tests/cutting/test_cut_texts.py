@@ -12,7 +12,7 @@ from support.outputs.saved_captions import write_captions
 from support.platforms import skip_on_windows
 from support.running import check_line
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import SegmentRow, SettingsError, convert, cut
+from video_features import SegmentRow, SettingsError, convert, cut, plan
 
 
 @pytest.fixture(autouse=True)
@@ -101,6 +101,26 @@ def test_prune_removes_only_our_text_files(text_column, caplog):
     cut_texts("A cat.", prune=True, overwrite=True, text_column=text_column)
     assert read_texts() == {"a.txt": "A cat.\n", "b.txt": "A wolf."}
     assert_warnings(get_warnings(caplog), "b.txt has your own text", "b.mp4", "c.mp4")
+
+
+def test_prune_removes_the_text_file_of_a_clip_that_was_deleted_by_hand():
+    cut_texts("A cat.", "A dog.")
+    Path("clips/b.mp4").unlink()
+    cut_texts("A cat.", prune=True)
+    assert read_texts() == {"a.txt": "A cat.\n"}
+
+
+def test_text_file_about_other_footage_gets_a_warning(caplog):
+    cut_texts("A cat.")
+    cut([SegmentRow("film.mp4", 0.4, 0.6, {"id": "a"})], output="clips", overwrite=True, progress=False)
+    assert_warnings(get_warnings(caplog), "a.txt is about the footage that its clip showed before")
+
+
+def test_files_that_were_set_aside_are_no_inputs(caplog):
+    cut_texts("A cat.")
+    for name in ("a.txt.edited", "a.txt.edited-2"):
+        Path("clips", name).write_text("A lion.")
+    assert len(list(plan("clips", "quality"))) == 1 and not get_warnings(caplog)
 
 
 KILLED_CUT = """

@@ -55,7 +55,7 @@ def test_a_heic_photo_is_skipped_like_any_photo(tmp_path, caplog):
     write_video(tmp_path / "a.mp4", gray_frames(2))
     (tmp_path / "photo.heic").write_bytes(b"\0\0\0\x18ftypheic\0\0\0\0mif1heic")
     assert len(list(plan(tmp_path, "colour", recursive=True))) == 1
-    assert_warnings(get_warnings(caplog), "skipped 1 photo (photo.heic)")
+    assert_warnings(get_warnings(caplog), "skipped 1 photo")
 
 
 @pytest.mark.sample(quick=4)

@@ -150,7 +150,9 @@ def test_flat_gray_bars_count_up_to_level_24(level: int, share: float, bars: tup
     assert measure(to_still(boxed))["borders"] == pytest.approx(share)
 
 
-@pytest.mark.parametrize("kind", ["flat sky", "sky and ground with gradients", "grainy sky and ground", "title"])
+@pytest.mark.parametrize(
+    "kind", ["flat sky", "sky and ground with gradients", "grainy sky and ground", "door", "title"]
+)
 def test_dark_gray_content_is_not_a_bar(kind: str) -> None:
     random = np.random.default_rng(0)
     frame = random.integers(60, 200, (360, 640))
@@ -161,6 +163,9 @@ def test_dark_gray_content_is_not_a_bar(kind: str) -> None:
         frame[-80:] = frame[79::-1]
     elif kind == "grainy sky and ground":
         frame[:80] = frame[-80:] = random.integers(11, 23, (80, 640))
+    elif kind == "door":  # lit, in a dark room
+        frame = np.pad(frame[:150, :240], ((100, 110), (200, 200)), constant_values=16)
+        frame[:, 300:340] = 60
     else:
         frame = np.pad(frame[:40, :400], ((160, 160), (120, 120)), constant_values=18)
     assert not measure(to_still(frame))["borders"].any()

@@ -92,6 +92,7 @@ class ClipFolder:
     Attributes:
         clips: {case-folded name: entry} for the clips that `cut` wrote and that are unchanged, in the order of
             metadata.csv.
+        deleted: Like `clips`, for the clips that the user has deleted since the last run.
         texts: The text files beside the clips.
     """
 
@@ -99,6 +100,7 @@ class ClipFolder:
         self.path = path
         self.texts = texts
         self.clips: dict[str, FileEntry] = {}
+        self.deleted: dict[str, FileEntry] = {}
         self._guard = guard
         self._journal = Journal(path / JOURNAL_NAME, FileEntry)
         self._metadata: FileEntry | None = None
@@ -114,6 +116,8 @@ class ClipFolder:
                 self.clips[entry.key] = entry
             elif is_broken_link(path / name):  # not fetched, which is no reason to drop its row from metadata.csv
                 self.clips[versions[-1].key] = versions[-1]
+            elif not os.path.lexists(path / name):
+                self.deleted[versions[-1].key] = versions[-1]
         self.check_writable(METADATA_NAME)
 
     def create_temporary_path(self) -> Path:
@@ -132,6 +136,8 @@ class ClipFolder:
             if earlier is not None and earlier.file != entry.file:  # the names differ in suffix or case
                 self.remove(earlier, keeps_text=name_text_file(earlier.file) == name_text_file(entry.file))
             entry = self.clips[entry.key] = self._commit(temporary, entry)
+        if earlier is not None and earlier.origin != entry.origin:
+            self.texts.warn_if_outdated(entry.file)
         return entry
 
     def remove(self, entry: FileEntry, *, keeps_text: bool = False) -> None:

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Iterable, Iterator, Sequence
 
 from ..errors import SettingsError, escape_unprintable, pluralize
-from ..messages import Message, Setting
+from ..messages import Hint, Message, Setting, to_message
 from ..outputs.export.editable_files import EditableFiles, render_text_file
 from ..outputs.segments import Header, SegmentRow, split_printable_lines
 from ..settings import unknown_name_message
@@ -47,11 +47,18 @@ class ClipTexts:
     def remove(self, clip_file: str) -> None:
         self._files.remove(name_text_file(clip_file))
 
+    def warn_if_outdated(self, clip_file: str) -> None:
+        """Warn if a clip that now shows other footage keeps its old text file."""
+        name = name_text_file(clip_file)
+        if self._column is None and self._files.exists(name):
+            cause = f"{escape_unprintable(name)} is about the footage that its clip showed before"
+            log.warning(to_message(cause, hints=[Hint("{text_column} renews it")]))
+
     def warn_about_empty_cells(self) -> None:
         if self._without_text:
             count, example = pluralize(len(self._without_text), "clip"), escape_unprintable(self._without_text[0])
-            text = "{text_column} is empty for {}, such as {}, so no text file is written"
-            log.warning(Message(text, count, example, text_column=self._column))
+            cause = Message("{text_column} is empty for {}, such as {}", count, example, text_column=self._column)
+            log.warning(Message("{}, so no text file is written", cause))
 
 
 def name_text_file(clip_file: str) -> str:

@@ -63,8 +63,8 @@ MODULE_SUFFIX = ".mod"  # used by camcorders, but also for tracker music and com
 COMPRESSION_SUFFIXES = (".bz2", ".gz", ".lz", ".lz4", ".xz", ".zst")
 # Subtitles, labels and notes, which are skipped without a warning.
 IGNORED_SUFFIXES = (
-    *(".ass", ".bup", ".csv", ".edited", ".edl", ".ifo", ".log", ".md", ".moi", ".nfo", ".otio", ".pdf", ".py", ".sh"),
-    *(".srt", ".thm", ".tsv", ".txt", ".vtt", ".xlsx", ".xml", ".xmp", ".yaml", ".yml"),
+    *(".ass", ".bup", ".csv", ".edl", ".ifo", ".log", ".md", ".moi", ".nfo", ".otio", ".pdf", ".py", ".sh", ".srt"),
+    *(".thm", ".tsv", ".txt", ".vtt", ".xlsx", ".xml", ".xmp", ".yaml", ".yml"),
 )
 DATA_SUFFIXES = (".cls", ".json", ".jsonl", ".npy", ".npz", ".pkl", ".pt")
 KINDS_BY_SUFFIX: dict[str, FileKind] = {

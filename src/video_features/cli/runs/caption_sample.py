@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, escape_unprintable, shorten
@@ -11,6 +12,9 @@ from ...messages import shell_quote
 from ...model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from ...results import Features, Outcome
 from ...storage.paths.locations import Location, display_location
+
+if TYPE_CHECKING:
+    from ...outputs.provenance import Provenance
 
 log = logging.getLogger(__name__)
 
@@ -28,7 +32,7 @@ class CaptionSample:
         if not self._outcomes or (_has_news(saved) and not _has_news(self._outcomes)):
             self._outcomes = saved
 
-    def describe(self, folder: Location | None) -> list[str]:
+    def describe(self, folder: Location | None, provenance: Mapping[str, Provenance]) -> list[str]:
         """Return the lines that show the first time step, and the command that lists all of them."""
         lines: list[str] = []
         times = None
@@ -46,7 +50,7 @@ class CaptionSample:
         if not lines or folder is None:
             return []
         command = ["video-features", "table", display_location(folder), "--per", "step"]
-        command += ["--feature", self._outcomes[0].extractor_name, "-o", "captions.csv"]
+        command += ["--feature", provenance[self._outcomes[0].extractor_name].model_label, "-o", "captions.csv"]
         return [escape_unprintable(line) for line in [*lines, f"To list them all: {shell_quote(*command)}"]]
 
 

@@ -140,7 +140,7 @@ def _run_job(
     elif as_json or (summary.has_news and not quiet):
         _print_summary("\n".join(summary.lines()), summary, as_json, "summary")
     if not as_json and not quiet:
-        for line in caption_sample.describe(job.root):
+        for line in caption_sample.describe(job.root, job.prepared.context.provenance):
             click.echo(line, err=True)
     if summary.statuses["done"] and not as_json and not quiet:
         advice.print_cost()

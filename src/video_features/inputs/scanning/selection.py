@@ -37,7 +37,8 @@ from ...media.file_kinds import (
 from ...media.formats.npy import has_frames
 from ...media.parsers.tiff_pages import TIFF_SUFFIXES
 from ...media.sources.source_paths import source_exists
-from ...messages import AnyHint, Hint, Message, name_choices, shell_quote
+from ...messages import AnyHint, Hint, Message, name_choices
+from ...outputs.edited_files import EDITED_SUFFIX
 from ...outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.paths.locations import Location, display_location, is_remote
@@ -49,15 +50,12 @@ from ...storage.paths.member_paths import (
     strip_archive_suffix,
     suggest_unpacking,
 )
+from .photo_notice import find_photo_folders, warn_skipped_photos
 from .skip_rules import INTERMEDIATES, MAYBE_PROXY, PREVIEWS, TEXT_FILES, PathT, SkippedEntries
 
 log = logging.getLogger(__name__)
 
 NUMBER = re.compile(r"\d+")
-# As cameras, downloaders and media servers name the images of a video: cover.jpg, talk-thumb.jpg, THMBNL/C0001T01.JPG.
-THUMBNAIL_NAME = re.compile(
-    r"(^|[-_. ])(thumb(nail)?s?|thmbnl|posters?|covers?|folder|previews?|fanart|backdrop|banner)\d*$", re.IGNORECASE
-)
 FLOW_PREVIEW_ENDING = "_preview.mp4"
 MEDIA_SUFFIXES = frozenset((*VIDEO_SUFFIXES, *AUDIO_SUFFIXES, *IMAGE_SUFFIXES, *ANIMATION_SUFFIXES))
 MAX_EXAMPLES = 10  # skipped files that a warning names
@@ -275,8 +273,11 @@ def _report_unselected(
     rare_media.update(filter(is_rare_audio, left_out))
     left_out = {path: kind for path, kind in left_out.items() if path not in rare_media}
     videos = [path for path in inputs if files.get(path) == "video"] if rules.reports_photos else []
-    frame_folders, single_images = _group_images(_list_kind(left_out, "image"), selected, videos)
-    _warn_skipped_photos(root, single_images, videos)
+    images = _list_kind(left_out, "image")
+    frame_folders, single_images = _group_images(images, selected)
+    if videos:
+        frame_folders -= find_photo_folders(frame_folders, images, videos)
+        warn_skipped_photos(root, [path for path in images if path.parent not in frame_folders], videos, files)
     possible_inputs = [*rare_media, *_list_possible_clips(single_images, rules)]
     if rules.by_suffix:  # the content was not inspected, so a file with an unknown suffix may be an input
         unnamed_archives, unknown = _split_off_archives(_list_kind(left_out, "other"))
@@ -301,13 +302,10 @@ def _is_rare_video(path: PurePath) -> bool:
     return suffix in RARE_VIDEO_SUFFIXES
 
 
-def _group_images(
-    images: Collection[PathT], inputs: Collection[PathT], videos: Collection[PathT]
-) -> tuple[set[PathT], list[PathT]]:
+def _group_images(images: Collection[PathT], inputs: Collection[PathT]) -> tuple[set[PathT], list[PathT]]:
     """Split skipped images into (folders that hold a numbered series of frames, all remaining images).
 
-    An image that is named after an input is a thumbnail, and is ignored. Numbered images in the same folder as one of
-    the `videos` are a camera's photos.
+    An image that is named after an input is a thumbnail, and is ignored.
     """
     if not images:
         return set(), []
@@ -315,23 +313,7 @@ def _group_images(
     images = [path for path in images if _get_sample_key(path) not in input_keys and path.parent not in inputs]
     series_lengths = Counter((path.parent, NUMBER.sub("0", path.name)) for path in images)
     folders = {folder for (folder, _), length in series_lengths.items() if length > 1}
-    folders -= {video.parent for video in videos}
     return folders, [path for path in images if path.parent not in folders]
-
-
-def _warn_skipped_photos(root: Location, images: Iterable[PurePath], videos: Collection[PurePath]) -> None:
-    """Warn about the images beside a folder's videos that do not merely illustrate a video."""
-    photos = [path for path in images if path.suffix.lower() not in TIFF_SUFFIXES and not _is_thumbnail(path)]
-    if not photos or not videos:
-        return
-    suffixes = sorted({path.suffix.lower() for path in (*videos, *photos)})
-    globs = shell_quote(*(str(Path(root, "**", f"*{suffix}")) for suffix in suffixes))
-    hint = f"to read each photo as a video of one frame too, give these inputs in place of the folder: {globs}"
-    log.warning(Message("{}: skipped {} beside the videos", _display(root), _describe(photos, "photo"), hints=[hint]))
-
-
-def _is_thumbnail(image: PurePath) -> bool:
-    return bool(THUMBNAIL_NAME.search(image.stem) or THUMBNAIL_NAME.search(image.parent.name))
 
 
 def _get_sample_key(path: PurePath) -> str:
@@ -406,7 +388,8 @@ def _suggest_reading_frames(root: Location, frame_folders: Collection[PurePath])
 
 def warn_skipped_files(root: Location, files: Iterable[PurePath]) -> None:
     """Warn about files that may be inputs, with one example for each suffix. Notes and outputs are ignored."""
-    skipped = sorted(path for path in files if path.suffix.lower() not in IGNORED_SUFFIXES and not is_output(path))
+    candidates = (path for path in files if not path.suffix.startswith(EDITED_SUFFIX))  # also `.edited-2`
+    skipped = sorted(path for path in candidates if path.suffix.lower() not in IGNORED_SUFFIXES and not is_output(path))
     if not skipped:
         return
     examples = {path.suffix.lower(): escape_unprintable(path.name) for path in skipped}

@@ -24,6 +24,7 @@ MAX_BAR_LIT_SHARE = 0.05  # at most this fraction of the pixels in a black bar m
 MAX_GRAY_LEVEL = 24
 FLAT_LEVELS = 2  # compression moves the pixels of a bar by up to this much
 MIN_FLAT_SHARE = 0.8  # of a bar's pixels; the rest may be subtitles or a logo
+MIN_EDGE_SHARE = 0.6  # of a bar's length, along which its flat level must end at one straight line
 MIN_SHARE_WITHIN_GRAY_BARS = 0.25  # of the frame. A phone's video in 16:9 has more; a title on a gray background less
 MAX_ASPECT_RATIO = 8  # a more elongated image is squeezed to this ratio, to limit its number of pixels
 EDGE_LINES = 2  # scaling and compression smear the edge of a bar over this many lines
@@ -171,11 +172,19 @@ def _find_gray_bars(gray: Gray) -> Margins | None:
 
 
 def _are_flat_bars(deviation: Gray, first: int, last: int) -> bool:
-    """Return whether the `first` and the `last` rows deviate little from the bars' level, and are similarly many."""
+    """Return whether the `first` and the `last` rows are two flat bars, given each pixel's deviation from their level.
+
+    Dark content may hide the edge of one bar. The bars must then be equally thick, as they are around a centered image.
+    """
     if min(first, last) <= EDGE_LINES or max(first, last) > 2 * min(first, last):
         return False
-    bars = deviation[: first - EDGE_LINES], deviation[EDGE_LINES - last :]
-    return all((bar <= FLAT_LEVELS).mean() >= MIN_FLAT_SHARE for bar in bars)
+    has_edges = []
+    for is_flat, thickness in ((deviation <= FLAT_LEVELS, first), (deviation[::-1] <= FLAT_LEVELS, last)):
+        bar = is_flat[: thickness - EDGE_LINES]
+        if bar.mean() < MIN_FLAT_SHARE:
+            return False
+        has_edges.append(bar[-1].mean() - is_flat[thickness].mean() >= MIN_EDGE_SHARE)
+    return all(has_edges) or (any(has_edges) and abs(first - last) <= EDGE_LINES)
 
 
 def _find_bars(lit_shares: npt.NDArray[np.float64]) -> tuple[int, int]:

@@ -46,6 +46,9 @@ class EditableFiles:
         self._versions = self._read_journal()
         self._changes: dict[str, list[WrittenFile]] = {}  # an empty list for a file that was removed
 
+    def exists(self, name: str) -> bool:
+        return self._storage.has_entry(name)
+
     def write(self, name: str, content: bytes) -> None:
         """Write or renew a file. Raises OutputError if that would destroy an edit."""
         location = self._storage.location(name)
@@ -67,7 +70,7 @@ class EditableFiles:
         """Remove a local file if we wrote it. Warn about any other file of that name."""
         path = self._storage.local_path(name)
         assert path is not None
-        if not self._storage.has_entry(name):
+        if not self.exists(name):
             return
         is_ours = path.is_file() and self._is_replaceable(name, self._describe_existing(name))
         if not is_ours or self._guard.is_input(path):
