@@ -38,6 +38,7 @@ from ...media.formats.npy import has_frames
 from ...media.parsers.tiff_pages import TIFF_SUFFIXES
 from ...media.sources.source_paths import source_exists
 from ...messages import AnyHint, Hint, Message, name_choices
+from ...outputs.edited_files import EDITED_SUFFIX
 from ...outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.paths.locations import Location, display_location, is_remote
@@ -49,6 +50,7 @@ from ...storage.paths.member_paths import (
     strip_archive_suffix,
     suggest_unpacking,
 )
+from .photo_notice import find_photo_folders, warn_skipped_photos
 from .skip_rules import INTERMEDIATES, MAYBE_PROXY, PREVIEWS, TEXT_FILES, PathT, SkippedEntries
 
 log = logging.getLogger(__name__)
@@ -94,6 +96,7 @@ class SelectionRules:
             warning if it is left out.
         root_may_be_video: Whether the listed folder is itself read as a video of frames if it has no inputs.
         applies_skip_rules: Whether text files, proxies and unfinished downloads are skipped.
+        reports_photos: Whether a warning names the photos that lie among the videos.
     """
 
     priority: tuple[InputGroup, ...]
@@ -101,6 +104,7 @@ class SelectionRules:
     by_suffix: bool = False
     root_may_be_video: bool = False
     applies_skip_rules: bool = True
+    reports_photos: bool = False
 
 
 FLAT_FOLDER = SelectionRules(
@@ -109,7 +113,7 @@ FLAT_FOLDER = SelectionRules(
     by_suffix=True,
     root_may_be_video=True,
 )
-FOLDER_TREE = SelectionRules(("videos", "audio", "containers", "rare audio"))
+FOLDER_TREE = SelectionRules(("videos", "audio", "containers", "rare audio"), reports_photos=True)
 DATASET_TREE = SelectionRules(("videos", "audio", "frame folders", "rare audio"), by_suffix=True)
 ARCHIVE = SelectionRules(("videos", "audio", "frame folders", "rare audio"), previews="GIFs beside other media")
 PARQUET_ROWS = SelectionRules(("all files", "frame folders"), applies_skip_rules=False)
@@ -268,7 +272,12 @@ def _report_unselected(
     rare_media = {path for path in left_out if path.parent not in selected and _is_rare_video(path)}
     rare_media.update(filter(is_rare_audio, left_out))
     left_out = {path: kind for path, kind in left_out.items() if path not in rare_media}
-    frame_folders, single_images = _group_images(_list_kind(left_out, "image"), selected)
+    videos = [path for path in inputs if files.get(path) == "video"] if rules.reports_photos else []
+    images = _list_kind(left_out, "image")
+    frame_folders, single_images = _group_images(images, selected)
+    if videos:
+        frame_folders -= find_photo_folders(frame_folders, images, videos)
+        warn_skipped_photos(root, [path for path in images if path.parent not in frame_folders], videos, files)
     possible_inputs = [*rare_media, *_list_possible_clips(single_images, rules)]
     if rules.by_suffix:  # the content was not inspected, so a file with an unknown suffix may be an input
         unnamed_archives, unknown = _split_off_archives(_list_kind(left_out, "other"))
@@ -379,7 +388,8 @@ def _suggest_reading_frames(root: Location, frame_folders: Collection[PurePath])
 
 def warn_skipped_files(root: Location, files: Iterable[PurePath]) -> None:
     """Warn about files that may be inputs, with one example for each suffix. Notes and outputs are ignored."""
-    skipped = sorted(path for path in files if path.suffix.lower() not in IGNORED_SUFFIXES and not is_output(path))
+    candidates = (path for path in files if not path.suffix.startswith(EDITED_SUFFIX))  # also `.edited-2`
+    skipped = sorted(path for path in candidates if path.suffix.lower() not in IGNORED_SUFFIXES and not is_output(path))
     if not skipped:
         return
     examples = {path.suffix.lower(): escape_unprintable(path.name) for path in skipped}
