@@ -54,7 +54,7 @@ NOT_DESTINATIONS = {
     "table": "folder segments where text feature duplicates video_root column_map",
     "classify": "folder labels background group feature classifier key label_column video_root column_map "
     "test_labels split_column path_pattern",
-    "cut": "table size preset video_root audio_stream video_stream background column_map",
+    "cut": "box text_column table size preset video_root audio_stream video_stream background column_map",
     "compare": "reference generated metrics texts feature key",
     "duplicates": "folder against prefer feature key format",
     "convert": "folder feature",
