@@ -389,7 +389,7 @@ def preferred_without(*names):
     ("rules", "status", "omitted", "limit", "warnings"),
     [
         (["template", "new limit"], 422, ["chat_template_kwargs"], "max_tokens", []),
-        (["effort"], 403, ["reasoning_effort"], "max_tokens", ["thoughts count toward max_tokens"]),
+        (["effort"], 403, ["reasoning_effort"], "max_tokens", ["thinking may stay on"]),
         (["old limit"], 413, [], "max_completion_tokens", []),
         (["temperature"], 400, ["temperature"], "max_tokens", ["may vary"]),
         (
@@ -546,6 +546,20 @@ def test_change_of_the_replies_model_stops_the_run(server):
     assert list_saved() == ["00", "01"]
 
 
+@pytest.mark.parametrize("ask_settings", [{}, {"model": "mock"}])
+def test_caption_and_ask_must_get_the_same_model(server, ask_settings):
+    def name_model(chat, request):
+        name = "other" if "dark" in chat.prompt else "mock"
+        choice = {"message": {"content": "Yes"}, "logprobs": {"content": [{"top_logprobs": [yes]}]}}
+        return send_json(request, {"model": name, "choices": [choice]})
+
+    yes = {"token": "Yes", "logprob": 0}
+    server.intercept = name_model
+    with pytest.raises(ServerError, match="changed its model"):
+        extract_all("a.mkv", "caption,ask", server=server.address, questions=DARK, ask=ask_settings)
+    assert len(list_saved()) <= 1
+
+
 @pytest.mark.slow
 def test_worker_that_sees_only_another_model_saves_nothing(server):
     """Each of two workers gets all its replies from one model, as behind a gateway with two backends."""
@@ -602,6 +616,8 @@ TRANSIENT_FAULTS = {
     "cut short": cut_short,
     "abort": abort,
     "429 inside": lambda request: send_json(request, {"error": {"code": 429, "message": "slow down"}}),
+    "429 in an array": lambda request: send_json(request, [{"error": {"code": 429, "message": "slow down"}}]),
+    "503 as the body": lambda request: send_json(request, {"object": "error", "code": 503, "message": "busy"}),
     "502 in a choice": lambda request: send_json(
         request, {"choices": [{"message": {"content": "5"}, "error": {"code": "502", "message": "provider"}}]}
     ),
@@ -663,6 +679,24 @@ def test_server_that_restarts_with_another_model_stops_the_run(server, clock):
     assert not list_saved()
 
 
+def test_restart_with_another_model_during_a_check_stops_the_run(server, clock):
+    def restart(chat, request):
+        if chat.is_check and server.models == ["mock"]:
+            server.models = ["other"]
+            return True  # hangs up
+        return False
+
+    write_stills(2)
+    server.intercept = restart
+    server.edit = lambda completion: completion.update(model="mock")  # it repeats the requested name
+    extractor = load("caption", server=server.address)
+    assert extractor.extract("clips/00.mkv").texts == ["0"]
+    for _ in range(2):
+        with pytest.raises(ServerError, match="no longer serves mock"):
+            extractor.extract("clips/01.mkv")
+        clock.sleep(60)
+
+
 def test_silent_server_stops_the_run(server):
     has_ended = threading.Event()
     server.intercept = lambda chat, request: has_ended.wait(60)
@@ -686,6 +720,13 @@ FAULTS_OF_ONE_VIDEO = {
     "403 inside": (lambda request: send_json(request, {"error": {"code": 403, "message": "No"}}), "403 Forbidden: No"),
     "refusal": (reply_with(message={"content": None, "refusal": "No\x1b[2J"}), "refuses to answer (No\\x1b[2J)"),
     "filter": (reply_with(message={"content": "A"}, finish_reason="content_filter"), "(content_filter)"),
+    "filter with a reason": (
+        reply_with(message={"content": "A"}, finish_reason="content_filter: RECITATION"),
+        "refuses to answer (content_filter: RECITATION)",
+    ),
+    "filter without a message": (reply_with(finish_reason="content_filter: OTHER"), "refuses to answer"),
+    "thoughts without a message": (reply_with(finish_reason="length"), "raise max_tokens"),
+    "no message": (reply_with(), "no chat completion"),
     "empty": (reply_with(message={"content": " \n"}), "the answer is empty (finish_reason 'stop')"),
     "thoughts": (reply_with(message={"content": "<think>So"}, finish_reason="length"), "raise max_tokens"),
     "no choices": (lambda request: send_json(request, {"choices": []}), "no chat completion"),

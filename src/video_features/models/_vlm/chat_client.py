@@ -182,15 +182,13 @@ class ChatClient:
     def _send(self, frames: Content, prompt: str, spec: ReplySpec, form: RequestForm) -> Completion:
         """Raises as `ServerConnection.send` does, but StatusError only for a refusal."""
         self.model.raise_if_changed()
-        num_reconnects = self.connection.num_reconnects
         try:
             reply = self.connection.send(COMPLETIONS_PATH, self._build_body(frames, prompt, spec, form))
         except StatusError as error:
             if error.status in REFUSAL_STATUSES:
                 raise
             raise self.connection.explain_status(error) from None
-        if self.connection.num_reconnects != num_reconnects:
-            self.model.check_is_listed()
+        self.model.check_is_listed()
         try:
             completion = parse_completion(reply, self.connection.quote)
         except (LookupError, TypeError, ValueError, AttributeError, OverflowError):

@@ -53,9 +53,12 @@ def to_image_part(image: Image.Image) -> dict[str, Any]:
 def parse_completion(document: Any, quote: Callable[[str], str]) -> Completion:
     """Raises LookupError, TypeError, ValueError, AttributeError or OverflowError if the reply is malformed."""
     choice = document["choices"][0]
-    message = choice["message"]
     finish_reason = str(choice.get("finish_reason") or "")
-    refusal = message.get("refusal") or ("content_filter" if finish_reason == "content_filter" else "")
+    is_filtered = finish_reason.startswith("content_filter")  # a reason may follow, as in "content_filter: OTHER"
+    message = choice.get("message")
+    if message is None and (is_filtered or finish_reason == "length"):  # some services omit an empty message
+        message = {}
+    refusal = message.get("refusal") or (finish_reason if is_filtered else "")
     usage = document.get("usage") or {}
     thought_tokens = (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
     thoughts = str(message.get("reasoning") or message.get("reasoning_content") or "").strip()
@@ -98,14 +101,18 @@ def read_error_reason(body: bytes) -> str:
 
 def find_embedded_error(document: Any) -> tuple[int, str] | None:
     """Return the status and the reason of an error inside a reply, as from a gateway that has already sent 200."""
-    holders = [document]
+    if isinstance(document, list) and len(document) == 1:
+        document = document[0]
+    errors = [document]
     with suppress(LookupError, TypeError):
-        holders.append(document["choices"][0])
-    for holder in holders:
+        errors.append(document["error"])
+    with suppress(LookupError, TypeError):
+        errors.append(document["choices"][0]["error"])
+    for error in errors:
         with suppress(LookupError, TypeError, ValueError, OverflowError):  # no error, or its code is no number
-            status = int(holder["error"]["code"])
+            status = int(error["code"])
             if 400 <= status < 600:
-                return status, str(holder["error"].get("message") or "")
+                return status, str(error.get("message") or "")
     return None
 
 

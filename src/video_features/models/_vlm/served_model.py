@@ -35,14 +35,22 @@ class ServedModel:
         self._lock = threading.Lock()
         self._reply_name = ""
         self._other_reply_name = ""
+        self._num_checked_reconnects = 0
         self.name = self._select()
 
     def check_is_listed(self) -> None:
-        """Raise ServerError if the server has restarted without the model. llama-server answers to any name."""
+        """Raise ServerError if the server has restarted without the model. llama-server answers to any name.
+
+        The list is read only after a lost connection, and then until it has the model.
+        """
+        num_reconnects = self._connection.num_reconnects
+        if num_reconnects == self._num_checked_reconnects:
+            return
         names = self._list_names()
         if names is not None and self.name not in names:
             cause = f"{self._connection.address} no longer serves {self.name}"
             raise ServerError(cause, hints=["restart it with that model"])
+        self._num_checked_reconnects = num_reconnects
 
     def check_reply(self, reply_name: str) -> None:
         """Raise ServerError if a reply names another model than the run's first reply."""
@@ -50,7 +58,9 @@ class ServedModel:
             return
         with self._lock:
             if not self._reply_name:
-                self._reply_name = self._agree_with_workers(reply_name)
+                # A later worker may find another listed name, and another feature may request it in another way.
+                first_name = self._agree_with_workers(self._requested, reply_name)
+                self._reply_name = self._agree_with_workers(self.name, first_name)
         if reply_name != self._reply_name:
             self._other_reply_name = reply_name
             self.raise_if_changed()
@@ -63,11 +73,11 @@ class ServedModel:
                 hints=["once it serves only the first model, rerun to resume"],
             )
 
-    def _agree_with_workers(self, reply_name: str) -> str:
-        """Return the name in the first reply that any worker has received. Each worker appends a line to one file."""
+    def _agree_with_workers(self, model_name: str, reply_name: str) -> str:
+        """Return the name in the first reply for this model in any worker. Each worker appends a line to one file."""
         if self.shared_folder is None:
             return reply_name
-        path = self.shared_folder / short_hash(f"{self._connection.address} {self._requested}", 16)
+        path = self.shared_folder / short_hash(f"{self._connection.address} {model_name}", 16)
         try:
             with path.open("a", encoding="utf-8") as file:
                 file.write(f"{reply_name}\n")

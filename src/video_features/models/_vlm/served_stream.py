@@ -93,9 +93,8 @@ class ServedStream(ChatStream):
         for completion in self._complete_all(clip, prompts, ReplySpec(max_tokens=1, has_logprobs=True)):
             if not completion.top_tokens:
                 raise self._explain_missing_logprobs(completion)
-            if completion.has_thoughts or self._may_think:
-                cause = f"{self.client.address} does not turn thinking off"
-                warn_once(self, "thinking first", f"{cause}, so {self.key} works only if its model never thinks")
+            if cause := self._describe_thinking(completion):
+                warn_once(self, "thinking first", f"{cause}; {self.key} works only if its model does not think")
             answers.append(YesOrNo(_sum_spellings(completion, "yes"), _sum_spellings(completion, "no")))
         return answers
 
@@ -103,16 +102,18 @@ class ServedStream(ChatStream):
     def _pool(self) -> RequestPool:
         return get_request_pool(self.client.address, self.max_requests)
 
-    @property
-    def _may_think(self) -> bool:
-        """Whether the server has refused the protocol's field to stop thinking. Many ignore the other field."""
-        return "reasoning_effort" not in self.client.form.thinking_fields
+    def _describe_thinking(self, completion: Completion) -> str:
+        """Return why thinking is or may be on, or ""."""
+        if completion.has_thoughts:
+            return f"{self.client.address} does not turn thinking off"
+        if "reasoning_effort" not in self.client.form.thinking_fields:  # many servers ignore the other field
+            return f"{self.client.address} refuses reasoning_effort, so thinking may stay on"
+        return ""
 
     def _warn_about_token_limit(self, completion: Completion, max_tokens: int) -> None:
         address, min_limit = self.client.address, self.client.form.min_token_limit
-        if completion.has_thoughts or self._may_think:
-            warning = Message("{} does not turn thinking off, and any thoughts count toward {max_tokens}", address)
-            warn_once(self, "thinking", warning)
+        if cause := self._describe_thinking(completion):
+            warn_once(self, "thinking", Message("{}, and any thoughts count toward {max_tokens}", cause))
         if max_tokens < min_limit:
             warning = Message("{} refuses {max_tokens}, so the limit is {}", address, min_limit, max_tokens=max_tokens)
             warn_once(self, "token limit", warning)
