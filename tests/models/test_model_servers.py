@@ -520,6 +520,16 @@ def test_refused_step_is_named_and_can_be_salvaged(server, caplog):
     assert [outcome.status for outcome in run(verify=True) + run(salvage=True)] == ["skipped"] * 4
 
 
+def test_status_and_text_files_name_a_video_with_a_refused_step(server, caplog):
+    write_stills(2)
+    refuse_frame(server, 1)
+    caption(server, "clips", salvage=True)
+
+    assert "1 with refused time steps" in check_line("status out")
+    check_line("convert out --format txt -o texts")
+    assert_warnings(get_warnings(caplog), "caption has an empty text", "01.txt has an empty line")
+
+
 def test_refused_segment_is_salvaged_with_its_time_in_the_video(server):
     Path("segments.csv").write_text("path,start_seconds,end_seconds\na.mkv,0,0.5\na.mkv,1,1.5\n")
     refuse_frame(server, 12)

@@ -77,7 +77,7 @@ class LazyFeatures(Features):
 
     @cached_property
     def warnings(self) -> tuple[str, ...]:
-        """The warnings that are saved, which are those about lost frames or audio."""
+        """The warnings that are saved, which are those about lost frames or audio, and refused time steps."""
         return tuple(self.record.get("source", {}).get("losses", ()))
 
     @property

@@ -17,6 +17,7 @@ Vectors = npt.NDArray[np.float32]
 SHOTS = "shots"
 SPEECH = "speech"
 CAPTION = "caption"
+ASK = "ask"
 TRUNCATED_MEASURE = "caption_truncated"  # the only measure of `caption`
 SENTENCES = "sentences"
 BOX, KEYPOINTS = "box", "keypoints"

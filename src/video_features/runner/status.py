@@ -42,6 +42,7 @@ from ..outputs.readers.videos.saved_videos import may_differ_in_copy
 from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE
+from ..results.vectors import ASK, CAPTION
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
 from ..storage.file_versions import is_unchanged_at
@@ -86,7 +87,7 @@ class Status:
             `videos` and `left` are then lower bounds.
         failed_videos: The sorted locations of the videos that `failed` counts, by reason.
         conflicting_videos: Likewise for `conflicting`.
-        videos_with_losses: The sorted locations of the finished videos that lack frames or audio because of damage.
+        videos_with_losses: The sorted locations of the finished videos with lost frames or audio, or refused steps.
     """
 
     feature: str
@@ -216,7 +217,8 @@ def _describe_progress(state: Status) -> Iterator[str]:
     """Yield the lines that count the videos that are done, in progress and left."""
     yield f"{state.done:8} done"
     if state.videos_with_losses:
-        yield f"{DETAIL_INDENT}{len(state.videos_with_losses):8} with lost frames or audio"
+        losses = "refused time steps or lost frames" if state.feature in (CAPTION, ASK) else "lost frames or audio"
+        yield f"{DETAIL_INDENT}{len(state.videos_with_losses):8} with {losses}"
         yield from _name_videos(state.videos_with_losses, MAX_VIDEOS_PER_REASON, REASON_INDENT)
     yield f"{len(state.under_way):8} in progress"
     yield from _name_videos(state.under_way, MAX_LISTED_VIDEOS, DETAIL_INDENT)

@@ -312,9 +312,18 @@ def _write_video_files(
                 files = _render_files(name, rows, format)
             for file, content in files.items():
                 write(file, content)
+            if format == "txt":
+                _warn_about_refused_steps(name, group, rows)
         except VideoFeaturesError as error:
             errors = dict.fromkeys(group, error)
         yield from (_make_outcome(output, map(storage.location, files), errors.get(output)) for output in group)
+
+
+def _warn_about_refused_steps(stem: str, outputs: Sequence[SavedOutput], rows: Sequence[SegmentRow]) -> None:
+    """Warn if a text file has empty lines from `salvage`, which a trainer would take for a caption."""
+    has_empty_text = not all(row.columns["text"] for row in rows)
+    if has_empty_text and any(output.metadata.source.losses for output in outputs):
+        log.warning("%s.txt has an empty line for each time step that the server refused", escape_unprintable(stem))
 
 
 def _check_complete_text(
