@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from .._utils.logs import log_and_ignore
-from ..errors import OutputError, SettingsError, missing_extra_message, pluralize
+from ..errors import OutputError, SettingsError, is_access_error, missing_extra_message, pluralize
 from ..extraction import Extractor
 from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
@@ -27,6 +27,7 @@ from ..messages import Hint, Message
 from ..models.registry import is_restorable
 from ..outputs.code_versions import get_linked_settings
 from ..outputs.edited_files import can_open
+from ..outputs.file_names import get_model_folder
 from ..outputs.formats import Format, list_array_formats, pt
 from ..outputs.provenance import Provenance, get_revision
 from ..outputs.readers.base import SavedOutput
@@ -37,6 +38,7 @@ from ..outputs.readers.videos.name_origins import find_given_id
 from ..outputs.readers.videos.saved_videos import FileState, SavedSource, get_file_state, locate_video
 from ..outputs.run_log import CONFIGS_FOLDER
 from ..results import Features
+from ..results.time_ranges import ROUNDING_TOLERANCE_SECONDS
 from ..settings import RunSettings
 from ..settings.recipes import BenchmarkArray, BenchmarkFile, Recipe
 from ..settings.recipes.benchmark_spec import TORCH_SUFFIXES
@@ -50,7 +52,6 @@ log = logging.getLogger(__name__)
 
 Array = npt.NDArray[Any]
 OutputsByVideo = Mapping[str, Mapping[str, SavedOutput]]  # {video: {feature: output}}
-STEP_TOLERANCE_SECONDS = 0.002  # some containers round timestamps to milliseconds
 FIRST_JOURNAL_REVISION = 9  # features of this revision or later are newer than any legacy file
 
 
@@ -334,10 +335,13 @@ def _list_video_files(
 
 
 def _find_outputs(root: Path, provenance: Provenance, omissions: Omissions | None) -> Iterator[SavedOutput]:
+    _, _, model_folder = get_model_folder(provenance).partition("/")
     try:
-        outputs = iter_outputs(root / provenance.feature, omissions)
-    except OutputError:  # every video has failed
-        return
+        outputs = iter_outputs(root / provenance.feature, omissions, required=(model_folder,))
+    except OutputError as error:
+        if is_access_error(error):
+            raise
+        return  # every video has failed
     settings = get_linked_settings(provenance.as_json())
     yield from (output for output in outputs if get_linked_settings(output.metadata_json) == settings)
 
@@ -580,7 +584,7 @@ def _dequantized_values(features: Features) -> dict[str, Array]:
 
 def _ends_with_partial_step(features: Features) -> bool:
     lengths = features.end_seconds - features.start_seconds
-    return len(lengths) > 1 and bool(lengths[-1] < lengths[-2] - STEP_TOLERANCE_SECONDS)
+    return len(lengths) > 1 and bool(lengths[-1] < lengths[-2] - ROUNDING_TOLERANCE_SECONDS)
 
 
 def _build_array(spec: BenchmarkArray, features: Mapping[str, Features], filled_rows: Mapping[str, Rows]) -> Array:

@@ -15,12 +15,13 @@ from PIL import Image
 from ..._utils.signals import raise_if_stopped, set_stop_condition, wait_for_result
 from ...errors import MediaError, ServerError, pluralize
 from ...extraction import Extractor, Stream
-from ...extraction.flow_notices import warn_once
+from ...extraction.warn_once import warn_once
 from ...messages import Hint, Message, either, to_message
 from ...runtimes.conversion_status import report_pass_advanced
 from .base import ChatStream, Clip, RefusedClipError, Reply, YesOrNo, format_frame_time, remove_thoughts
 from .chat_client import LOGPROBS_HINT, ChatClient
 from .chat_protocol import Completion, Content, to_image_part, to_text_part
+from .clip_chain import ClipChain
 from .request_form import ReplySpec
 from .request_pool import RequestPool, get_request_pool
 
@@ -63,6 +64,9 @@ class ServedStream(ChatStream):
     client: ChatClient
     max_requests: int
     _checked: _CheckedSizes = field(default_factory=_CheckedSizes, init=False, repr=False)
+
+    def create_chain(self, sampler: Any) -> ClipChain:
+        return ClipChain(self, sampler)
 
     def chain(self) -> list[Stream]:
         return []

@@ -109,12 +109,12 @@ class OutputListing:
 
     def iter_displaced_videos(self) -> Iterator[SavedVideo]:
         """Yield the videos that may have been moved, changed or deleted, some of them more than once."""
-        return (groups.videos[position] for position, groups in self._iter_grouped(self._displaced))
+        return (groups.videos[position] for position, groups in self._iter_grouped(self.displaced))
 
     def iter_possibly_changed_videos(self) -> Iterator[SavedVideo]:
         """Like `iter_displaced_videos`, but include the videos in a copy of a project whose original is unchanged."""
         in_copy = (position for position, output in enumerate(self.outputs) if may_differ_in_copy(output))
-        positions = sorted({*self._displaced, *in_copy})
+        positions = sorted({*self.displaced, *in_copy})
         return (groups.videos[position] for position, groups in self._iter_grouped(positions))
 
     def find_unchosen(self) -> set[int]:
@@ -156,7 +156,8 @@ class OutputListing:
         return len(variants) > len(models)
 
     @cached_property
-    def _displaced(self) -> list[int]:
+    def displaced(self) -> list[int]:
+        """The positions of the outputs whose video is not unchanged at its recorded path."""
         return self.lookup.list_displaced()
 
     def _iter_grouped(self, positions: Sequence[int]) -> Iterator[tuple[int, _Groups]]:
@@ -240,6 +241,9 @@ class EntryLookup:
     def find_recorded_path(self, path: str) -> Sequence[int]:
         return self._by_path.get(path, ())
 
+    def find_recorded_range(self, path: str, segment_key: str) -> Sequence[int]:
+        return self._by_path_and_segment.get((path, segment_key), ())
+
     def with_related(self, positions: Iterable[int]) -> list[int]:
         """Return the sorted `positions`, plus the positions of all outputs that may belong to the same videos."""
         found = set(positions)
@@ -317,6 +321,10 @@ class EntryLookup:
     @cached_property
     def _by_path(self) -> dict[str, list[int]]:
         return _group_positions(entry.path for entry in self._entries)
+
+    @cached_property
+    def _by_path_and_segment(self) -> dict[tuple[str, str], list[int]]:
+        return _group_positions((entry.path, entry.segment_key) for entry in self._entries)
 
     def _get_logged_sample(self, entry: CatalogEntry) -> str | None:
         return self._fingerprints.complete(
