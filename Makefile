@@ -19,7 +19,8 @@ NEWEST_SMOKE_TESTS := -m "not sweep" tests/weights/test_weights.py tests/weights
 	tests/runtimes/test_runtimes.py tests/runtimes/test_winograd.py tests/models/test_model_parity.py::test_resnet \
 	tests/models/test_warm_runs.py::test_warm_run_imports_no_model_library
 PYAV_TESTS := tests/media/test_pyav_versions.py
-NEWEST_SMOKE_TESTS += $(PYAV_TESTS)
+# The last test needs Python 3.13.
+NEWEST_SMOKE_TESTS += $(PYAV_TESTS) tests/outputs/test_open_files.py::test_collects_more_arrays_than_files_may_be_open
 PYAV_18 := $(VENV)/pyav-18
 LOWEST := .venv-lowest
 LOWEST_PYTHON ?= 3.10

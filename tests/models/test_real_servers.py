@@ -90,7 +90,7 @@ def test_bicycle_and_rabbit(server: str, model: str, request: pytest.FixtureRequ
 
 
 def test_llama_server_is_not_asked_under_another_name(llama_server: str, tmp_path: Path) -> None:
-    with pytest.raises(SettingsError, match=r"has no model named qwen; it lists model\.gguf"):
+    with pytest.raises(SettingsError, match=r"has no model named qwen; the closest that it lists: model\.gguf"):
         extract_all(packaged_video("bikes"), "caption", tmp_path, server=llama_server, model="qwen")
 
 
