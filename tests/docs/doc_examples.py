@@ -347,8 +347,8 @@ def _serve_once(folder: str, *, port: int | None, announce: Any, **options: Any)
 
 def read_first_command() -> list[str]:
     """Return the README's first command, which most readers have run before they open another page."""
-    _, block = blocks((ROOT / "README.md").read_text(encoding="utf-8"), "sh")[0]
-    (words,) = commands(block)
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    words = next(words for _, block in blocks(readme, "sh") for words in commands(block))
     assert words[1] == "extract"
     return words
 

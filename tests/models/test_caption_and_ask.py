@@ -231,7 +231,7 @@ def test_probability_is_the_share_of_yes_in_all_spellings(script, sent, caplog):
 def test_other_replies_warn_once(tokens, value, warning, script, caplog):
     script(tokens)
     write_noise(Path("b.mov"), NOISE[::-1])
-    check_line("extract ask a.mov b.mov --model tiny --steps 2 --questions.what 'What is it?' -o out")
+    check_line("extract ask a.mov b.mov --model tiny --steps 2 --questions.what 'Name it.' -o out")
     assert_warnings(get_warnings(caplog), warning)
     assert "questions.what" in caplog.text
     np.testing.assert_allclose(load_features("out", video="a.mov").measures["what"], [value] * 2, rtol=1e-5)
