@@ -61,6 +61,6 @@ def _has_news(outcomes: Sequence[Outcome]) -> bool:
 def _iter_first_step(features: Features) -> Iterator[str]:
     if features.texts is not None:
         yield f"  {shorten(' '.join(features.texts[0].split()), MAX_CAPTION_CHARACTERS) or '(empty)'}"
-    else:
+    elif features.record.get("measures"):  # a user's model of one of these names has none
         for name, values in features.measures.items():
             yield f"  {name}: {values[0]:.2f}"

@@ -6,6 +6,7 @@ frames → clip_chain ─┬→ local_stream  → chat_prompts → modeling_vlm
 
 from __future__ import annotations
 
+import copy
 import logging
 import sys
 from abc import abstractmethod
@@ -221,7 +222,7 @@ class VisionLanguageModel(TransformersModel):
         fields: dict[str, Any] = {
             "key": self.name,
             "model": self.model_name,
-            "build_model": self.build_model,
+            "build_model": self.__build_in_precision,
             "embedding_shape": (len(measures),),
             "preprocess": partial(shrink, max_side=self.settings.max_side),
             "window": Window(self.settings.stack_size, self.settings.stack_size),
@@ -240,10 +241,16 @@ class VisionLanguageModel(TransformersModel):
             stream.vf_model_slot.max_pending_steps = STEPS_PER_REQUEST * size
         return VisionLanguageExtractor(feature=self.name, settings=self.settings, streams=[stream], measures=measures)
 
-    def build_model(self, checkpoint: Path, precision: Precision = "fp32") -> nn.Module:
+    def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_vlm import ChatModel
 
-        return ChatModel(checkpoint, self.checkpoint.folder, precision)
+        return ChatModel(checkpoint, self.checkpoint.folder, self.settings.precision)
+
+    def __build_in_precision(self, checkpoint: Path, precision: Precision | None = None) -> nn.Module:
+        """Call `build_model`, which a subclass may override, with the precision that the device has chosen."""
+        family = copy.copy(self)
+        family.settings = replace(self.settings, precision=precision or self.settings.precision)
+        return family.build_model(checkpoint)
 
 
 def limit_silence(extractor: Extractor, seconds: float) -> None:
