@@ -67,7 +67,7 @@ def write_images(*names):
         Image.new("RGB", (64, 48), "gray").save(Path("clips", name))
 
 
-@pytest.mark.parametrize("names", [["cat.jpg", "more/sofa.PNG"], ["IMG_0001.jpg", "IMG_0002.jpeg"]])
+@pytest.mark.parametrize("names", [["cat.jpg", "more/sofa.PNG"], ["IMG_0001.jpg", "IMG_0002.jpeg"], ["1.tif", "2.tif"]])
 def test_photos_beside_clips_get_a_warning_with_a_pattern_that_takes_both(names, server, caplog):
     write_images(*names)
     Path("clips/a.txt").write_text("A caption.")

@@ -1,4 +1,4 @@
-"""Warns about the photos that a recursive scan leaves out, but not about the thumbnails and frames of its videos."""
+"""Warns about the photos that the scan of a tree or an archive leaves out, but not about thumbnails and frames."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from fnmatch import fnmatchcase
 from pathlib import PurePath
 
 from ...errors import escape_unprintable, pluralize
-from ...media.parsers.tiff_pages import TIFF_SUFFIXES
 from ...messages import Hint, Message
 from ...storage.paths.locations import Location, display_location
 from .skip_rules import PathT
@@ -38,14 +37,15 @@ def warn_skipped_photos(
 ) -> None:
     """Warn about the `images` that are photos, with a pattern that selects them and the videos among all `files`."""
     stems = {video.stem for video in videos}
-    # A TIFF file may have several pages, and gets a warning of its own.
-    photos = [path for path in images if path.suffix.lower() not in TIFF_SUFFIXES and not _is_thumbnail(path, stems)]
+    photos = [path for path in images if not _is_thumbnail(path, stems)]
     if not photos:
         return
     wanted = {*videos, *photos}
     pattern = _build_pattern({path.suffix.removeprefix(".") for path in wanted})
     others = [path for path in files if path not in wanted and fnmatchcase(path.name, pattern)]
-    hint = Hint("{pattern} reads the videos, and each photo as a video of one frame", pattern=pattern)
+    hint = Hint(
+        "{recursive} with {pattern} reads the videos, and each photo as one frame", recursive=True, pattern=pattern
+    )
     if others:
         hint = Hint("{}, but also {}, such as {}", hint, pluralize(len(others), "other file"), _get_name(others))
     where, count = escape_unprintable(display_location(root)), pluralize(len(photos), "photo")
@@ -61,6 +61,8 @@ def _is_thumbnail(image: PurePath, video_stems: Collection[str]) -> bool:
 
 def _build_pattern(suffixes: Collection[str]) -> str:
     """Return one glob for several suffixes, which a glob cannot list: `*.[jm]p[4g]` for jpg and mp4."""
+    if "" in suffixes:
+        return "*"
     pattern = "*."
     for letters in zip(*suffixes, strict=False):
         choices = "".join(sorted(set(letters)))

@@ -115,7 +115,9 @@ FLAT_FOLDER = SelectionRules(
 )
 FOLDER_TREE = SelectionRules(("videos", "audio", "containers", "rare audio"), reports_photos=True)
 DATASET_TREE = SelectionRules(("videos", "audio", "frame folders", "rare audio"), by_suffix=True)
-ARCHIVE = SelectionRules(("videos", "audio", "frame folders", "rare audio"), previews="GIFs beside other media")
+ARCHIVE = SelectionRules(
+    ("videos", "audio", "frame folders", "rare audio"), previews="GIFs beside other media", reports_photos=True
+)
 PARQUET_ROWS = SelectionRules(("all files", "frame folders"), applies_skip_rules=False)
 BUCKET = SelectionRules(("videos", "containers"), previews="all GIFs", by_suffix=True)
 # A pattern selects files of any kind. But if `*` matches folders of frames and a README, only the folders are taken.
@@ -275,10 +277,12 @@ def _report_unselected(
     videos = [path for path in inputs if files.get(path) == "video"] if rules.reports_photos else []
     images = _list_kind(left_out, "image")
     frame_folders, single_images = _group_images(images, selected)
+    possible_clips = set(_list_possible_clips(single_images, rules))  # these are named among the skipped files
     if videos:
         frame_folders -= find_photo_folders(frame_folders, images, videos)
-        warn_skipped_photos(root, [path for path in images if path.parent not in frame_folders], videos, files)
-    possible_inputs = [*rare_media, *_list_possible_clips(single_images, rules)]
+        stills = [path for path in images if path.parent not in frame_folders and path not in possible_clips]
+        warn_skipped_photos(root, stills, videos, files)
+    possible_inputs = [*rare_media, *possible_clips]
     if rules.by_suffix:  # the content was not inspected, so a file with an unknown suffix may be an input
         unnamed_archives, unknown = _split_off_archives(_list_kind(left_out, "other"))
         archives += unnamed_archives
