@@ -554,6 +554,17 @@ def test_run_continues_beside_what_others_own(forbidden: str, recursive: bool, m
     assert status("out")
 
 
+@pytest.mark.parametrize("forbidden", ["out/colour", "out/colour/a_colour.json"])
+def test_forbidden_outputs_suggest_another_output_folder(forbidden: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(v__a=1)
+    extract_colour()
+    fail_to_read(monkeypatch, forbidden, errno.EACCES)
+    with pytest.raises(OutputError, match=r"\); ask its owner for read permission, or use another output$"):
+        extract_colour(recursive=True)
+    outcomes = extract("v", colour.Colour, output="mine", recursive=True)
+    assert [outcome.status for outcome in outcomes] == ["done"]
+
+
 def test_run_needs_only_the_folder_of_its_own_model(monkeypatch: pytest.MonkeyPatch) -> None:
     def update(**settings: Any) -> list[str]:
         outcomes = extract("v", channel.Channel, model="red_1", output="out", recursive=True, **settings)

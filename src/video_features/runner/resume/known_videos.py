@@ -9,10 +9,11 @@ from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cached_property, lru_cache
 
-from ...errors import OutputError, VideoFeaturesError, is_access_error
+from ...errors import OutputError, VideoFeaturesError, is_access_error, iter_causes
 from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, is_same_content
 from ...media.timeline.segments import Segment
+from ...messages import Hint, Message, either
 from ...models import registry
 from ...outputs.file_names import DIGEST_DIGITS
 from ...outputs.provenance import SourceMetadata
@@ -63,9 +64,15 @@ def list_run_outputs(
     own = set(model_folders)
     subfolders = {*registry.names(), *_get_features(own)}
     required = () if skips_forbidden else own
-    return list_outputs(
-        run.output_path, subfolders=subfolders, required=required, limit=limit, omissions=None, **options
-    )
+    try:
+        return list_outputs(
+            run.output_path, subfolders=subfolders, required=required, limit=limit, omissions=None, **options
+        )
+    except OutputError as error:
+        if not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):
+            raise
+        hint = either("ask its owner for read permission", Hint("use another {output_path}"))
+        raise type(error)(error, hints=[hint]) from error
 
 
 def _get_features(model_folders: Iterable[str]) -> set[str]:
@@ -124,7 +131,7 @@ class KnownVideos:
             if self._run.recursive:  # `check_complete` would raise it for the first video
                 raise
             self._sidecar_error = error
-            log.warning("%s; renamed and copied videos are extracted again", error)
+            log.warning(Message("{}; renamed and copied videos are extracted again", error))
             assert self._run.output_path is not None
             return OutputIndex(self._run.output_path, [])
 
