@@ -360,6 +360,14 @@ def test_caption_that_is_cut_off_is_marked_and_thoughts_are_removed(server, capl
     assert_warnings(get_warnings(caplog), "1 caption is cut off")
 
 
+@pytest.mark.parametrize(("reason", "warnings"), [("SAFETY", ["'SAFETY'"]), ("STOP", []), ("eos", []), (None, [])])
+def test_unknown_finish_reason_causes_a_warning(server, caplog, reason, warnings):
+    server.edit = lambda completion: completion["choices"][0].update(finish_reason=reason)
+    (outcome,) = caption(server, steps=2)
+    assert outcome.features.texts == ["2 7", "12 17"]
+    assert_warnings(get_warnings(caplog), *warnings)
+
+
 PREFERRED_FIELDS = {"reasoning_effort": "none", "chat_template_kwargs": {"enable_thinking": False}, "temperature": 0}
 # What a server refuses in a request's fields.
 RULES = {
@@ -409,6 +417,7 @@ def test_caption_gives_up_only_the_refused_fields(server, caplog, rules, status,
     assert outcome.features.texts == ["2", "7", "12", "17"]
     assert server.questions[-1].fields == {**preferred_without(*omitted), limit: 200}
     tried = [str(chat.fields) for chat in server.probes]
+    assert tried.pop() == tried[0]  # the refusal is confirmed
     assert len(tried) == len(set(tried)) <= 16  # one search serves the concurrent requests
     assert_warnings(get_warnings(caplog), *warnings)
 
@@ -432,6 +441,17 @@ def test_ask_gives_up_only_the_refused_fields(server, caplog, rules, omitted, ex
 
     assert outcome.features.measures["dark"] == pytest.approx([0.75])
     assert server.questions[-1].fields == {**preferred_without(*omitted), "logprobs": True, **expected}
+    assert_warnings(get_warnings(caplog))
+
+
+@pytest.mark.parametrize("num_refusals", [2, 10])
+def test_brief_refusal_of_every_request_changes_no_field(server, caplog, num_refusals):
+    server.intercept = lambda chat, request: chat.number <= num_refusals and send_error(request, 400, "Reloading")
+
+    (outcome,) = caption(server, steps=4, stack_size=1, batch_size=1, max_tokens=30)
+
+    assert outcome.features.texts == ["2", "7", "12", "17"]
+    assert all(chat.fields == {**PREFERRED_FIELDS, "max_tokens": 30} for chat in server.questions)
     assert_warnings(get_warnings(caplog))
 
 
@@ -705,6 +725,28 @@ def test_restart_with_another_model_during_a_check_stops_the_run(server, clock):
         with pytest.raises(ServerError, match="no longer serves mock"):
             extractor.extract("clips/01.mkv")
         clock.sleep(60)
+
+
+def test_reply_of_another_model_while_a_check_is_retried_stops_the_run(server):
+    is_retrying, was_listed = threading.Event(), threading.Event()
+
+    def restart(chat, request):
+        if chat.is_check and server.models == ["mock"]:
+            server.models = ["other"]
+            server.list_models = lambda request: was_listed.set()
+            return True  # hangs up
+        if chat.is_check:
+            is_retrying.set()
+            was_listed.wait(10)
+        elif chat.frame_numbers == [12, 17]:
+            is_retrying.wait(10)
+        return False
+
+    server.intercept = restart
+    server.edit = lambda completion: completion.update(model="mock")
+    with pytest.raises(ServerError, match="no longer serves mock"):
+        caption(server, steps=2)
+    assert not list_saved()
 
 
 def test_silent_server_stops_the_run(server):

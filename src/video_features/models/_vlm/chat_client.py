@@ -3,7 +3,7 @@
 a request is refused → the gray image, with the same prompt and fields
 ├─ is answered         the clip is at fault: RefusedClipError, which fails its video
 └─ is refused too      the fields are at fault: search for another `RequestForm`, once
-   ├─ one is answered  this request and all later ones take that form
+   ├─ one is answered  this request and all later ones take that form, unless the first form is now answered too
    └─ none is          ServerError, which stops the run
 """
 
@@ -62,19 +62,19 @@ class ChatClient:
             MediaError: The failure concerns only these frames.
             ServerError: The server cannot be used for any frames.
         """
-        while True:  # ends, because the form changes at most once
+        while True:  # ends, because there is at most one search
             with self._holding_form(), self._sharing_failure():
                 if self._no_form_message:  # send no frames until the gray image is answered again
                     self._check_form(prompt, spec)
-                form = self.form
+                form, had_searched = self.form, self._has_searched
             try:
                 with self._sharing_failure():
                     return self._send_frames(frames, prompt, spec, form)
             except StatusError as refusal:
                 with self._holding_form(), self._sharing_failure():
-                    if self.form == form:  # otherwise, another request has found a form meanwhile
+                    if self._has_searched == had_searched:  # otherwise, another request has searched meanwhile
                         self._check_form(prompt, spec)
-                    if self.form == form:
+                    if self._has_searched == had_searched:
                         raise self._blame_clip(refusal) from None
 
     def count_prompt_tokens(self, frames: Content, prompt: str, accepted_spec: ReplySpec) -> int | None:
@@ -150,7 +150,9 @@ class ChatClient:
                     reasons = [refusal for refusal in refusals.values() if refusal is not None]
                     self._no_form_message = self._blame_server(reasons, spec)
                 raise ServerError(self._no_form_message)
-            self.form = form
+            # A server that reloads its model refuses every form for a moment.
+            if self._send_gray_image(prompt, spec, self.form) is not None:
+                self.form = form
         self._no_form_message = ""
 
     def _send_gray_image(self, prompt: str, spec: ReplySpec, form: RequestForm) -> Exception | None:

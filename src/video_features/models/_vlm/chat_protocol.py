@@ -54,7 +54,7 @@ def parse_completion(document: Any, quote: Callable[[str], str]) -> Completion:
     """Raises LookupError, TypeError, ValueError, AttributeError or OverflowError if the reply is malformed."""
     choice = document["choices"][0]
     finish_reason = str(choice.get("finish_reason") or "")
-    is_filtered = finish_reason.startswith("content_filter")  # a reason may follow, as in "content_filter: OTHER"
+    is_filtered = finish_reason.lower().startswith("content_filter")  # also as in "content_filter: OTHER"
     message = choice.get("message")
     if message is None and (is_filtered or finish_reason == "length"):  # some services omit an empty message
         message = {}

@@ -27,6 +27,8 @@ from .request_pool import RequestPool, get_request_pool
 
 T = TypeVar("T")
 
+# The protocol has only "stop", but gateways pass on the words of the servers behind them.
+NATURAL_ENDS = ("", "stop", "stop_sequence", "eos", "eos_token", "end_turn", "complete")
 NO_USAGE = "it reports no token usage"
 LARGER_CONTEXT_HINT = "enlarge its context, for Ollama with OLLAMA_CONTEXT_LENGTH or the model's num_ctx"
 
@@ -90,6 +92,9 @@ class ServedStream(ChatStream):
             if reply.is_truncated or completion.has_thoughts:
                 hints.append(Hint("if the model cannot stop thinking, raise {max_tokens}"))
             raise RefusedClipError(_describe_empty_reply(completion), hints=hints)
+        if not reply.is_truncated and completion.finish_reason.lower() not in NATURAL_ENDS:
+            cause = f"{self.client.address} has ended a text with finish_reason {completion.finish_reason[:40]!a}"
+            warn_once(self, "finish reason", f"{cause}; such texts may be incomplete, and are saved as they are")
         return reply
 
     def score_answers(self, clip: Clip, prompts: Sequence[str]) -> list[YesOrNo]:

@@ -52,7 +52,7 @@ class ServerConnection:
     Attributes:
         address: The server's URL without credentials, for messages.
         max_silence_seconds: How long to wait while the server answers no request at all.
-        num_reconnects: How often the connection was lost. The server may have restarted with other options.
+        num_reconnects: Grows whenever the connection is lost. The server may have restarted with other options.
     """
 
     def __init__(self, address: str) -> None:
@@ -85,7 +85,9 @@ class ServerConnection:
             try:
                 return self.send_once(path, body, max_silence)
             except RetryableError as error:
-                was_disconnected |= error.status is None
+                if error.status is None and body is not None:
+                    was_disconnected = True
+                    self.num_reconnects += 1  # at once, because other requests are answered during the pause
                 failing_since = min(failing_since, time.monotonic())
                 if time.monotonic() - failing_since > WARN_AFTER_SECONDS and not self._has_warned:
                     self._has_warned = True
@@ -95,7 +97,7 @@ class ServerConnection:
         try:
             return call_with_retries(attempt, self.address, PAUSES_SECONDS, deadline_seconds=MAX_FAILING_SECONDS)
         finally:
-            if was_disconnected and body is not None:
+            if was_disconnected:  # again, because a check during the pause may still have reached the old server
                 self.num_reconnects += 1
 
     def send_once(self, path: str, body: bytes | None, max_silence: float = MAX_FAILING_SECONDS) -> Any:

@@ -370,7 +370,8 @@ def _warn_about_refused_steps(stem: str, outputs: Sequence[SavedOutput], rows: S
     """Warn if a text file has empty lines from `salvage`, which a trainer would take for a caption."""
     has_empty_text = not all(row.columns["text"] for row in rows)
     if has_empty_text and any(output.metadata.source.losses for output in outputs):
-        log.warning("%s.txt has an empty line for each time step that the server refused", escape_unprintable(stem))
+        text = "%s.txt has an empty line, and its video has refused time steps or lost frames"
+        log.warning(text, escape_unprintable(stem))
 
 
 def _check_complete_text(
