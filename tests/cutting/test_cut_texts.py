@@ -103,15 +103,36 @@ def test_prune_removes_only_our_text_files(text_column, caplog):
     assert_warnings(get_warnings(caplog), "b.txt has your own text", "b.mp4", "c.mp4")
 
 
-def test_prune_removes_the_text_file_of_a_clip_that_was_deleted_by_hand():
+@pytest.mark.parametrize("runs_between", [0, 1])
+def test_prune_removes_the_text_file_of_a_clip_that_was_deleted_by_hand(runs_between, caplog):
     cut_texts("A cat.", "A dog.")
     Path("clips/b.mp4").unlink()
+    for _ in range(runs_between):
+        cut_texts("A cat.")
     cut_texts("A cat.", prune=True)
     assert read_texts() == {"a.txt": "A cat.\n"}
+    assert_warnings(get_warnings(caplog), "b.txt")
 
 
-def test_text_file_about_other_footage_gets_a_warning(caplog):
+def test_prune_keeps_the_text_file_of_a_clip_that_the_user_has_replaced():
+    cut_texts("A cat.", "A dog.")
+    Path("clips/b.mp4").rename("clips/b.MOV")
+    cut_texts("A cat.", prune=True)
+    assert read_texts() == {"a.txt": "A cat.\n", "b.txt": "A dog.\n"}
+
+
+def test_renewed_files_are_counted(caplog):
+    caplog.set_level("INFO")
+    cut_texts("A cat.", "A dog.")
+    cut_texts("A cat.", "A wolf.", "A cow.")
+    assert [text for text in caplog.messages if "Renewed" in text] == ["Renewed 1 text file from the table"]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_text_file_about_other_footage_gets_a_warning(is_deleted, caplog):
     cut_texts("A cat.")
+    if is_deleted:
+        Path("clips/a.mp4").unlink()
     cut([SegmentRow("film.mp4", 0.4, 0.6, {"id": "a"})], output="clips", overwrite=True, progress=False)
     assert_warnings(get_warnings(caplog), "a.txt is about the footage that its clip showed before")
 

@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.signals import signals_blocked
-from ..errors import pluralize
+from ..errors import escape_unprintable, pluralize
+from ..inputs.tables.cells import has_media_suffix
 from ..inputs.tables.root_listing import CUT_JOURNAL_NAME
 from ..media import Identity
 from ..media.sources.source_paths import source_exists
@@ -92,7 +93,7 @@ class ClipFolder:
     Attributes:
         clips: {case-folded name: entry} for the clips that `cut` wrote and that are unchanged, in the order of
             metadata.csv.
-        deleted: Like `clips`, for the clips that the user has deleted since the last run.
+        deleted: Like `clips`, for the clips that the user has deleted. Each is remembered while its text file exists.
         texts: The text files beside the clips.
     """
 
@@ -136,6 +137,7 @@ class ClipFolder:
             if earlier is not None and earlier.file != entry.file:  # the names differ in suffix or case
                 self.remove(earlier, keeps_text=name_text_file(earlier.file) == name_text_file(entry.file))
             entry = self.clips[entry.key] = self._commit(temporary, entry)
+        earlier = earlier or self.deleted.get(entry.key)
         if earlier is not None and earlier.origin != entry.origin:
             self.texts.warn_if_outdated(entry.file)
         return entry
@@ -147,6 +149,16 @@ class ClipFolder:
         with translate_write_errors(self.path / entry.file):
             remove_file(self.path / entry.file)
         del self.clips[entry.key]
+
+    def remove_orphaned_texts(self) -> None:
+        """Remove the text files of deleted clips, unless another video or audio file now has the clip's stem."""
+        if not self.deleted:
+            return
+        stems = {fold_name(path.stem) for path in self.path.iterdir() if has_media_suffix(path.name)}
+        for key, entry in self.deleted.items():
+            if key not in stems and self.texts.remove(entry.file):
+                log.warning("removed: %s", escape_unprintable(str(self.path / name_text_file(entry.file))))
+        self.deleted = {}
 
     def follow_moved_sources(self, sources: Iterable[Identity]) -> None:
         """Update the saved source path of clips whose source video has moved, so that they are not cut again.
@@ -186,6 +198,9 @@ class ClipFolder:
                 temporary.write_bytes(content)
             self._metadata = self._commit(temporary, FileEntry(METADATA_NAME))
         entries = list(self.clips.values())
+        for key, entry in self.deleted.items():
+            if key not in self.clips and self.texts.exists(entry.file):
+                entries.append(entry)
         if self._metadata is not None:
             entries.append(self._metadata)
         write_file_atomically(self._journal.path, lambda file: file.writelines(entry.to_line() for entry in entries))

@@ -44,17 +44,22 @@ class ClipTexts:
             self._without_text.append(clip_file)
             self.remove(clip_file)
 
-    def remove(self, clip_file: str) -> None:
-        self._files.remove(name_text_file(clip_file))
+    def exists(self, clip_file: str) -> bool:
+        return self._files.exists(name_text_file(clip_file))
+
+    def remove(self, clip_file: str) -> bool:
+        return self._files.remove(name_text_file(clip_file))
 
     def warn_if_outdated(self, clip_file: str) -> None:
         """Warn if a clip that now shows other footage keeps its old text file."""
-        name = name_text_file(clip_file)
-        if self._column is None and self._files.exists(name):
-            cause = f"{escape_unprintable(name)} is about the footage that its clip showed before"
+        if self._column is None and self.exists(clip_file):
+            cause = f"{escape_unprintable(name_text_file(clip_file))} is about the footage that its clip showed before"
             log.warning(to_message(cause, hints=[Hint("{text_column} renews it")]))
 
-    def warn_about_empty_cells(self) -> None:
+    def report(self) -> None:
+        """Count the renewed files, whose clips may all be reported as skipped, and warn about empty cells."""
+        if self._files.num_renewed:
+            log.info("Renewed %s from the table", pluralize(self._files.num_renewed, "text file"))
         if self._without_text:
             count, example = pluralize(len(self._without_text), "clip"), escape_unprintable(self._without_text[0])
             cause = Message("{text_column} is empty for {}, such as {}", count, example, text_column=self._column)

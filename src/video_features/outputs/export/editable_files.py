@@ -36,9 +36,14 @@ def render_text_file(texts: Iterable[str]) -> bytes:
 
 
 class EditableFiles:
-    """The text and subtitle files of one folder. Call `close` after the last change."""
+    """The text and subtitle files of one folder. Call `close` after the last change.
+
+    Attributes:
+        num_renewed: The number of existing files whose content was replaced.
+    """
 
     def __init__(self, storage: Storage, guard: WriteGuard, *, overwrite: bool) -> None:
+        self.num_renewed = 0
         self._storage = storage
         self._guard = guard
         self._overwrite = overwrite
@@ -64,21 +69,24 @@ class EditableFiles:
                 temporary.write_bytes(content)
                 if isinstance(location, Path):  # before the rename, so that a kill leaves no file that seems edited
                     self._journal.append([entry])
+            if existing is not None:
+                self.num_renewed += 1
         self._versions[name] = self._changes[name] = [entry]
 
-    def remove(self, name: str) -> None:
-        """Remove a local file if we wrote it. Warn about any other file of that name."""
+    def remove(self, name: str) -> bool:
+        """Remove a local file and return True if we wrote it. Warn about any other file of that name."""
         path = self._storage.local_path(name)
         assert path is not None
         if not self.exists(name):
-            return
+            return False
         is_ours = path.is_file() and self._is_replaceable(name, self._describe_existing(name))
         if not is_ours or self._guard.is_input(path):
             log.warning("%s has your own text, so it was kept", escape_unprintable(str(path)))
-            return
+            return False
         with translate_write_errors(path):
             remove_file(path)
         self._versions[name] = self._changes[name] = []
+        return True
 
     def close(self) -> None:
         """Keep only the last version of each file in the journal: an older text that comes back is the user's."""
