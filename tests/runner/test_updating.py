@@ -38,6 +38,7 @@ from video_features import (
     iter_features,
     load_features,
     open_index,
+    plan,
     status,
 )
 from video_features.cli.main import cli
@@ -552,6 +553,18 @@ def test_run_continues_beside_what_others_own(forbidden: str, recursive: bool, m
     fail_to_read(monkeypatch, forbidden, errno.EACCES)
     assert [outcome.status for outcome in extract_colour("w", recursive=recursive)] == ["done"]
     assert status("out")
+
+
+def test_renamed_video_is_found_beside_another_users_sidecar(monkeypatch: pytest.MonkeyPatch) -> None:
+    write(v__a=1, w__b=2)
+    extract_colour()
+    extract_colour("w")
+    Path("w/b.avi").rename("w/c.avi")
+    with monkeypatch.context() as patch:
+        fail_to_read(patch, "a_colour.json", errno.EACCES)
+        assert len(list(plan("w", colour.Colour, output="out"))) == 1
+        extract_colour("w")
+    assert listed() == {"v/a.avi": 1, "w/c.avi": 2}
 
 
 @pytest.mark.parametrize("forbidden", ["out/colour", "out/colour/a_colour.json"])

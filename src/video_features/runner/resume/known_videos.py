@@ -13,7 +13,7 @@ from ...errors import OutputError, VideoFeaturesError, is_access_error, iter_cau
 from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, is_same_content
 from ...media.timeline.segments import Segment
-from ...messages import Hint, Message, either
+from ...messages import Hint, either
 from ...models import registry
 from ...outputs.file_names import DIGEST_DIGITS
 from ...outputs.provenance import SourceMetadata
@@ -75,6 +75,22 @@ def list_run_outputs(
         raise type(error)(error, hints=[hint]) from error
 
 
+def list_permitted_outputs(
+    run: RunSettings, model_folders: Sequence[str], **options: bool
+) -> tuple[list[SavedOutput], OutputError | None]:
+    """Like `list_run_outputs`, but skip forbidden sidecars, which may be another user's, and return the error too."""
+    try:
+        return list_run_outputs(run, model_folders, **options), None
+    except UnreadableSidecarError as error:
+        if _needs_all_outputs(run):
+            raise
+        return list_run_outputs(run, model_folders, skips_forbidden=True, **options), error
+
+
+def _needs_all_outputs(run: RunSettings) -> bool:
+    return run.recursive or run.prune
+
+
 def _get_features(model_folders: Iterable[str]) -> set[str]:
     return {folder.partition("/")[0] for folder in model_folders}
 
@@ -92,14 +108,21 @@ class KnownVideos:
 
     Args:
         index: The listing, if the caller already has one.
+        sidecar_error: Why `index` is incomplete.
     """
 
-    def __init__(self, run: RunSettings, model_folders: Sequence[str] = (), index: OutputIndex | None = None) -> None:
+    def __init__(
+        self,
+        run: RunSettings,
+        model_folders: Sequence[str] = (),
+        index: OutputIndex | None = None,
+        sidecar_error: OutputError | None = None,
+    ) -> None:
         self._run = run
         self._model_folders = model_folders
         self._features = _get_features(model_folders)
         self._index = index
-        self._sidecar_error: OutputError | None = None  # why the listing is empty
+        self._sidecar_error = sidecar_error
         # {(sample key, model label): {SHA-256: output names}}. The cheap key comes first, so that a video is hashed in
         # full only if it may match a known video.
         self._names = defaultdict[Hashable, dict[str | None, list[str]]](dict)
@@ -125,15 +148,16 @@ class KnownVideos:
     def _open_index(self) -> OutputIndex:
         try:
             # A video whose array was deleted keeps its output name.
-            trusts_folders = not self._run.recursive
-            return open_run_index(self._run, self._model_folders, with_unfinished=True, trusts_folders=trusts_folders)
-        except UnreadableSidecarError as error:  # may be another user's, which need not stop the other videos
-            if self._run.recursive:  # `check_complete` would raise it for the first video
+            outputs, self._sidecar_error = list_permitted_outputs(
+                self._run, self._model_folders, with_unfinished=True, trusts_folders=not self._run.recursive
+            )
+        except UnreadableSidecarError as error:  # an I/O error in one file need not stop the other videos
+            if _needs_all_outputs(self._run):
                 raise
-            self._sidecar_error = error
-            log.warning(Message("{}; renamed and copied videos are extracted again", error))
-            assert self._run.output_path is not None
-            return OutputIndex(self._run.output_path, [])
+            outputs, self._sidecar_error = [], error
+            log.warning("%s; renamed and copied videos are extracted again", error)
+        assert self._run.output_path is not None
+        return OutputIndex(self._run.output_path, outputs)
 
     def check_complete(self) -> None:
         """Raise OutputError unless all outputs are known. Otherwise, a video with outputs could get a second name."""

@@ -24,7 +24,7 @@ from ...storage import open_storage
 from ...storage.paths.locations import Location
 from ..request import SettingOrigins
 from ..run_context import RunContext
-from .known_videos import KnownVideos, list_run_outputs
+from .known_videos import KnownVideos, list_permitted_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb
 from .version_links import link_code_versions
 
@@ -47,14 +47,17 @@ class PredictedFolder:
         self._by_name = defaultdict[tuple[str, str], list[SavedOutput]](list)
         self._saved_weights: dict[str, dict[str, WeightsMetadata]] = {}  # by the model's label
         has_folder = run.writes_files and run.output_path is not None
-        saved_outputs = list_run_outputs(run, model_folders, with_unfinished=True) if has_folder else []
+        saved_outputs: list[SavedOutput] = []
+        sidecar_error = None
+        if has_folder:
+            saved_outputs, sidecar_error = list_permitted_outputs(run, model_folders, with_unfinished=True)
         for output in saved_outputs:
             self._by_name[output.name, output.model_label].append(output)
             if output.stored_metadata is not None:
                 self._saved_weights.setdefault(output.model_label, output.stored_metadata.provenance.weights)
         self.has_outputs = bool(self._by_name)
         sink = create_sink(run, cache_listings=True) if self.has_outputs else NullSink()
-        known_videos = KnownVideos(run, model_folders, self.open_index()) if has_folder else None
+        known_videos = KnownVideos(run, model_folders, self.open_index(), sidecar_error) if has_folder else None
         # Record in each user-defined model which earlier versions of its code count as the same model.
         link_code_versions(extractors, sink, run, self._get_weights, is_dry_run=True)
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
