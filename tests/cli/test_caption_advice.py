@@ -36,6 +36,29 @@ def test_run_shows_a_caption_its_answers_and_a_command_that_lists_all(server):
     assert not check_line(f"{line} --quiet")
 
 
+OWN_CAPTION = """
+import numpy as np
+from video_features.models.base import VideoModel
+
+class Own(VideoModel):
+    name = "caption"
+
+    def read(self, video):
+        return video.get_frames_at([0])
+
+    def compute(self, model, frames):
+        return {"texts": ["mine"], "hidden": np.ones((1, 3)), "start_seconds": [0.0], "end_seconds": [1.0]}
+"""
+
+
+def test_command_that_lists_a_users_own_captions_works_beside_ours(server):
+    Path("own.py").write_text(OWN_CAPTION)
+    check_line(f"extract caption clips --server {server.address} -o o")
+    listing = check_line("extract own.py clips -o o").splitlines()[-1]
+    check_line(listing.partition("video-features ")[2])
+    assert [row.text for row in read_segment_table("captions.csv")] == ["mine"]
+
+
 @pytest.mark.parametrize(
     ("question", "count"),
     [("What is it?", 1), ("  who's there", 1), ("How many?", 1), ("Whole body visible?", 0), ("Is it what it is?", 0)],
@@ -92,6 +115,20 @@ def test_thumbnails_get_no_warning(name, server, caplog):
     write_images(name)
     extract_all("clips", "caption", server=server.address, recursive=True)
     assert not get_warnings(caplog)
+
+
+def test_thumbnail_of_a_video_with_two_suffixes_gets_no_warning(server, caplog):
+    Path("clips/a.mkv").rename("clips/a.720p.mkv")
+    write_images("a.jpg")
+    extract_all("clips", "caption", server=server.address, recursive=True)
+    assert not get_warnings(caplog)
+
+
+def test_camera_roll_with_one_video_is_no_folder_of_frames(server, caplog):
+    Path("clips/a.mkv").rename("clips/IMG_0013.mkv")
+    write_images(*[f"IMG_{number:04}.JPG" for number in range(1, 13)])
+    extract_all("clips", "caption", server=server.address, recursive=True)
+    assert_warnings(get_warnings(caplog), "skipped 12 photos")
 
 
 @pytest.mark.parametrize("names", [["b/001.jpg", "b/002.jpg"], [f"frame_{number}.jpg" for number in range(10)]])

@@ -90,6 +90,8 @@ class SavedRun:
 
     def narrow_labels(self, labels: list[str], selector: str | None) -> list[str]:
         """Return the model labels that match `selector`. If none matches, return all of `labels`."""
+        if selector in labels:  # an exact label wins, since a user's own `caption` has no model name to choose it by
+            return [selector]
         selected = self.find_labels(selector)
         return [label for label in labels if label in selected] or labels
 

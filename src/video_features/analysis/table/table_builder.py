@@ -105,7 +105,7 @@ class TableBuilder:
             labels = [QUALITY] if feature is None and QUALITY in run.by_label else run.find_labels(feature)
             if labels != [SHOTS]:  # shots serve as time steps only if nothing else is selected
                 labels = [label for label in labels if label != SHOTS]
-            label = run.choose_label(labels, "time steps")
+            label = run.choose_label(run.narrow_labels(labels, feature), "time steps")
         else:
             return None
         run.warn_if_incomplete(label, "they get no rows")

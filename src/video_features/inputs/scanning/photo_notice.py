@@ -16,6 +16,7 @@ from .skip_rules import PathT
 
 log = logging.getLogger(__name__)
 
+DIGIT = re.compile(r"\d")
 SEPARATOR = re.compile(r"[-_. ]")
 # As cameras, downloaders and media servers name the images of a video: cover.jpg, thumb_a.jpg, THMBNL/C0001T01.JPG.
 THUMBNAIL_WORD = re.compile(
@@ -24,12 +25,20 @@ THUMBNAIL_WORD = re.compile(
 MIN_FRAMES = 10  # fewer numbered images beside a video are photos
 
 
-def find_photo_folders(folders: set[PathT], images: Iterable[PathT], videos: Iterable[PathT]) -> set[PathT]:
+def find_photo_folders(folders: set[PathT], images: Collection[PathT], videos: Collection[PathT]) -> set[PathT]:
     """Return the folders whose numbered images are a camera's photos, rather than the frames of one video."""
     num_videos = Counter(video.parent for video in videos)
     num_images = Counter(image.parent for image in images)
     with_videos = (folder for folder in folders if num_videos[folder])
-    return {folder for folder in with_videos if num_videos[folder] > 1 or num_images[folder] < MIN_FRAMES}
+    found = {folder for folder in with_videos if num_videos[folder] > 1 or num_images[folder] < MIN_FRAMES}
+    # A camera numbers its photos and videos alike: IMG_0012.JPG, IMG_0013.MOV.
+    video_series = set(map(_get_series, videos))
+    found.update(image.parent for image in images if image.parent in folders and _get_series(image) in video_series)
+    return found
+
+
+def _get_series(path: PurePath) -> tuple[PurePath, str]:
+    return path.parent, DIGIT.sub("0", path.stem)
 
 
 def warn_skipped_photos(
@@ -37,6 +46,7 @@ def warn_skipped_photos(
 ) -> None:
     """Warn about the `images` that are photos, with a pattern that selects them and the videos among all `files`."""
     stems = {video.stem for video in videos}
+    stems.update(video.name.partition(".")[0] for video in videos)  # as in WebDataset's 0011.video.mp4
     photos = [path for path in images if not _is_thumbnail(path, stems)]
     if not photos:
         return
