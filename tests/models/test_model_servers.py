@@ -749,6 +749,31 @@ def test_reply_of_another_model_while_a_check_is_retried_stops_the_run(server):
     assert not list_saved()
 
 
+def test_caption_of_a_server_that_is_shutting_down_is_saved(server, clock):
+    has_arrived, is_down, was_retried = threading.Event(), threading.Event(), threading.Event()
+
+    def shut_down(chat, request):
+        if chat.frame_numbers == [1]:  # the last request that the server finishes
+            has_arrived.set()
+            was_retried.wait(10)
+            return False
+        if is_down.is_set() and chat.frame_numbers == [2]:
+            was_retried.set()
+            wait_until(lambda: "01" in list_saved())
+        elif chat.frame_numbers == [2]:
+            has_arrived.wait(10)
+            wait_until(lambda: "00" in list_saved())
+            is_down.set()
+        return is_down.is_set()  # hangs up
+
+    write_stills(3)
+    server.intercept = shut_down
+    server.list_models = lambda request: is_down.is_set()
+    with pytest.raises(ServerError, match="has failed for 120 s"):
+        caption(server, "clips", batch_size=4)
+    assert list_saved() == ["00", "01"]
+
+
 def test_silent_server_stops_the_run(server):
     has_ended = threading.Event()
     server.intercept = lambda chat, request: has_ended.wait(60)

@@ -16,6 +16,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 
 from PIL import Image
 
@@ -190,14 +191,14 @@ class ChatClient:
             if error.status in REFUSAL_STATUSES:
                 raise
             raise self.connection.explain_status(error) from None
-        self.model.check_is_listed()
+        self.model.check_is_listed(reply)
         try:
-            completion = parse_completion(reply, self.connection.quote)
+            completion = parse_completion(reply.document, self.connection.quote)
         except (LookupError, TypeError, ValueError, AttributeError, OverflowError):
-            text = self.connection.quote(str(reply))
+            text = self.connection.quote(str(reply.document))
             raise MediaError(f"{self.address}: the reply is no chat completion ({text})") from None
         self.model.check_reply(completion.model)
-        return completion
+        return replace(completion, num_reconnects=reply.num_reconnects)
 
     def _build_body(self, frames: Content, prompt: str, spec: ReplySpec, form: RequestForm) -> bytes:
         messages = [{"role": "user", "content": [*frames, to_text_part(prompt)]}]

@@ -28,6 +28,7 @@ class Completion:
         has_thoughts: Whether the reply reports thoughts beside its text.
         top_tokens: The likeliest first tokens and their probabilities. Empty unless they were requested and sent.
         prompt_tokens: The length of the prompt that the model has seen, if the server reports it.
+        num_reconnects: As in `ServerReply`.
     """
 
     model: str
@@ -37,6 +38,7 @@ class Completion:
     has_thoughts: bool
     top_tokens: list[tuple[str, float]]
     prompt_tokens: int | None
+    num_reconnects: int = 0
 
 
 def to_text_part(text: str) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from ...errors import MediaError, ServerError, SettingsError
 from ...messages import Hint
 from ...storage.atomic_write import short_hash
 from ...storage.http.retries import RetryableError
-from .server_connection import ADDRESS_HINT, ServerConnection, StatusError
+from .server_connection import ADDRESS_HINT, ServerConnection, ServerReply, StatusError
 
 log = logging.getLogger(__name__)
 
@@ -38,13 +38,16 @@ class ServedModel:
         self._num_checked_reconnects = 0
         self.name = self._select()
 
-    def check_is_listed(self) -> None:
+    def check_is_listed(self, reply: ServerReply) -> None:
         """Raise ServerError if the server has restarted without the model. llama-server answers to any name.
 
         The list is read only after a lost connection, and then until it has the model.
         """
         num_reconnects = self._connection.num_reconnects
         if num_reconnects == self._num_checked_reconnects:
+            return
+        was_sent_before_the_loss = reply.num_reconnects <= self._num_checked_reconnects
+        if was_sent_before_the_loss and self._is_server_down():  # it has finished its requests while shutting down
             return
         names = self._list_names()
         if names is not None and self.name not in names:
@@ -72,6 +75,16 @@ class ServedModel:
                 f"{self._connection.address} has changed its model during the run, {change}",
                 hints=["once it serves only the first model, rerun to resume"],
             )
+
+    def _is_server_down(self) -> bool:
+        try:
+            self._connection.send_once("models", None)
+        except (StatusError, MediaError) as error:
+            log.debug("The server answers, but not with a list of models: %s", error)
+        except (RetryableError, ServerError) as error:
+            log.debug("The server is down: %s", error)
+            return True
+        return False
 
     def _agree_with_workers(self, model_name: str, reply_name: str) -> str:
         """Return the name in the first reply for this model in any worker. Each worker appends a line to one file."""
@@ -108,7 +121,7 @@ class ServedModel:
         """Return None if the server has no list, and the user has named the model."""
         connection = self._connection
         try:
-            reply = connection.send("models")
+            reply = connection.send("models").document
             models = reply if isinstance(reply, list) else reply["data"]
             names = [model["id"] for model in models or ()]  # Ollama sends null for an empty list
             if not all(isinstance(name, str) and name for name in names):

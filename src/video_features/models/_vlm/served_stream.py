@@ -150,7 +150,7 @@ class ServedStream(ChatStream):
             cause = f"{self.client.address} refuses a temperature of 0, so its answers may vary from run to run"
             warn_once(self, "temperature", cause)
         prompt, completion = max(zip(prompts, completions, strict=True), key=lambda pair: len(pair[0]))
-        self._check_no_frame_is_dropped(clip, prompt, spec, completion.prompt_tokens)
+        self._check_no_frame_is_dropped(clip, prompt, spec, completion)
         return completions
 
     def _complete(self, clip: Clip, prompt: str, spec: ReplySpec) -> Completion:
@@ -161,11 +161,12 @@ class ServedStream(ChatStream):
             raise RefusedClipError(f"the model refuses to answer ({completion.refusal})")
         return completion
 
-    def _check_no_frame_is_dropped(self, clip: Clip, prompt: str, spec: ReplySpec, num_tokens: int | None) -> None:
+    def _check_no_frame_is_dropped(self, clip: Clip, prompt: str, spec: ReplySpec, completion: Completion) -> None:
         """Raise ServerError if the model sees no fewer tokens without the first frame, as with Ollama's full context.
 
         That takes a further request, which is sent only for a prompt that is larger than all before it.
         """
+        num_tokens = completion.prompt_tokens
         if num_tokens is None:
             self._warn_unchecked(NO_USAGE)
             return
@@ -173,8 +174,8 @@ class ServedStream(ChatStream):
         size = _PromptSize(len(clip.frames), max(widths), max(heights), len(prompt))
         checked = self._checked
         with checked.lock:
-            if checked.num_reconnects != self.client.connection.num_reconnects:
-                checked.sizes, checked.num_reconnects = [], self.client.connection.num_reconnects
+            if checked.num_reconnects < completion.num_reconnects:
+                checked.sizes, checked.num_reconnects = [], completion.num_reconnects
             if any(map(size.fits_into, checked.sizes)):
                 return
             fewer_tokens = self._count_tokens_without_first_image(clip, prompt, spec)

@@ -10,7 +10,7 @@ import math
 import os
 import time
 import urllib.parse
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError, ServerError, SettingsError, describe_os_error, escape_unprintable, shorten
@@ -46,6 +46,13 @@ class StatusError(Exception):
         self.status = status
 
 
+class ServerReply(NamedTuple):
+    """The JSON of a reply, and `ServerConnection.num_reconnects` as it was when the answered request was sent."""
+
+    document: Any
+    num_reconnects: int
+
+
 class ServerConnection:
     """Sends requests to one server. Threads may share a connection.
 
@@ -67,8 +74,8 @@ class ServerConnection:
         self._answered_at = -math.inf
         self._has_warned = False
 
-    def send(self, path: str, body: bytes | None = None) -> Any:
-        """POST a body, or GET without one, and return the JSON of the reply.
+    def send(self, path: str, body: bytes | None = None) -> ServerReply:
+        """POST a body, or GET without one.
 
         Raises:
             RetryableError: The request has failed for `MAX_FAILING_SECONDS`.
@@ -80,10 +87,11 @@ class ServerConnection:
         was_disconnected = False
         max_silence = self.max_silence_seconds if body else min(self.max_silence_seconds, MAX_FAILING_SECONDS)
 
-        def attempt() -> Any:
+        def attempt() -> ServerReply:
             nonlocal failing_since, was_disconnected
+            num_reconnects = self.num_reconnects
             try:
-                return self.send_once(path, body, max_silence)
+                return ServerReply(self.send_once(path, body, max_silence), num_reconnects)
             except RetryableError as error:
                 if error.status is None and body is not None:
                     was_disconnected = True
@@ -95,13 +103,16 @@ class ServerConnection:
                 raise
 
         try:
-            return call_with_retries(attempt, self.address, PAUSES_SECONDS, deadline_seconds=MAX_FAILING_SECONDS)
+            reply = call_with_retries(attempt, self.address, PAUSES_SECONDS, deadline_seconds=MAX_FAILING_SECONDS)
         finally:
             if was_disconnected:  # again, because a check during the pause may still have reached the old server
                 self.num_reconnects += 1
+        if was_disconnected:
+            return ServerReply(reply.document, self.num_reconnects)
+        return reply
 
     def send_once(self, path: str, body: bytes | None, max_silence: float = MAX_FAILING_SECONDS) -> Any:
-        """Like `send`, but without retries."""
+        """Like `send`, but without retries. Returns only the JSON."""
         sent_at = time.monotonic()
 
         def check_wait() -> None:
