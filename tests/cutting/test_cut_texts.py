@@ -114,11 +114,32 @@ def test_prune_removes_the_text_file_of_a_clip_that_was_deleted_by_hand(runs_bet
     assert_warnings(get_warnings(caplog), "b.txt")
 
 
-def test_prune_keeps_the_text_file_of_a_clip_that_the_user_has_replaced():
+@pytest.mark.parametrize("name", ["b.MOV", "b.nut", "b.png"])
+def test_prune_keeps_the_text_file_of_a_clip_that_the_user_has_replaced(name):
     cut_texts("A cat.", "A dog.")
-    Path("clips/b.mp4").rename("clips/b.MOV")
+    Path("clips/b.mp4").rename(f"clips/{name}")
     cut_texts("A cat.", prune=True)
     assert read_texts() == {"a.txt": "A cat.\n", "b.txt": "A dog.\n"}
+
+
+@pytest.mark.parametrize(("source", "status"), [("film.mp4", "done"), ("offline.mp4", "failed")])
+def test_prune_keeps_the_text_file_of_a_deleted_clip_whose_row_remains(source, status):
+    cut_texts("A cat.", "A dog.")
+    Path("clips/b.mp4").unlink()
+    rows = [SegmentRow("film.mp4", 0, 0.2, {"id": "a"}), SegmentRow(source, 0.2, 0.4, {"id": "b"})]
+    clips = cut(rows, output="clips", prune=True, progress=False)
+    assert [clip.status for clip in clips] == ["skipped", status]
+    assert read_texts() == {"a.txt": "A cat.\n", "b.txt": "A dog.\n"}
+
+
+def test_deleted_clip_of_a_moved_source_keeps_its_text_without_a_warning(caplog):
+    cut_texts("A cat.")
+    Path("clips/a.mp4").unlink()
+    Path("moved").mkdir()
+    Path("film.mp4").rename("moved/film.mp4")
+    cut([SegmentRow("moved/film.mp4", 0, 0.2, {"id": "a"})], output="clips", progress=False)
+    assert read_texts() == {"a.txt": "A cat.\n"}
+    assert not get_warnings(caplog)
 
 
 def test_renewed_files_are_counted(caplog):

@@ -21,7 +21,6 @@ from typing import Any
 
 from .._utils.signals import signals_blocked
 from ..errors import escape_unprintable, pluralize
-from ..inputs.tables.cells import has_media_suffix
 from ..inputs.tables.root_listing import CUT_JOURNAL_NAME
 from ..media import Identity
 from ..media.sources.source_paths import source_exists
@@ -150,15 +149,15 @@ class ClipFolder:
             remove_file(self.path / entry.file)
         del self.clips[entry.key]
 
-    def remove_orphaned_texts(self) -> None:
-        """Remove the text files of deleted clips, unless another video or audio file now has the clip's stem."""
-        if not self.deleted:
+    def remove_orphaned_texts(self, deleted: Sequence[FileEntry]) -> None:
+        """Remove the text files of deleted clips, unless another file has the clip's stem and may need the text."""
+        if not deleted:
             return
-        stems = {fold_name(path.stem) for path in self.path.iterdir() if has_media_suffix(path.name)}
-        for key, entry in self.deleted.items():
-            if key not in stems and self.texts.remove(entry.file):
+        stems = {fold_name(path.stem) for path in self.path.iterdir() if path.suffix != ".txt"}
+        for entry in deleted:
+            if entry.key not in stems and self.texts.remove(entry.file):
                 log.warning("removed: %s", escape_unprintable(str(self.path / name_text_file(entry.file))))
-        self.deleted = {}
+            del self.deleted[entry.key]
 
     def follow_moved_sources(self, sources: Iterable[Identity]) -> None:
         """Update the saved source path of clips whose source video has moved, so that they are not cut again.
@@ -169,17 +168,18 @@ class ClipFolder:
         for source in sources:
             address = canonical_location(source.address)
             paths_by_name_and_size[Path(address).name, source.size_bytes].add(address)
-        for key, entry in self.clips.items():
-            old_path, *times = entry.origin
-            size_bytes, _ = entry.inputs[SOURCE_VERSION]
-            new_paths = paths_by_name_and_size[Path(old_path).name, size_bytes]
-            if (
-                len(new_paths) == 1
-                and not is_remote(old_path)
-                and not (os.path.lexists(old_path) or source_exists(old_path))
-            ):
-                # `origin` is [source path, start, end], and `new_paths` has exactly one path.
-                self.clips[key] = replace(entry, origin=[*new_paths, *times])
+        for entries in (self.clips, self.deleted):
+            for key, entry in entries.items():
+                old_path, *times = entry.origin
+                size_bytes, _ = entry.inputs[SOURCE_VERSION]
+                new_paths = paths_by_name_and_size[Path(old_path).name, size_bytes]
+                if (
+                    len(new_paths) == 1
+                    and not is_remote(old_path)
+                    and not (os.path.lexists(old_path) or source_exists(old_path))
+                ):
+                    # `origin` is [source path, start, end], and `new_paths` has exactly one path.
+                    entries[key] = replace(entry, origin=[*new_paths, *times])
 
     def move_to_end(self, name: str) -> None:
         """Make a clip the last one in metadata.csv, if it exists."""

@@ -240,10 +240,10 @@ class CutJob:
     def _open_folder(self) -> AbstractContextManager[ClipFolder]:
         return open_clip_folder(self.folder, self._guard, text_column=self._text_column, overwrite=self._overwrite)
 
-    def _iter_prunable(self, folder: ClipFolder) -> Iterator[FileEntry]:
-        """Yield the clips that belong to no row of the table, and that are not inputs of this run."""
+    def _iter_prunable(self, folder: ClipFolder, clips: Mapping[str, FileEntry]) -> Iterator[FileEntry]:
+        """Yield those `clips` that belong to no row of the table, and that are not inputs of this run."""
         listed = {fold_name(task.name) for task in self._tasks}
-        unlisted = [entry for key, entry in folder.clips.items() if key not in listed]
+        unlisted = [entry for key, entry in clips.items() if key not in listed]
         # Keep the clips of rows whose source is unreadable, because a clip may be the only copy left. No clip name has
         # been assigned to such rows, so match them by id, or by source and times.
         unreadable = [clip.row for clip in self._unreadable.values()]
@@ -258,8 +258,8 @@ class CutJob:
     def _handle_unlisted(self, folder: ClipFolder) -> None:
         """Remove the clips that the table no longer has if `prune` is set, or else warn about them."""
         if self._prune:
-            folder.remove_orphaned_texts()
-        for entry in self._iter_prunable(folder):
+            folder.remove_orphaned_texts(list(self._iter_prunable(folder, folder.deleted)))
+        for entry in self._iter_prunable(folder, folder.clips):
             if self._prune:
                 folder.remove(entry)
                 self.removed.append(folder.path / entry.file)
