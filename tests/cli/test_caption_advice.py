@@ -124,6 +124,24 @@ def test_thumbnail_of_a_video_with_two_suffixes_gets_no_warning(server, caplog):
     assert not get_warnings(caplog)
 
 
+@pytest.mark.parametrize(
+    ("video", "photo"),
+    [("2024-05-01 12.30.45.mkv", "2024-05-01 12.05.10.jpg"), ("2024.05.01 party.mkv", "trip/2024_hotel.jpg")],
+)
+def test_photo_that_starts_like_a_video_is_no_thumbnail(video, photo, server, caplog):
+    Path("clips/a.mkv").rename(f"clips/{video}")
+    write_images(photo)
+    extract_all("clips", "caption", server=server.address, recursive=True)
+    assert_warnings(get_warnings(caplog), "skipped 1 photo")
+
+
+def test_frames_beside_a_video_with_a_numeric_id_are_no_camera_roll(server, caplog):
+    Path("clips/a.mkv").rename("clips/48213.mkv")
+    write_images(*[f"{number:05}.jpg" for number in range(1, 13)])
+    extract_all("clips", "caption", server=server.address, recursive=True)
+    assert_warnings(get_warnings(caplog), "1 image folder")
+
+
 def test_camera_roll_with_one_video_is_no_folder_of_frames(server, caplog):
     Path("clips/a.mkv").rename("clips/IMG_0013.mkv")
     write_images(*[f"IMG_{number:04}.JPG" for number in range(1, 13)])

@@ -31,8 +31,8 @@ def find_photo_folders(folders: set[PathT], images: Collection[PathT], videos: C
     num_images = Counter(image.parent for image in images)
     with_videos = (folder for folder in folders if num_videos[folder])
     found = {folder for folder in with_videos if num_videos[folder] > 1 or num_images[folder] < MIN_FRAMES}
-    # A camera numbers its photos and videos alike: IMG_0012.JPG, IMG_0013.MOV.
-    video_series = set(map(_get_series, videos))
+    # A camera numbers its photos and videos alike: IMG_0012.JPG, IMG_0013.MOV. A bare number may be a video's ID.
+    video_series = {_get_series(video) for video in videos if not video.stem.isdigit()}
     found.update(image.parent for image in images if image.parent in folders and _get_series(image) in video_series)
     return found
 
@@ -46,8 +46,9 @@ def warn_skipped_photos(
 ) -> None:
     """Warn about the `images` that are photos, with a pattern that selects them and the videos among all `files`."""
     stems = {video.stem for video in videos}
-    stems.update(video.name.partition(".")[0] for video in videos)  # as in WebDataset's 0011.video.mp4
-    photos = [path for path in images if not _is_thumbnail(path, stems)]
+    # In WebDataset, 0011.jpg belongs to 0011.video.mp4.
+    samples = {(video.parent, video.name.partition(".")[0]) for video in videos}
+    photos = [path for path in images if (path.parent, path.stem) not in samples and not _is_thumbnail(path, stems)]
     if not photos:
         return
     wanted = {*videos, *photos}
