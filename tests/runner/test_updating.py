@@ -564,6 +564,7 @@ def test_renamed_video_is_found_beside_another_users_sidecar(monkeypatch: pytest
         fail_to_read(patch, "a_colour.json", errno.EACCES)
         assert len(list(plan("w", colour.Colour, output="out"))) == 1
         extract_colour("w")
+        assert [outcome.status for outcome in extract_colour("w", overwrite=True)] == ["skipped"]
     assert listed() == {"v/a.avi": 1, "w/c.avi": 2}
 
 

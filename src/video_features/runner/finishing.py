@@ -7,11 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ..errors import VideoFeaturesError, pluralize
+from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.videos.saved_videos import SavedSource
 from .benchmark_files import remove_benchmark_files, write_benchmark_files
 from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
-from .resume.known_videos import count_missing, open_run_index
+from .resume.known_videos import count_missing, list_permitted_outputs, open_run_index
 from .resume.prune_scope import PruneScope, is_file_gone
 from .resume.saved_episodes import SurplusOutputs
 from .resume.update_decision import (
@@ -53,7 +54,9 @@ def remove_outdated_outputs(prepared: PreparedRun) -> None:
     # A run that has only skipped a few files does not list the output folder.
     if known is None or not (known.is_listed or prepared.inputs.folders) or not known.has_moved_videos():
         return
-    index = open_run_index(prepared.run, prepared.model_folders, with_unfinished=True)
+    assert prepared.run.output_path is not None
+    outputs, _ = list_permitted_outputs(prepared.run, prepared.model_folders, with_unfinished=True)
+    index = OutputIndex(prepared.run.output_path, outputs)
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
     removals = decide_outdated_removals(index, scope, prepared.context, prepared.decider.moved_paths)
     if removals:
