@@ -774,6 +774,37 @@ def test_caption_of_a_server_that_is_shutting_down_is_saved(server, clock):
     assert list_saved() == ["00", "01"]
 
 
+def test_rate_limit_on_the_list_of_models_is_no_shutdown(server, clock):
+    has_arrived, was_retried, was_limited = threading.Event(), threading.Event(), threading.Event()
+
+    def limit_once(request):
+        if was_limited.is_set():
+            return False
+        was_limited.set()
+        return send_error(request, 429, "slow down")
+
+    def restart(chat, request):
+        if chat.frame_numbers == [1]:  # the new model answers it
+            has_arrived.set()
+            was_retried.wait(10)
+        elif chat.frame_numbers == [2] and server.models == ["mock"]:
+            has_arrived.wait(10)
+            wait_until(lambda: "00" in list_saved())
+            server.models, server.list_models = ["other"], limit_once
+            return True  # hangs up
+        elif chat.frame_numbers == [2]:
+            was_retried.set()
+            was_limited.wait(10)
+        return False
+
+    write_stills(3)
+    server.intercept = restart
+    server.edit = lambda completion: completion.update(model="mock")
+    with pytest.raises(ServerError, match="no longer serves mock"):
+        caption(server, "clips", batch_size=4)
+    assert list_saved() == ["00"]
+
+
 def test_silent_server_stops_the_run(server):
     has_ended = threading.Event()
     server.intercept = lambda chat, request: has_ended.wait(60)

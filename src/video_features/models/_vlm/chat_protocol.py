@@ -28,7 +28,7 @@ class Completion:
         has_thoughts: Whether the reply reports thoughts beside its text.
         top_tokens: The likeliest first tokens and their probabilities. Empty unless they were requested and sent.
         prompt_tokens: The length of the prompt that the model has seen, if the server reports it.
-        num_reconnects: As in `ServerReply`.
+        num_reconnects: How often the connection had been lost when the request was sent.
     """
 
     model: str

@@ -81,7 +81,10 @@ class ServedModel:
             self._connection.send_once("models", None)
         except (StatusError, MediaError) as error:
             log.debug("The server answers, but not with a list of models: %s", error)
-        except (RetryableError, ServerError) as error:
+        except RetryableError as error:
+            log.debug("The server sends no list of models: %s", error)
+            return error.status is None or error.status >= 500  # a server that limits the rate is up
+        except ServerError as error:
             log.debug("The server is down: %s", error)
             return True
         return False
