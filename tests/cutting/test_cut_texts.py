@@ -120,6 +120,9 @@ def test_prune_keeps_the_text_file_of_a_clip_that_the_user_has_replaced(name):
     Path("clips/b.mp4").rename(f"clips/{name}")
     cut_texts("A cat.", prune=True)
     assert read_texts() == {"a.txt": "A cat.\n", "b.txt": "A dog.\n"}
+    Path(f"clips/{name}").unlink()
+    cut_texts("A cat.", prune=True)
+    assert read_texts() == {"a.txt": "A cat.\n"}
 
 
 @pytest.mark.parametrize(("source", "status"), [("film.mp4", "done"), ("offline.mp4", "failed")])

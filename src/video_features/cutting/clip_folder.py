@@ -155,7 +155,9 @@ class ClipFolder:
             return
         stems = {fold_name(path.stem) for path in self.path.iterdir() if path.suffix != ".txt"}
         for entry in deleted:
-            if entry.key not in stems and self.texts.remove(entry.file):
+            if entry.key in stems:
+                continue
+            if self.texts.remove(entry.file):
                 log.warning("removed: %s", escape_unprintable(str(self.path / name_text_file(entry.file))))
             del self.deleted[entry.key]
 

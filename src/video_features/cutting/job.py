@@ -241,7 +241,7 @@ class CutJob:
         return open_clip_folder(self.folder, self._guard, text_column=self._text_column, overwrite=self._overwrite)
 
     def _iter_prunable(self, folder: ClipFolder, clips: Mapping[str, FileEntry]) -> Iterator[FileEntry]:
-        """Yield those `clips` that belong to no row of the table, and that are not inputs of this run."""
+        """Yield the `clips` that belong to no row of the table, and that are not inputs of this run."""
         listed = {fold_name(task.name) for task in self._tasks}
         unlisted = [entry for key, entry in clips.items() if key not in listed]
         # Keep the clips of rows whose source is unreadable, because a clip may be the only copy left. No clip name has
