@@ -190,7 +190,7 @@ def test_labels_as_excel_saves_them_on_another_machine(events, header, path, lab
         for k in range(3)
         for start, label in zip((2, 8), labels, strict=True)
     ]
-    Path("labels.csv").write_text("\r\n".join([f"{header};start;end;label", *rows]), "cp1252")
+    Path("labels.csv").write_text("\r\n".join([f"{header};start;end;label", *rows]), "utf-8-sig")
     assert [row.label for row in classify("out", "labels.csv").predictions][-2:] == expected
 
 

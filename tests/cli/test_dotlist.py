@@ -113,7 +113,7 @@ def test_multi_file_settings_may_be_nested(tmp_path: Path) -> None:
         ("output_path: ''\n", r"^config=.*c\.yml: output_path is empty"),
         ("modle_name: resnet18\n", "unknown key .* 'modle_name': did you mean model_name"),
         ("batch_size: many\n", "batch_size must be a whole number, got 'many'"),
-        (b"caf\xe9: 1\n", "not a text file in UTF-8"),
+        (b"caf\xe9: 1\n", "line 1: not UTF-8 text"),
     ],
 )
 def test_a_configuration_file_that_cannot_be_used_is_explained(

@@ -70,36 +70,49 @@ def test_list_in_any_unicode_encoding(
     assert read_list(name) == [Video("é.mp4", id="一" if name == "list.csv" else None), Video("b.mp4")]
 
 
-def test_list_in_windows_1252_names_existing_files(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    (tmp_path / "é.mp4").write_bytes(b"a")
-    text = f"path,id\n{tmp_path / 'é.mp4'},à\n{tmp_path / 'a.mp4'},\n"
-    (tmp_path / "list.csv").write_bytes(text.encode("cp1252"))
-    assert read_list(str(tmp_path / "list.csv")) == [
-        Video(str(tmp_path / "é.mp4"), id="à"),
-        Video(str(tmp_path / "a.mp4")),
-    ]
-    assert "list.csv: not UTF-8, read as Windows-1252" in caplog.text
+@pytest.mark.parametrize(("encoding", "word"), [("cp1252", "café"), ("gbk", "一只狗"), ("cp1251", "Собака")])
+@pytest.mark.parametrize(
+    ("name", "text", "line"),
+    [
+        ("list.txt", "a.mp4\n{}.mp4\n", 2),
+        ("list.csv", "path,caption\na.mp4,dog\na.mp4,{}\n", 3),
+        ("list.csv", "path;id\na.mp4;{}\n", 2),
+        ("list.csv", "path,{}\na.mp4,dog\n", 1),
+        ("list.json", '[\n{{"path": "a.mp4",\n"caption": "{}"}}]', 3),
+        ("a.srt", "1\n00:00:00,000 --> 00:00:01,000\n{}\n", 3),
+    ],
+)
+def test_code_page_is_refused_with_its_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str, word: str, name: str, text: str, line: int
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    for video in ("a.mp4", f"{word}.mp4"):
+        Path(video).write_bytes(b"a")
+    Path(name).write_text(text.format(word), encoding)
+    with pytest.raises(SettingsError, match=f'{name}: line {line}: not UTF-8 text; save it as UTF-8 .*"CSV UTF-8"'):
+        read_list(name)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="Windows and macOS have only Unicode names")
-def test_list_with_undecodable_file_names(tmp_path: Path) -> None:
-    names = [tmp_path / os.fsdecode(name) for name in (b"\xe9.mp4", b"\xe8.mp4")]
-    names[0].write_bytes(b"a")
-    (tmp_path / "list.txt").write_bytes(b"\n".join(map(os.fsencode, names)))
-    tasks = read_list(str(tmp_path / "list.txt"))
-    assert tasks == [Video(str(name)) for name in names]
-    there, missing = iter_tasks(tasks, make_run_settings(tmp_path))
-    assert there.error is None
-    assert re.search(
-        r"no such file: the name is not UTF-8, perhaps Windows-1252; .* save the list as", str(missing.error)
-    )
-    (url,) = iter_tasks([Video("https://host/\udce9.mp4")], make_run_settings(tmp_path))
-    assert "the name is not UTF-8, perhaps Windows-1252" in str(url.error)
+def test_existing_file_may_have_a_name_that_is_not_utf8(tmp_path: Path) -> None:
+    video = tmp_path / os.fsdecode(b"caf\xe9, 1.mp4")
+    video.write_bytes(b"a")
+    table = tmp_path / "list.csv"
+    table.write_bytes(os.fsencode(video))
+    assert read_list(table) == [Video(str(video))]
+    table.write_bytes(b'path,id\n"caf\xe9, 1.mp4",caf\xe9\n')
+    assert read_list(table, tmp_path) == [Video(str(video), id="caf\udce9")]
+    table.write_bytes(b'path,caption\n"caf\xe9, 1.mp4",un caf\xe9\n')
+    with pytest.raises(SettingsError, match="line 2: not UTF-8 text"):
+        read_list(table, tmp_path)
+    missing = [Video(str(tmp_path / "\udce8.mp4")), Video("https://host/\udce9.mp4")]
+    for task in iter_tasks(missing, make_run_settings(tmp_path)):
+        assert "the name is not UTF-8" in str(task.error)
 
 
 def test_list_with_invalid_encoding_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "list.txt").write_bytes("a.mp4\n".encode("utf-16")[:-1])
-    with pytest.raises(SettingsError, match=r"list\.txt: not valid text \('utf-16.* save the list as UTF-8"):
+    with pytest.raises(SettingsError, match=r"list\.txt: not valid text \('utf-16.* save it as UTF-8"):
         read_list(str(tmp_path / "list.txt"))
     (tmp_path / "list.txt").write_bytes("一.mp4\n".encode("utf-16-le"))
     with pytest.raises(

@@ -380,7 +380,7 @@ def test_binary_files_are_rejected(content: bytes, reason: str, tmp_path: Path) 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_viewer_exports_are_read_back(form: str, tmp_path: Path) -> None:
-    segments = [("/videos/a, b.mp4", 1.5, 4.0), ('/videos/=1+1;"x".mp4', 0.04, 62.5), ("/videos/\udce9.mp4", 0, 1)]
+    segments = [("/videos/a, b.mp4", 1.5, 4.0), ('/videos/=1+1;"x".mp4', 0.04, 62.5), ("/videos/é.mp4", 0, 1)]
     (tmp_path / "parts").write_bytes(render_segments([SegmentRow(*segment, fps=25) for segment in segments], form))
     assert read_list(tmp_path / "parts") == [Video(*segment) for segment in segments]
 

@@ -78,6 +78,8 @@ def test_supported_encodings_are_read(reader: Reader, form: str, tmp_path: Path)
 @pytest.mark.parametrize("reader", READERS.values(), ids=READERS)
 def test_another_encoding_is_refused_in_one_line(reader: Reader, form: str, tmp_path: Path) -> None:
     (path := tmp_path / reader.name).write_bytes(REFUSED[form](reader.text))
-    with pytest.raises(SettingsError, match=rf"{reader.name}: not a text file in UTF-8; save it as UTF-8.*$") as raised:
+    with pytest.raises(
+        SettingsError, match=rf"{reader.name}: (line \d: not UTF-8|not valid) text.*; save it as UTF-8"
+    ) as raised:
         reader.read(path)
     assert "\n" not in str(raised.value)

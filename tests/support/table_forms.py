@@ -40,10 +40,8 @@ def encodings(name: str, content: str, videos: list[Video]) -> dict[str, Form]:
         "utf-16": b"",
         "utf-16-be": b"\xfe\xff",
         "utf-32": b"",
-        "utf-16-le": b"",  # without a mark
     }
     saved = {f"{name}, {encoding}": mark + content.encode(encoding) for encoding, mark in marked.items()}
-    saved[f"{name}, utf-16-be without a mark"] = content.encode("utf-16-be")
     for ends, end in {"CRLF": "\r\n", "CR": "\r", "no last line end": "\n"}.items():
         saved[f"{name}, {ends}"] = (content.rstrip("\n") if end == "\n" else content).replace("\n", end).encode()
     return {name: Form(content, videos) for name, content in saved.items()}

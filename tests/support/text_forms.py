@@ -20,7 +20,6 @@ READABLE: dict[str, Callable[[str], bytes]] = {
     "UTF-16, high byte first": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
     "UTF-32, low byte first": lambda text: codecs.BOM_UTF32_LE + text.encode("utf-32-le"),
     "UTF-32, high byte first": lambda text: codecs.BOM_UTF32_BE + text.encode("utf-32-be"),
-    "UTF-16 without a mark": lambda text: text.encode("utf-16-le"),
     "lines of Windows": lambda text: text.replace("\n", "\r\n").encode(),
     "lines of PowerShell": lambda text: _in_utf16(text.replace("\n", "\r\n")),
     "lines of old Macs": lambda text: text.replace("\n", "\r").encode(),
@@ -32,6 +31,7 @@ READABLE: dict[str, Callable[[str], bytes]] = {
     "spaces at the ends of lines": lambda text: text.replace("\n", "  \n").encode(),
 }
 REFUSED: dict[str, Callable[[str], bytes]] = {
+    "UTF-16 without a mark": lambda text: text.encode("utf-16-le"),
     "Windows-1252": lambda text: text.encode("cp1252"),
     "UTF-16, cut in a character": lambda text: _in_utf16(text)[:-1],
 }

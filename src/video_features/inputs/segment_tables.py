@@ -42,7 +42,6 @@ from .tables.cells import TableRow, TextCell, cell_text, path_exists, to_plain_i
 from .tables.columns import PATH_ROLES, column_role
 from .tables.data_frame_rows import TableSource
 from .tables.label_files import video_stems
-from .tables.path_resolution import decode_cp1252
 from .tables.precut import PrecutDetector, Verdict, get_duration, may_be_precut
 from .tables.table_summary import OUTPUT_NAMES
 from .video_lists import iter_annotated_videos, read_segments
@@ -139,7 +138,7 @@ def parse_names(names: Sequence[str]) -> list[Any]:
     values = _parse_uniform(names)
     if values is not None and all(cell_text(value) == name for value, name in zip(values, names, strict=True)):
         return values
-    return [_to_text(name) if name else None for name in names]
+    return [str(name) if name else None for name in names]
 
 
 def _holds_names(column: str) -> bool:
@@ -153,7 +152,7 @@ def _type_text_column(name: str, cells: Sequence[Any]) -> list[Any]:
     values = _parse_uniform(cells)
     if values is not None:
         return values
-    return [None if _is_missing_marker(cell) else _to_text(cell) for cell in cells]
+    return [None if _is_missing_marker(cell) else str(cell) for cell in cells]
 
 
 def _is_missing_marker(cell: Any) -> bool:
@@ -184,10 +183,6 @@ def _parse_uniform(cells: Sequence[Any]) -> list[Any] | None:
     if types == {int, float}:
         return [None if value is None else float(value) for value in values]
     return values if len(types) <= 1 else None
-
-
-def _to_text(cell: str) -> str:
-    return decode_cp1252(str(cell))  # Excel on Windows saves CSV as Windows-1252
 
 
 def _format_value(value: Any) -> str:

@@ -1,7 +1,7 @@
 """Reading videos and their segments from lists and tables.
 
-Text files may be UTF-8, or else UTF-16 or UTF-32 with a byte order mark. A line with invalid UTF-8 is used as a raw
-file name, which Linux allows. If no such file exists, the line is also tried as Windows-1252.
+Text files may be UTF-8, or else UTF-16 or UTF-32 with a byte order mark. Other bytes are accepted only in the name
+of an existing file, because Linux allows any bytes there.
 """
 
 from __future__ import annotations
@@ -40,7 +40,6 @@ from ..settings.column_map import NO_ID_HINT, ColumnMap, parse_column_map
 from ..storage import open_storage
 from ..storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
-    NOT_UTF8,
     URL_PREFIX,
     display_location,
     is_absolute_anywhere,
@@ -48,7 +47,7 @@ from ..storage.paths.locations import (
     split_location,
 )
 from ..storage.paths.path_lines import parse_path_line
-from ..storage.text_files import open_as_text
+from ..storage.text_files import SAVE_AS_UTF8_HINT, open_as_text
 from .ignored_columns import IgnoredColumnCheck
 from .row_columns import hash_cells
 from .tables.binary_tables import PARQUET_SIGNATURE, WORKBOOK_SIGNATURE, read_parquet_rows
@@ -78,7 +77,6 @@ from .tables.parquet_videos import read_embedded_rows, reject_embedded_files
 from .tables.path_resolution import (
     FRAME_GLOB,
     VideoRoot,
-    decode_cp1252,
     find_video_by_stem,
     match_spelling_on_disk,
     may_be_video,
@@ -213,8 +211,8 @@ def iter_list(
 
 def _with_columns(entry: _Entry) -> Video:
     cells = entry.get_other_cells()
-    decoded = {name: decode_cp1252(str(cell)) if isinstance(cell, str) else cell for name, cell in cells.items()}
-    return replace(entry.video, columns=decoded) if decoded else entry.video
+    columns = {name: str(cell) if isinstance(cell, str) else cell for name, cell in cells.items()}  # no `TextCell`
+    return replace(entry.video, columns=columns) if columns else entry.video
 
 
 def check_distinct_rows(videos: Iterable[Video]) -> Iterator[Video]:
@@ -329,9 +327,7 @@ def _read_entries(name: str, reader: _ListReader, where: str) -> Iterator[_Entry
     except (SettingsError, OutputError) as error:
         raise SettingsError(Message("{}: {}", where, error)) from None
     except UnicodeError as error:
-        raise SettingsError(
-            Message("{}: not valid text ({})", where, error), hints=["save the list as UTF-8"]
-        ) from None
+        raise SettingsError(Message("{}: not valid text ({})", where, error), hints=[SAVE_AS_UTF8_HINT]) from None
     except FileNotFoundError:
         raise MissingInputError(Message("{}: no such file", where)) from None
     except OSError as error:
@@ -731,12 +727,7 @@ class _ListReader:
         """Build a row's video from its path, times and ID. `columns` is {role: column}."""
         path = self._find_path(columns, row.cells)
         name = _read_id(row, columns["id"], path) if "id" in columns else ""
-        if not (path + name).isascii():  # repair text from a table that is not UTF-8
-            original = path + name
-            path = match_spelling_on_disk(path)
-            name = decode_cp1252(name)
-            if NOT_UTF8.search(original) and original != path + name:
-                self._warn("not UTF-8, read as Windows-1252")
+        path = match_spelling_on_disk(path)
         if name and not is_file_name(name):
             raise SettingsError(
                 f"{display_location(path)}: the id is part of file names and cannot be {name!r}", hints=[NO_ID_HINT]

@@ -17,23 +17,16 @@ BOM_ENCODINGS = {
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
-# Detects UTF-16 text that starts with two Latin letters. Each key shows which of the first four bytes are nonzero.
-UTF16_WITHOUT_BOM: dict[tuple[bool, ...], str] = {
-    (True, False, True, False): "utf-16-le",
-    (False, True, False, True): "utf-16-be",
-}
-NOT_TEXT_MESSAGE = "not a text file in UTF-8; save it as UTF-8, or as UTF-16 with a byte order mark"
+SAVE_AS_UTF8_HINT = 'save it as UTF-8 (in Excel, as "CSV UTF-8"), or convert it with `iconv -f ITS_ENCODING -t UTF-8`'
 
 
 def open_as_text(file: io.BufferedReader, *, newline: str | None = None) -> TextIO:
     """Decode a file according to its byte order mark, or else as UTF-8 with surrogate escapes, like file names.
 
-    UTF-16 without a mark is detected if the first two characters are Latin. `newline` is as for `open`.
+    No other encoding is guessed, because a wrong guess garbles text silently. `newline` is as for `open`.
     """
     start = file.peek(4)[:4]
     encoding = next((name for mark, name in BOM_ENCODINGS.items() if start.startswith(mark)), None)
-    if encoding is None:
-        encoding = UTF16_WITHOUT_BOM.get(tuple(map(bool, start)))
     if encoding is None:
         return io.TextIOWrapper(file, "utf-8-sig", "surrogateescape", newline)
     return io.TextIOWrapper(file, encoding, "strict", newline)
@@ -48,10 +41,12 @@ def read_text_file(file: str, where: str) -> str:
             raise error_type(f"{where}: {reason}")
         with open_as_text(path.open("rb")) as opened:
             text = opened.read()
-        if "\0" in text or NOT_UTF8.search(text):
-            raise UnicodeError
-    except UnicodeError:
-        raise SettingsError(f"{where}: {NOT_TEXT_MESSAGE}") from None
+    except UnicodeError as error:
+        raise SettingsError(f"{where}: not valid text ({error})", hints=[SAVE_AS_UTF8_HINT]) from None
     except (OSError, RuntimeError) as error:  # RuntimeError: an unknown `~user`
         raise SettingsError(f"{where}: cannot be read ({describe_os_error(error)})") from None
+    if "\0" in text or NOT_UTF8.search(text):
+        for number, line in enumerate(text.split("\n"), 1):
+            if "\0" in line or NOT_UTF8.search(line):  # UTF-16 without a byte order mark has NUL bytes
+                raise SettingsError(f"{where}: line {number}: not UTF-8 text", hints=[SAVE_AS_UTF8_HINT])
     return text

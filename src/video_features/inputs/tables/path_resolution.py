@@ -14,7 +14,7 @@ from pathlib import Path
 from ...errors import SettingsError, escape_unprintable
 from ...media.file_kinds import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ...messages import Hint, Message, to_message
-from ...storage.paths.locations import NOT_UTF8, URL_PREFIX, display_location, is_absolute_anywhere
+from ...storage.paths.locations import URL_PREFIX, display_location, is_absolute_anywhere
 from ...storage.paths.member_paths import split_member_path
 from .cells import cell_text, has_media_suffix, path_exists
 from .columns import PATH_ROLES, column_role, column_words
@@ -27,21 +27,16 @@ IMPLIED_SUFFIXES = (".mp4", ".mkv", ".webm", ".avi", ".mov", ".MP4", ".AVI", ".M
 FRAME_GLOB = re.compile(r"(.+)/[^/]*\*[^/]*\.\w+")  # FOLDER/*.png
 
 
-def decode_cp1252(text: str) -> str:
-    """Reinterpret a string that contains non-UTF-8 bytes as Windows-1252."""
-    return text.encode("utf-8", "surrogateescape").decode("cp1252", "replace") if NOT_UTF8.search(text) else text
-
-
 def match_spelling_on_disk(path: str) -> str:
     """Return a path as it is spelled on disk, or unchanged if it does not exist.
 
-    `é` is one code point on Windows and Linux, but may be two on macOS, or a Windows-1252 byte in the list.
+    `é` is one code point on Windows and Linux, but may be two on macOS.
     """
     if path.isascii() or URL_PREFIX.match(path) or path_exists(path):
         return path
     resolved = Path(path).anchor
     for part in Path(path).relative_to(resolved).parts:
-        forms = part, unicodedata.normalize("NFC", part), unicodedata.normalize("NFD", part), decode_cp1252(part)
+        forms = part, unicodedata.normalize("NFC", part), unicodedata.normalize("NFD", part)
         candidates = [os.path.join(resolved, form) for form in forms]  # noqa: PTH118
         resolved = next(filter(path_exists, candidates), "")
         if not resolved:

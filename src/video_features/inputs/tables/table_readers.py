@@ -19,7 +19,8 @@ from ...messages import Message, to_message
 from ...outputs.segments import SEGMENT_COLUMNS
 from ...outputs.segments.csv import QUOTED_RANGE, is_escaped
 from ...settings.column_map import NO_COLUMN_MAP, ColumnMap
-from ...storage.text_files import read_text_file
+from ...storage.paths.locations import NOT_UTF8
+from ...storage.text_files import SAVE_AS_UTF8_HINT, read_text_file
 from .binary_tables import PARQUET_SIGNATURE, WORKBOOK_SIGNATURE, read_parquet_rows, read_sheet_as_tsv
 from .cells import (
     NumberedLines,
@@ -74,7 +75,8 @@ def read_text_rows(
         fields: The columns that a `video_root` pattern names. A line that has them all is the header.
         column_map: The columns that the user has named. A line that has one of them is the header.
     """
-    return _TextFormatDetector(is_name, separators, fields, column_map).read_rows(_number_lines(lines))
+    checked_lines = _require_utf8(_number_lines(lines), is_name)
+    return _TextFormatDetector(is_name, separators, fields, column_map).read_rows(checked_lines)
 
 
 def read_workbook_rows(
@@ -179,6 +181,28 @@ def _number_lines(lines: Iterable[str]) -> NumberedLines:
     return enumerate((line.lstrip("\ufeff") for line in lines), 1)  # concatenated files have several BOMs
 
 
+def _require_utf8(lines: NumberedLines, is_name: Callable[[str], bool]) -> NumberedLines:
+    """Yield the lines unchanged. Raises SettingsError for invalid UTF-8, unless it is in an existing file's name."""
+    for number, line in lines:
+        if not line.isascii() and NOT_UTF8.search(line):
+            _check_is_text(number, line)
+            if len(line) > MAX_LINE_CHARACTERS or not _has_only_raw_file_names(line.strip(), is_name):
+                raise SettingsError(f"line {number}: not UTF-8 text", hints=[SAVE_AS_UTF8_HINT])
+        yield number, line
+
+
+def _has_only_raw_file_names(line: str, is_name: Callable[[str], bool]) -> bool:
+    """Return whether each cell with invalid UTF-8 is an existing file's path or, like its ID, a part of that path."""
+    if is_name(line):
+        return True
+    for separator in (*SEPARATORS, " "):
+        raw_cells = [cell for cell in _split_cells(line, separator) if NOT_UTF8.search(cell)]
+        paths = [cell for cell in raw_cells if is_name(cell)]
+        if paths and all(any(cell in path for path in paths) for cell in raw_cells):
+            return True
+    return False
+
+
 class _Header(NamedTuple):
     names: list[str]
     separator: str
@@ -208,7 +232,7 @@ class _TextFormatDetector:
             text = line.strip()
             if not text:
                 continue
-            _check_is_text(text)
+            _check_is_text(number, text)
             self._ignores_case = caseless_start is not None and number >= caseless_start
             if JSON_START.match(text) and not has_media_suffix(text) and not self._is_name(text):
                 return read_json_rows(chain([(number, line)], lines), self._column_map)
@@ -366,10 +390,10 @@ def _complete_record(line: str, following: NumberedLines) -> str:
     return "".join(lines)
 
 
-def _check_is_text(line: str) -> None:
+def _check_is_text(number: int, line: str) -> None:
     if "\0" in line:
         raise SettingsError(
-            "not a text file; is it a video? Give videos without this option. "
+            f"line {number}: not a text file; is it a video? Give videos without this option. "
             "A list in UTF-16 needs a byte order mark: save it as UTF-8"
         )
 

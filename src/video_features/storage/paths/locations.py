@@ -26,10 +26,7 @@ LIVE_PIPE_ADVICE = (
 )
 LIVE_STREAM_MESSAGE = f"a live stream, which has no end; {LIVE_PIPE_ADVICE}"
 NOT_UTF8 = re.compile("[\udc80-\udcff]")  # surrogate escapes, which stand for undecodable bytes in file names
-WRONG_ENCODING_MESSAGE = (
-    "the name is not UTF-8, perhaps Windows-1252; if it comes from a list, save the list as UTF-8 "
-    "(iconv -f WINDOWS-1252 -t UTF-8)"
-)
+WRONG_ENCODING_MESSAGE = "the name is not UTF-8; if it comes from a list, save the list as UTF-8"
 # Metadata that Windows, macOS and NAS devices create, in lowercase.
 SYSTEM_FILES = (".ds_store", "desktop.ini", "ehthumbs.db", "thumbs.db")
 SYSTEM_FOLDERS = (".appledouble", "@eadir", "__macosx")
