@@ -51,7 +51,7 @@ OPTIONAL_SOURCE_FIELDS = (
 DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # incremented when the rule that assigns frames to time ranges changes
 # Incremented when a fix of preprocessing, a model or pooling changes features. See `runner.legacy.corrections`.
-REVISION = 12
+REVISION = 13
 FIRST_REVISION = 1
 REVISION_KEY = "video_features_revision"  # a key of `Provenance.versions`
 # Also a key of `Provenance.versions`. It is recorded because FFmpeg rounds RGB values differently on x86 and ARM.

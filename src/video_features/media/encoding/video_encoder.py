@@ -20,6 +20,7 @@ from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import ColorRange
 
 from ..rendering.box import Box
+from ..rendering.chroma_grid import ChromaUpsampler, is_on_chroma_grid
 from ..rendering.frame_filters import CENTERED_CHROMA
 from ..rendering.scaler_tags import YUV_MATRICES, FrameTags, create_hiding_filter
 from ..source import DecodedFrame, Frame
@@ -176,6 +177,7 @@ class FrameFormatter:
         self._format = "yuv420p10le" if decoded.pixels.format.components[0].bits > 8 else "yuv420p"
         is_tone_mapped = self._is_tone_mapped(first.decoded())
         self._colors = _format_colors(BT709, ColorRange.MPEG) if is_tone_mapped else _choose_colors(decoded.pixels)
+        self._upsampler = ChromaUpsampler()
         self._graph: Graph | None = None
         self._input: tuple[object, ...] = ()  # what the graph was built for
 
@@ -203,6 +205,8 @@ class FrameFormatter:
 
     def convert(self, frame: Frame) -> VideoFrame:
         decoded = self._get_decoded(frame)
+        if self._needs_full_chroma(decoded):
+            decoded = decoded._replace(pixels=self._upsampler.upsample(decoded.pixels))
         pixels = decoded.pixels
         orientation = decoded.is_transposed, decoded.mirrored
         key = pixels.format.name, pixels.width, pixels.height, pixels.colorspace, pixels.color_range, orientation
@@ -213,6 +217,21 @@ class FrameFormatter:
         converted = cast(VideoFrame, self._graph.pull())
         FrameTags.read(pixels).restore(converted)
         return converted
+
+    def _needs_full_chroma(self, decoded: DecodedFrame) -> bool:
+        """Return whether the box, or the center crop of `size`, may start between two color samples."""
+        pixels = decoded.pixels
+        # FFmpeg moves a center crop onto the chroma grid, but ignores Bayer patterns and fields.
+        if pixels.format.is_bayer:
+            return True
+        is_interlaced = bool(pixels.interlaced_frame)
+        has_chroma_by_field = is_interlaced and pixels.format.chroma_height() < pixels.height
+        if has_chroma_by_field and self._crops and not self.keeps_fields:
+            return True
+        if self._box is None:
+            return False
+        left, top = (self._box.y, self._box.x) if decoded.is_transposed else (self._box.x, self._box.y)
+        return not is_on_chroma_grid(pixels.format, left, top, is_interlaced=is_interlaced)
 
     def _get_decoded(self, frame: Frame) -> DecodedFrame:
         decoded = frame.decoded()

@@ -13,7 +13,9 @@ from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION,
 from ...outputs.provenance import REVISION_KEY, get_revision
 from ...results import Features
 from .decoding_defects import (
+    applies_container_crop,
     could_seek,
+    cropped_off_chroma_grid,
     had_collapsed_times,
     had_guessed_times,
     lost_shared_palette,
@@ -143,6 +145,9 @@ CORRECTIONS = (
         11, "it read pages that share a palette as black", lambda extractor: True, lost_shared_palette, TIFF_SUFFIXES
     ),
     Correction(12, "it did not detect gray bars", measures_quality, has_gray_bars),
+    Correction(
+        13, Message("{container_crop} shifted or ruined the colors"), applies_container_crop, cropped_off_chroma_grid
+    ),
 )
 
 

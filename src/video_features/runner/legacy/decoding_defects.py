@@ -144,6 +144,31 @@ def lost_shared_palette(probe: VideoProbe, features: Features) -> bool:
         return isinstance(source, TiffStack) and source.has_shared_palette()
 
 
+def applies_container_crop(extractor: Extractor) -> bool:
+    return ReadOptions.of(extractor.settings).container_crop
+
+
+def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
+    """Return whether the container's crop starts between two color samples."""
+    # These modules import FFmpeg.
+    from ...media.rendering.alpha import decode_first_frame
+    from ...media.rendering.chroma_grid import is_on_chroma_grid
+    from ...media.rendering.container_crop import choose_crop
+    from ...media.video.video_track import VideoFileTrack
+
+    options = ReadOptions.of(probe.extractor.settings)
+    with probe.task.open(probe.source_fps) as source:
+        track = source.frame_track(options)
+        if not isinstance(track, VideoFileTrack):
+            return False
+        margins = choose_crop(track.container, track.stream, apply=True)
+        if margins is None:
+            return False
+        frame = decode_first_frame(track.container, track.stream)
+    is_interlaced = bool(frame.interlaced_frame) and not options.deinterlace
+    return not is_on_chroma_grid(frame.format, margins.left, margins.top, is_interlaced=is_interlaced)
+
+
 def could_seek(extractor: Extractor) -> bool:
     """Return whether older releases seeked in the video for this extractor."""
     takes_audio = extractor.audio is not None or extractor.audio_rate is not None
