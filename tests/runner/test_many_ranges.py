@@ -28,8 +28,8 @@ from video_features.media.audio import shared_pass
 from video_features.media.containers.file_track import FileTrack
 from video_features.media.seeking import seek, seek_points
 from video_features.models.base import ClipModel
-from video_features.runner.legacy.corrections import CORRECTIONS
-from video_features.runner.legacy.pipeline_defects import has_other_end
+from video_features.runner.corrections.known_fixes import CORRECTIONS
+from video_features.runner.corrections.pipeline_defects import has_other_end
 from video_features.runtimes.memory_budget import get_memory_budget
 from video_features.storage.caches import spool
 from video_features.weights import Weights

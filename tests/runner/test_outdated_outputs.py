@@ -25,7 +25,7 @@ from video_features.inputs.tables.precut import PrecutDetector, Verdict
 from video_features.models import registry
 from video_features.models.base import FrameModel
 from video_features.models.i3d import I3D
-from video_features.runner.legacy.corrections import list_missing_corrections
+from video_features.runner.corrections.known_fixes import list_missing_corrections
 from video_features.settings import FrameSettings, ResizeSettings
 from video_features.weights import Weights
 

@@ -1,6 +1,6 @@
 """Detects, from metadata alone, the outputs that are affected by model bugs of older releases.
 
-Similar checks are in `runner.legacy`. These are here because `compare` needs them, and may not import `runner`.
+Similar checks are in `runner.corrections`. These are here because `compare` needs them, and may not import `runner`.
 """
 
 from __future__ import annotations

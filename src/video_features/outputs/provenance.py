@@ -50,7 +50,7 @@ OPTIONAL_SOURCE_FIELDS = (
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # incremented when the rule that assigns frames to time ranges changes
-# Incremented when a fix of preprocessing, a model or pooling changes features. See `runner.legacy.corrections`.
+# Incremented when a fix of preprocessing, a model or pooling changes features. See `runner.corrections.known_fixes`.
 REVISION = 13
 FIRST_REVISION = 1
 REVISION_KEY = "video_features_revision"  # a key of `Provenance.versions`

@@ -83,7 +83,7 @@ class Scheduler:
         self._write_error = write_error  # set if the output folder is read-only
         self._on_decision = on_decision
         self._updater = OutputUpdater(context, decider)
-        self._log = OutcomeLog(context, decider.legacy, run_log, is_read_only=write_error is not None)
+        self._log = OutcomeLog(context, decider.defects, run_log, is_read_only=write_error is not None)
         # Claims are locks on output names, which keep jobs that share a folder from extracting the same video.
         self._claims = TaskClaims(claims, context, self._log)
         self._copies = WaitingCopies()

@@ -4,7 +4,7 @@
 
     PYTHONPATH=tests python -m support.outputs.legacy_readings /tmp/videos
 
-runner/test_legacy_audit.py checks that later releases keep these outputs, and warn once about the incorrect ones.
+runner/test_defect_audit.py checks that later releases keep these outputs, and warn once about the incorrect ones.
 """
 
 from __future__ import annotations

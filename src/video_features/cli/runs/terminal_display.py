@@ -20,7 +20,7 @@ STEP_MODULES = (
     "extraction.probing.device_check",
     "outputs.datasets.packer",
     "runner.engines.process_executor",
-    "runner.legacy.recomputed_outputs",
+    "runner.corrections.recomputed_outputs",
     "runner.video_processor",
     "runtimes.openvino",
     "runtimes.openvino_cache",

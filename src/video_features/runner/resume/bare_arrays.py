@@ -18,7 +18,7 @@ from ...messages import Message, Setting
 from ...results import Features
 from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS
 from ...settings.views import read_shared
-from ..legacy import VideoProbe
+from ..corrections import VideoProbe
 
 # These settings can be checked without metadata: they affect the file names, the frame rate or the array length.
 VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_total", "stack_size", "step_size"}

@@ -28,7 +28,7 @@ from ...settings.vision_language_settings import COLUMN_ORDER, SERVED
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.spellings import StoredSpellings, fold_name
 from ...weights.resolve import RAFT_ORIGINALS
-from ..legacy import align_legacy_settings
+from ..corrections import align_legacy_settings
 
 MAX_NAMED_SETTINGS = 3
 OTHER_WEIGHTS = "other weights"

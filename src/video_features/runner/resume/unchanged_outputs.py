@@ -16,7 +16,7 @@ from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...results import Outcome
 from ...settings import RunSettings
-from ..legacy import LegacyChecker
+from ..corrections import DefectChecker
 from ..run_context import RunContext
 from .conflicts import describe_settings_conflict
 from .known_videos import describes_task
@@ -52,7 +52,7 @@ class FinishedOutputCheck:
 class UnchangedOutputs:
     """Recognizes the videos that a run skips."""
 
-    def __init__(self, context: RunContext, legacy: LegacyChecker) -> None:
+    def __init__(self, context: RunContext, defects: DefectChecker) -> None:
         self._extractors = context.extractors
         self._known = context.known
         self._provenance = context.provenance
@@ -64,7 +64,7 @@ class UnchangedOutputs:
         # Setting `_sink` to None disables the fast path.
         is_plain_run = all(rule.is_applicable for rule in self._rules.values())
         self._sink = context.sink if is_plain_run and isinstance(context.sink, FileSink | DatasetSink) else None
-        self._legacy = legacy
+        self._defects = defects
 
     def skip(self, task: Task) -> list[Outcome] | None:
         """Return "skipped" outcomes if the video is unchanged and all its outputs are up to date, or else None."""
@@ -82,7 +82,7 @@ class UnchangedOutputs:
             if not describes_task(entry, task) or not self._rules[extractor.name].accepts(entry):
                 return None
             # The output is from an older release, or the table cells that the model reads have changed.
-            if self._legacy.is_legacy(entry, extractor) or _has_other_cells(entry, task):
+            if self._defects.is_legacy(entry, extractor) or _has_other_cells(entry, task):
                 return None
             # The output's metadata must first be updated to name the equivalent version of the model's code.
             if provenance.counts_as and lacks_link(entry.kind.provenance, provenance):

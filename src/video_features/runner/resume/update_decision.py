@@ -80,7 +80,7 @@ from ...results import Change, Outcome
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...storage.paths.locations import Location, display_location, is_remote, local_address, to_local_path
 from ...storage.paths.member_paths import get_holding_file
-from ..legacy import LegacyChecker, VideoProbe, find_legacy_defect
+from ..corrections import DefectChecker, VideoProbe, find_defect
 from ..run_context import RunContext
 from .bare_arrays import (
     find_array_mismatch,
@@ -203,8 +203,8 @@ class UpdateDecider:
     def __init__(self, context: RunContext) -> None:
         self.context = context
         self.fingerprints = LegacyFingerprints(context.sink.storage)
-        self.legacy = LegacyChecker(context.run.source_fps)
-        self.unchanged = UnchangedOutputs(context, self.legacy)
+        self.defects = DefectChecker(context.run.source_fps)
+        self.unchanged = UnchangedOutputs(context, self.defects)
         self.moved_paths = set[str]()  # the current paths of the moved videos that get new outputs
 
     @property
@@ -235,7 +235,7 @@ class UpdateDecider:
                 source,
                 extractor.extras,
                 overwrite=self.context.run.overwrite,
-                probe=self.legacy.create_probe(task, extractor),
+                probe=self.defects.create_probe(task, extractor),
                 content=task.fingerprint,
                 fingerprints=self.fingerprints,
                 cells=add_file_cells(task.video.columns, task.fingerprint.identity),
@@ -300,7 +300,7 @@ class UpdateDecider:
         """Return a COPY of the first output among `names` that matches the video and the run, or else `extract`."""
         provenance = self.context.provenance[extractor.name]
         current = task.source_metadata(self.context.run.source_fps)
-        probe = self.legacy.create_probe(task, extractor)
+        probe = self.defects.create_probe(task, extractor)
         # Returned if nothing can be copied. A settings conflict may replace this action below.
         fallback = extract
         for name in names:
@@ -319,7 +319,7 @@ class UpdateDecider:
             except OutputError as error:
                 log.debug("%s: not copying the outputs named %s: %s", task.location, name, error)
                 continue
-            if original is not None and not find_legacy_defect(probe, original.features):
+            if original is not None and not find_defect(probe, original.features):
                 if task.former_paths:
                     reason = f"moved from {task.former_paths[-1]}"
                 else:
@@ -546,7 +546,7 @@ class _WantedOutput:
         """
         # `probe` can open the video, to check whether a bug of an older release has affected it.
         if self.overwrite and self.probe is not None:
-            defect = find_legacy_defect(self.probe, finished.features)
+            defect = find_defect(self.probe, finished.features)
             if defect:
                 return Action(Verb.EXTRACT, Message("overwriting: {}", defect), match=match)
         if match is SourceMatch.MOVED:

@@ -10,7 +10,7 @@ from typing import Any
 from ...inputs.tasks import Task
 from ...outputs.run_log import LoggedOutcome, RunLog, outcome_to_log_entry
 from ...results import NOT_APPLICABLE, Outcome
-from ..legacy import LegacyChecker, LegacyOutputAudit
+from ..corrections import DefectAudit, DefectChecker
 from ..run_context import RunContext
 
 # How long outcomes may be buffered. The scheduler flushes the outcomes of claimed videos at once.
@@ -24,12 +24,12 @@ class OutcomeLog:
     """
 
     def __init__(
-        self, context: RunContext, legacy: LegacyChecker, run_log: RunLog | None, *, is_read_only: bool
+        self, context: RunContext, defects: DefectChecker, run_log: RunLog | None, *, is_read_only: bool
     ) -> None:
         self._provenance = context.provenance
         self._run_log = run_log
         self._is_read_only = is_read_only
-        self._legacy_audit = LegacyOutputAudit(legacy, context.extractors, context.provenance, run_log)
+        self._defect_audit = DefectAudit(defects, context.extractors, context.provenance, run_log)
         self._pending_entries: list[dict[str, Any]] = []
         self._flushed_at = 0.0
 
@@ -68,7 +68,7 @@ class OutcomeLog:
 
     def audit(self, task: Task, outcomes: dict[str, Outcome]) -> dict[str, Outcome]:
         """Check legacy outputs for defects, unless the log shows that a run has done so."""
-        return {name: self._legacy_audit.audit(task, outcome) for name, outcome in outcomes.items()}
+        return {name: self._defect_audit.audit(task, outcome) for name, outcome in outcomes.items()}
 
     def add(self, task: Task, outcomes: Iterable[Outcome]) -> None:
         self._append(task, [outcome for outcome in outcomes if not self._is_logged(task, outcome)])
@@ -126,7 +126,7 @@ class OutcomeLog:
         logged = self.get_latest(task, outcome.extractor_name, reread=False)
         if not _is_finished(logged):
             logged = self.get_latest(task, outcome.extractor_name, reread=True)
-        return _is_finished(logged) and not self._legacy_audit.needs_audit(task, outcome)
+        return _is_finished(logged) and not self._defect_audit.needs_audit(task, outcome)
 
 
 def _is_finished(logged: LoggedOutcome | None) -> bool:

@@ -13,20 +13,20 @@ from ...messages import Hint, Message, to_message
 from ...outputs.provenance import FIRST_REVISION, RANGE_RULE_VERSION, Provenance
 from ...outputs.run_log import LoggedOutcome, RunLog
 from ...results import Outcome
-from .checker import LegacyChecker, find_legacy_defect
-from .corrections import list_missing_corrections
+from .checker import DefectChecker, find_defect
 from .decoding_defects import may_have_decoding_defect
+from .known_fixes import list_missing_corrections
 from .time_ranges import has_legacy_ranges
 
 log = logging.getLogger(__name__)
 
 
-class LegacyOutputAudit:
+class DefectAudit:
     """Checks each legacy output against its video. A `skipped` entry in the run log marks the output as audited."""
 
     def __init__(
         self,
-        checker: LegacyChecker,
+        checker: DefectChecker,
         extractors: Sequence[Extractor],
         provenance: Mapping[str, Provenance],
         run_log: RunLog | None,
@@ -43,7 +43,7 @@ class LegacyOutputAudit:
             return outcome
         assert outcome.features is not None
         probe = self._checker.create_probe(task, self._extractors[outcome.extractor_name])
-        defect = find_legacy_defect(probe, outcome.features)
+        defect = find_defect(probe, outcome.features)
         if defect is None:
             return outcome
         text = to_message(defect, hints=[Hint("set {overwrite} to recompute it", overwrite=True)])

@@ -11,14 +11,14 @@ from ...inputs.tasks import Task
 from ...messages import Message
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...results import Features
-from .corrections import list_missing_corrections
 from .decoding_defects import find_decoding_defect, has_legacy_reading, may_have_decoding_defect
+from .known_fixes import list_missing_corrections
 from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)
 
 
-class LegacyChecker:
+class DefectChecker:
     """Holds what one run has found out about legacy outputs, so that similar outputs are checked only once."""
 
     def __init__(self, source_fps: float | None) -> None:
@@ -42,7 +42,7 @@ class LegacyChecker:
         return self._may_have_defect[key] or entry.sample_digest is None
 
 
-def find_legacy_defect(probe: VideoProbe, features: Features) -> str | None:
+def find_defect(probe: VideoProbe, features: Features) -> str | None:
     """Describe what an older release got wrong in a stored output, or return None."""
     metadata = features.record
     if may_have_decoding_defect(probe.task, metadata):
