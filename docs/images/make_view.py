@@ -35,12 +35,12 @@ def main() -> None:
         features = Path("features")
         for outcome in extract(paths, "clip", fps=5, show_pred=True, pred_texts=PROMPTS, output=features):
             print(outcome.location, outcome.status)
-        with prepare_server(features, port=0) as (address, server, listening):
-            thread = threading.Thread(target=server.run, args=[[listening]])
+        with prepare_server(features, port=0) as prepared:
+            thread = threading.Thread(target=prepared.run)
             thread.start()
-            save_screenshot("overview.png", address)
-            save_screenshot("view.png", f"{address}#/videos/{Path(paths[0]).name}?t={SECONDS}")
-            server.should_exit = True
+            save_screenshot("overview.png", prepared.url)
+            save_screenshot("view.png", f"{prepared.url}#/videos/{Path(paths[0]).name}?t={SECONDS}")
+            prepared.server.should_exit = True
             thread.join()
 
 

@@ -339,7 +339,7 @@ def run_example_command(words: list[str], folder: Path) -> int | str | None:
     return 0
 
 
-def _serve_once(folder: str, *, port: int | None, announce: Any, **options: Any) -> None:
+def _serve_once(folder: str, *, port: int | None, announce: Any, launch: Any, **options: Any) -> None:
     """Answer one request on a free port, instead of opening a browser and serving until Ctrl-C."""
     with serving(Path(folder), **options) as address:
         assert fetch(address, "")[0] == 200

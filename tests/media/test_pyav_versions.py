@@ -16,7 +16,7 @@ from support.media.yuv_frames import read, write
 from video_features import SegmentRow, cut, open_video
 from video_features.errors import VideoFeaturesError
 from video_features.media import ReadOptions, open_source
-from video_features.viewer.transcoding import has_universal_codec
+from video_features.viewer.transcoding import get_browser_media_type
 
 pytestmark = pytest.mark.filterwarnings("error::DeprecationWarning:video_features")
 
@@ -54,7 +54,7 @@ def test_tags_need_not_be_utf8(tmp_path: Path) -> None:
     path = write_video(tmp_path / "a.mkv", gray_frames(3), options={"write_crc32": "0"})
     path.write_bytes(path.read_bytes().replace(b"Lavf", b"L\xe4vf").replace(b"\x83und", b"\x83d\xe4n"))
     assert len(read(path)) == 3
-    assert has_universal_codec(path)
+    assert get_browser_media_type(path) is None  # H.264 in Matroska
     with pytest.raises(VideoFeaturesError, match="d\N{REPLACEMENT CHARACTER}n"):
         read(path, video_stream="eng")
     (clip,) = cut([SegmentRow(str(path))], output=tmp_path / "clips", copy=True)

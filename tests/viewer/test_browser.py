@@ -381,15 +381,14 @@ def test_duplicates_that_this_browser_cannot_play_get_previews(open_page: Any, t
         page.close()
 
 
-def test_static_export_has_a_preview_of_av1(open_page: Any, tmp_path: Path) -> None:
+def test_static_export_transcodes_av1(open_page: Any, tmp_path: Path) -> None:
     path = write_av1(tmp_path / "a.mp4", has_audio=True)
     write_features(tmp_path / "out", path, "net", np.eye(8, dtype=np.float32))
     for _ in range(2):  # the second export recognizes the files of the first
         exported = export_viewer(tmp_path / "out", tmp_path / "page")
-    assert exported.with_name("video.mp4").read_bytes() == path.read_bytes()
-    exported.with_name("video.mp4").write_bytes(hide_codec(path.read_bytes()))
+    assert b"avc1" in exported.with_name("video.mp4").read_bytes()
     page = open_page(f"{exported.as_uri()}#/videos/a.mp4?t=2")
-    wait_for_frames(page, page.locator("video[src='preview.mp4']"))
+    wait_for_frames(page, page.locator("video[src='video.mp4']"))
 
 
 @pytest.mark.sample(ci=1)
@@ -532,16 +531,17 @@ def test_timeline_of_a_three_hour_video(open_page: Any, tmp_path: Path) -> None:
         page.close()
 
 
-def test_open_page_reloads_after_a_server_restart(browser: Any, tmp_path: Path) -> None:
+def test_open_page_says_that_its_server_has_stopped_or_restarted(browser: Any, tmp_path: Path) -> None:
     write_features(tmp_path, tmp_path / "b.mp4", "net", np.eye(4))
     with browser.new_page() as page:
         with serving(tmp_path) as address:
             page.goto(address)
             page.get_by_text("4 embeddings of net").wait_for()
-        write_features(tmp_path, tmp_path / "a.mp4", "net", np.eye(4))  # gets the id that b had
+        playwright.expect(page.get_by_role("alert")).to_contain_text("The server is not responding")
         with serving(tmp_path, port=urlsplit(address).port):
-            page.get_by_text("8 embeddings of net").wait_for()
-            assert page.evaluate("performance.getEntriesByType('navigation')[0].type") == "reload"
+            playwright.expect(page.get_by_role("alert")).to_contain_text("token is missing or outdated")
+            page.reload()
+            playwright.expect(page.locator("body")).to_contain_text("Open the URL that `video-features view` printed")
 
 
 @pytest.fixture

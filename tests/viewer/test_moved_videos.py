@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from support.media.media_files import write_video
-from support.outputs.viewer_run import fetch, serving
+from support.outputs.viewer_run import fetch, hash_frames, serving
 from video_features import SettingsError, Video, extract, search
 from video_features.viewer.folder_contents import FolderContents
 from video_features.viewer.payloads import ViewerApi
@@ -73,7 +73,7 @@ def test_tables_and_exports_name_videos_by_path_end_or_id(name: str) -> None:
         (blue,), (rose,) = (api.table_lanes(id) for id in api.contents.videos)
     assert not blue["lanes"] and [item["label"] for item in rose["lanes"][0]["ranges"]] == ["flower"]
     page = export_viewer(OUT, Path("page"), name)
-    assert page.with_name("video.mp4").read_bytes() == Path("project/videos/day1/rose.mp4").read_bytes()
+    assert hash_frames(page.with_name("video.mp4")) == hash_frames(Path("project/videos/day1/rose.mp4"))
 
 
 def test_an_ambiguous_name_in_a_table_is_refused() -> None:

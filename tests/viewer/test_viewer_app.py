@@ -1,4 +1,4 @@
-"""The viewer's endpoints and access control."""
+"""The viewer's endpoints."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ from support.outputs.viewer_run import (
     address,
     fetch,
     fetch_when_indexed,
+    hash_frames,
     run,
     serving,
     text_encoder,
@@ -116,8 +117,6 @@ def test_thumbnails_show_the_requested_time(address: str) -> None:
         _, content, _ = fetch(address, f"frames/1.jpg?seconds={seconds}")
         level = np.asarray(Image.open(io.BytesIO(content))).mean()
         assert level == pytest.approx(30 + 2 * int(seconds * 25), abs=2)
-    _, content, _ = fetch(address, "strips/1.jpg")
-    assert Image.open(io.BytesIO(content)).size == (6 * 96, 72)
     _, raft, _ = fetch(address, "api/videos/1")
     number = next(feature["id"] for feature in raft["features"] if feature["title"] == "raft")
     assert Image.open(io.BytesIO(fetch(address, f"flow/{number}.jpg?seconds=2")[1])).size == (360, 270)
@@ -176,12 +175,12 @@ def test_path_traversal_is_rejected(address: str, run: Path) -> None:
     secret.write_text("a secret")
     host = urlsplit(address).netloc
     ups = ("..", "%2e%2e", "..%2f..", "%252e%252e", "..%5c", "....//", "..;", "%c0%ae%c0%ae", ".%00.", "..%ff")
-    starts = ("", "static", "media", "frames", "strips", "figures", "api", "media/1", "static/style.css", "flow")
+    starts = ("", "static", "media", "frames", "boxes", "figures", "api", "media/1", "static/style.css", "flow")
     ends = ("secret.txt", "out/../secret.txt", quote(str(secret)), quote(str(secret), safe=""), f"/{secret}")
     connection = http.client.HTTPConnection(host, timeout=60)
     count = 0
     for start, up, depth, end in itertools.product(starts, ups, (1, 6), ends):
-        connection.putrequest("GET", f"/{start}/{'/'.join([up] * depth)}/{end}", skip_host=True)
+        connection.putrequest("GET", f"{urlsplit(address).path}{start}/{'/'.join([up] * depth)}/{end}", skip_host=True)
         connection.putheader("Host", host)
         connection.endheaders()
         answer = connection.getresponse()
@@ -193,24 +192,6 @@ def test_path_traversal_is_rejected(address: str, run: Path) -> None:
         assert answer.status in refusals and b"a secret" not in content, (start, up, depth, end)
         count += 1
     assert count == 1000
-
-
-def test_host_header_and_token_are_checked(run: Path, address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert fetch(address, "api/run", Host="evil.example")[0] == 403, "DNS rebinding"
-    monkeypatch.setattr("video_features.viewer.serve.LOOPBACK", ())  # as if other machines could reach the address
-    with serving(run, host="127.0.0.1") as other:
-        parts = urlsplit(other)
-        here = f"http://127.0.0.1:{parts.port}/"
-        assert fetch(here, "api/run")[0] == 403 and fetch(here, "?token=wrong")[0] == 403
-        token = parts.query.removeprefix("token=")
-        name = f"video_features_token_{parts.port}"
-        assert len(token) > 20
-        assert fetch(here, "api/run", Cookie=f"{name}={token}")[0] == 200
-        connection = http.client.HTTPConnection("127.0.0.1", parts.port)
-        connection.request("GET", f"/?token={token}")
-        cookie = connection.getresponse().headers["set-cookie"]
-        assert cookie.startswith(f"{name}={token}") and "samesite=lax" in cookie.lower(), "the link may be in a chat"
-        assert fetch(here, "api/run", Cookie=f"{name}=é".encode().decode("latin-1"))[0] == 403
 
 
 def test_non_video_named_in_metadata_is_not_served(run: Path, tmp_path: Path) -> None:
@@ -230,7 +211,7 @@ def test_media_type_comes_from_the_content(run: Path, tmp_path: Path) -> None:
     shutil.copy(run.parent / "videos" / "a.mp4", tmp_path / "a.html")
     write_features(tmp_path / "out", tmp_path / "a.html", "clip", np.eye(4))
     with serving(tmp_path / "out") as address:
-        for path, media_type in (("media/0", "video/mp4"), ("strips/0.jpg", "image/jpeg")):
+        for path, media_type in (("media/0", "video/mp4"), ("frames/0.jpg?seconds=1", "image/jpeg")):
             _, _, headers = fetch(address, path)
             assert (headers["content-type"], headers["cache-control"]) == (media_type, "no-cache")
     assert export_viewer(tmp_path / "out", tmp_path / "page").parent.joinpath("video.mp4").exists()
@@ -393,7 +374,7 @@ def test_static_export_is_self_contained(run: Path, tmp_path: Path) -> None:
         export_viewer(run, tmp_path / "page")
     index = export_viewer(run, tmp_path / "page", "a")
     assert "saved.js" in index.read_text()
-    assert (tmp_path / "page" / "video.mp4").read_bytes() == (run.parent / "videos" / "a.mp4").read_bytes()
+    assert hash_frames(tmp_path / "page" / "video.mp4") == hash_frames(run.parent / "videos" / "a.mp4")
     assert str(run.parent) not in (tmp_path / "page" / "saved.js").read_text()
     (tmp_path / "broken.mp4").write_text("no video")
     write_features(tmp_path / "out", tmp_path / "broken.mp4", "clip", np.eye(4))

@@ -116,7 +116,7 @@ for command in COMMANDS:
     "--host",
     default="127.0.0.1",
     show_default=True,
-    help="Address to listen on. Remote clients need the access token in the printed URL.",
+    help="Address to listen on. Every client needs the access token in the printed URL.",
 )
 @click.option(
     "--segments",
@@ -172,12 +172,16 @@ def view(
 
     warn_about_unused(Message("without {output}"), video=video)
 
-    def announce(address: str) -> None:
-        click.echo(f"{address}\nPress Ctrl-C to stop.")
-        if open_browser:
-            click.launch(address)
-
-    serve(folder, host=host, port=port, announce=announce, segments=segments, column_map=column_map, feature=feature)
+    serve(
+        folder,
+        host=host,
+        port=port,
+        announce=lambda url: click.echo(f"{url}\nPress Ctrl-C to stop."),
+        launch=click.launch if open_browser else None,
+        segments=segments,
+        column_map=column_map,
+        feature=feature,
+    )
 
 
 @cli.command(short_help="List the benchmark recipes, or describe one.")

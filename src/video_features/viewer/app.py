@@ -1,8 +1,7 @@
-"""The viewer's Starlette application: routes, error responses, access control and security headers."""
+"""The viewer's Starlette application: routes and error responses."""
 
 from __future__ import annotations
 
-import hmac
 import json
 from collections.abc import Callable
 from functools import lru_cache
@@ -11,19 +10,17 @@ from pathlib import Path
 from starlette.applications import Starlette
 from starlette.background import BackgroundTask
 from starlette.concurrency import run_in_threadpool
-from starlette.datastructures import MutableHeaders
-from starlette.requests import HTTPConnection, Request
-from starlette.responses import FileResponse, PlainTextResponse, RedirectResponse, Response, StreamingResponse
+from starlette.requests import Request
+from starlette.responses import FileResponse, Response, StreamingResponse
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
-from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from .._utils.hints import render
 from ..errors import MediaError, SettingsError, VideoFeaturesError
 from ..outputs.segments import SegmentTable, render_segments
 from .downloads import cut_into_archive, parse_rows
 from .payloads import ViewerApi
-from .thumbnails import render_boxed_frame, render_filmstrip, render_flow, render_frame, render_lanes
+from .thumbnails import render_boxed_frame, render_flow, render_frame, render_lanes
 from .transcoding import PreviewTranscoder, get_browser_media_type
 
 STATIC = Path(__file__).parent / "static"
@@ -33,21 +30,9 @@ DOWNLOAD_BLOCK_BYTES = 1 << 20
 THUMBNAIL_CACHE_SIZE = 4096
 FIGURE_TYPES = {"svg": "image/svg+xml", "png": "image/png"}
 
-LOOPBACK_HOST_HEADERS = ("127.0.0.1", "localhost", "[::1]")
-SECURITY_HEADERS = {
-    "Content-Security-Policy": (
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob: data:; media-src 'self'; "
-        "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-    ),
-    "X-Content-Type-Options": "nosniff",
-    "Referrer-Policy": "no-referrer",
-    "Cross-Origin-Resource-Policy": "same-origin",
-    "Cache-Control": "no-cache",  # the same URL may refer to another video in the next session
-}
 
-
-def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = None) -> Starlette:
-    """Create the application. Without a token, it serves only the local machine."""
+def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
+    """Create the application. It admits every request, so serve it only behind an `AccessGuard`."""
 
     def region(request: Request, id: int) -> object:
         left, bottom, right, top = map(float, request.query_params["corners"].split(","))
@@ -123,10 +108,6 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
     def frame(id: int, seconds: float) -> bytes:
         return render_frame(api.contents.get_video(id), seconds)
 
-    @lru_cache(THUMBNAIL_CACHE_SIZE)
-    def filmstrip(id: int) -> bytes:
-        return render_filmstrip(api.contents.get_video(id))
-
     routes = [
         _route("/", lambda request: FileResponse(STATIC / "index.html")),
         Mount("/static", StaticFiles(directory=STATIC)),
@@ -157,56 +138,10 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder, token: str | None = 
         _route("/previews/{id:int}", preview_file),
         _route("/frames/{id:int}.jpg", lambda request, id: _jpeg(frame(id, round(_get_seconds(request), 3)))),
         _route("/boxes/{id:int}/{step:int}.jpg", boxed_frame),
-        _route("/strips/{id:int}.jpg", lambda request, id: _jpeg(filmstrip(id))),
         _route("/flow/{id:int}.jpg", lambda request, id: _jpeg(render_flow(api.flow_at(id, _get_seconds(request))))),
         _route("/figures/{id:int}.{format}", figure),
     ]
-    app = Starlette(routes=routes)
-    app.add_middleware(AccessGuard, token=token)
-    return app
-
-
-class AccessGuard:
-    """Admits a request if it has the token, either in the URL or in the cookie that such a URL sets.
-
-    A server on the loopback interface has no token. Its requests must have a loopback Host header instead, which
-    prevents DNS rebinding. POST requests from other sites are refused, because they could keep the server busy cutting
-    clips.
-    """
-
-    def __init__(self, app: ASGIApp, token: str | None) -> None:
-        self._app, self._token = app, token
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http":
-            await self._app(scope, receive, send)
-            return
-
-        async def send_with_headers(message: Message) -> None:
-            if message["type"] == "http.response.start":
-                MutableHeaders(scope=message).update(SECURITY_HEADERS)
-            await send(message)
-
-        await self._select_handler(HTTPConnection(scope))(scope, receive, send_with_headers)
-
-    def _select_handler(self, request: HTTPConnection) -> ASGIApp:
-        """Return the application if the request is admitted, or else a response that redirects or refuses it."""
-        if request["method"] == "POST" and request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
-            return PlainTextResponse("requests from other sites are refused", status_code=403)
-        if self._token is None:  # the server listens on loopback; checking the host prevents DNS rebinding
-            host = request.headers.get("host", "")
-            is_local = (host.rpartition(":")[0] or host) in LOOPBACK_HOST_HEADERS
-            return self._app if is_local else PlainTextResponse("unknown host", status_code=403)
-        # The first request has the token in its URL. Later requests have it in a cookie that is named after the port.
-        cookie = f"video_features_token_{request['server'][1]}"  # browsers share a host's cookies among its ports
-        if hmac.compare_digest(request.query_params.get("token", "").encode(), self._token.encode()):
-            response = RedirectResponse("/")
-            # "lax" lets the cookie work when the link was opened from another site, such as a chat.
-            response.set_cookie(cookie, self._token, httponly=True, samesite="lax")
-            return response
-        if hmac.compare_digest(request.cookies.get(cookie, "").encode(), self._token.encode()):
-            return self._app
-        return PlainTextResponse("open the URL that the command printed, including its token", status_code=403)
+    return Starlette(routes=routes)
 
 
 def _route(path: str, handler: Callable[..., object], methods: list[str] | None = None) -> Route:

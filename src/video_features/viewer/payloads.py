@@ -1,10 +1,9 @@
-"""The viewer's JSON responses. The scripts in static/ read their keys, which must stay backward compatible."""
+"""The viewer's JSON responses. The scripts in static/ read their keys."""
 
 from __future__ import annotations
 
 import base64
 import logging
-import secrets
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -58,7 +57,6 @@ class ViewerApi:
         colors: dict[str, int] = {}
         self._tables = [LabelTable(file, shared_map, contents, colors) for file in segments]
         self._watcher = FolderWatcher(contents)
-        self._server_id = secrets.token_hex(4)  # lets an open tab detect a restart, which reassigns the ids
         self._loaded: list[FeatureItem] = []
         self._palettes = defaultdict[str, dict[str, Palette]](dict)  # by embedding space
         self._overview = lru_cache(maxsize=2)(_overview_payload)
@@ -73,7 +71,7 @@ class ViewerApi:
 
     def run(self, known_version: str = "") -> JsonObject:
         """Return the videos and the searchable models, or just the version if the client is up to date."""
-        version = f"{self._server_id}-{self._watcher.changes}"
+        version = str(self._watcher.changes)
         contents = self.contents
         if known_version:  # The first request has no version. It starts no rescan, which would slow down the page load.
             self._watcher.refresh()
@@ -85,7 +83,6 @@ class ViewerApi:
         paths = zip(contents.videos.values(), _list_relative_paths(contents.videos.values()), strict=True)
         return {
             "version": version,
-            "server": self._server_id,
             "is_whole": contents.is_complete,
             "folder": escape_unprintable(display_location(contents.root)),
             "videos": [{**video_summary(video), "path": path} for video, path in paths],

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-import secrets
 import socket
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from os import PathLike
 from typing import TYPE_CHECKING
 
@@ -23,10 +23,32 @@ from .transcoding import PreviewTranscoder
 if TYPE_CHECKING:
     from uvicorn import Server
 
-LOOPBACK = ("127.0.0.1", "localhost", "::1")
+    from .access import AccessGuard
+
 DEFAULT_PORT = 8642
 PORT_ATTEMPTS = 20
 INITIAL_OUTPUTS = 200  # listed before serving starts; the rest follow in the background
+
+
+@dataclass(frozen=True)
+class PreparedServer:
+    """A server that listens, but does not run yet. `origin` is its URL without a path."""
+
+    origin: str
+    guard: AccessGuard
+    server: Server
+    listener: socket.socket
+
+    @property
+    def url(self) -> str:
+        return f"{self.origin}/{self.guard.token}/"
+
+    def create_launch_url(self) -> str:
+        """Return a URL that opens the viewer once, and that other accounts may see."""
+        return f"{self.origin}/{self.guard.create_launch_code()}/"
+
+    def run(self) -> None:
+        self.server.run([self.listener])
 
 
 def serve(
@@ -35,27 +57,29 @@ def serve(
     host: str = "127.0.0.1",
     port: int | None = None,
     announce: Callable[[str], object],
+    launch: Callable[[str], object] | None = None,
     segments: Sequence[str | PathLike[str]] = (),
     column_map: str | None = None,
     feature: str | None = None,
 ) -> None:
     """Serve the viewer until interrupted, and pass its URL to `announce`.
 
-    Unless `host` is a loopback address, the URL includes an access token. The default port is the first free one from
-    8642. The `segments` files appear on the start page and on the timeline. `feature` is as for `search`.
+    The URL includes an access token. `launch` gets another URL, which is safe to pass to a browser as an argument.
+    The default port is the first free one from 8642. The `segments` files appear on the start page and on the timeline.
+    `feature` is as for `search`.
 
     Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError if the folder has neither
     outputs nor a logged run.
     """
-    with prepare_server(folder, host=host, port=port, segments=segments, column_map=column_map, feature=feature) as (
-        url,
-        server,
-        listener,
-    ):
+    with prepare_server(
+        folder, host=host, port=port, segments=segments, column_map=column_map, feature=feature
+    ) as prepared:
         # Outside the main thread, uvicorn installs no signal handlers, so Ctrl-C need not wait for open requests.
-        thread = threading.Thread(target=server.run, args=[[listener]], name="server", daemon=True)
+        thread = threading.Thread(target=prepared.run, name="server", daemon=True)
         thread.start()
-        announce(url)
+        announce(prepared.url)
+        if launch is not None:
+            launch(prepared.create_launch_url())
         while thread.is_alive():
             thread.join(POLL_SECONDS)
 
@@ -69,29 +93,30 @@ def prepare_server(
     segments: Sequence[str | PathLike[str]] = (),
     column_map: str | None = None,
     feature: str | None = None,
-) -> Iterator[tuple[str, Server, socket.socket]]:
-    """Yield the URL, the server (not yet running) and its listening socket."""
+) -> Iterator[PreparedServer]:
+    """Yield a server for the arguments of `serve`."""
     try:
         import uvicorn
 
+        from .access import AccessGuard
         from .app import create_app
     except ImportError as error:
         raise SettingsError(f"{missing_extra_message('view', 'view')} ({error})") from None
     warn_if_unsupported("starlette")
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     api = ViewerApi(FolderContents(folder, limit=INITIAL_OUTPUTS, feature=feature), segments, column_map)
-    token = None if host in LOOPBACK else secrets.token_urlsafe(16)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):
-        app = create_app(api, previews, token)
-        config = uvicorn.Config(app, log_level="warning", timeout_graceful_shutdown=1, lifespan="off")
+        guard = AccessGuard(create_app(api, previews))
+        config = uvicorn.Config(
+            guard, log_level="warning", timeout_graceful_shutdown=1, lifespan="off", ws="none", proxy_headers=False
+        )
         hostname = host
         if ":" in host:  # IPv6
             hostname = f"[{host}]"
         elif host == "0.0.0.0":
             hostname = socket.gethostname()
-        query = "" if token is None else f"?token={token}"
-        yield f"http://{hostname}:{listener.getsockname()[1]}/{query}", uvicorn.Server(config), listener
+        yield PreparedServer(f"http://{hostname}:{listener.getsockname()[1]}", guard, uvicorn.Server(config), listener)
 
 
 def _listen(host: str, port: int | None) -> socket.socket:

@@ -1,11 +1,14 @@
-"""Export the viewer for one video as a static folder that needs no server."""
+"""Export the viewer for one video as a static folder that needs no server.
+
+The folder is made to be shared, so it has no local path, no metadata of the recording, and no footage outside the time
+ranges that were extracted.
+"""
 
 from __future__ import annotations
 
 import json
 import logging
 import re
-import shutil
 from collections.abc import Sequence
 from os import PathLike
 from pathlib import Path
@@ -14,16 +17,18 @@ from typing import Any
 from .._utils.logs import log_and_ignore
 from ..analysis.search.folder_items import VideoItem
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
+from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
 from ..outputs.readers.guard_inputs import folder_inputs
 from ..results.vectors import SPEECH
 from ..storage import Storage
 from ..storage.paths.locations import display_location, is_system_file
 from ..storage.write_guard import GuardedFolder, WriteGuard
+from .extracted_ranges import WHOLE_VIDEO, list_extracted_ranges
 from .folder_contents import FolderContents
 from .payloads import ViewerApi, lanes_payload, video_summary
 from .thumbnails import render_filmstrip
-from .transcoding import get_browser_media_type, has_universal_codec, write_preview
+from .transcoding import EXPORT_QUALITY, copy_for_browser, write_preview
 
 log = logging.getLogger(__name__)
 
@@ -31,9 +36,11 @@ STATIC = Path(__file__).parent / "static"
 RESPONSES_FILE = "saved.js"  # the response to every request that the viewer can make; see static/api.js
 RESPONSES_PREFIX = "window.savedAnswers = "
 RESPONSES_TAG = f'<script src="{RESPONSES_FILE}"></script>'
-PAGE_FILE, STRIP_FILE = "index.html", "strip.jpg"
-PREVIEW_FILE = "preview.mp4"  # for the browsers that cannot play the copied original
-MEDIA_FILES = ("video.mp4", "video.webm", PREVIEW_FILE, STRIP_FILE)
+PAGE_FILE, VIDEO_FILE, STRIP_FILE = "index.html", "video.mp4", "strip.jpg"
+MEDIA_FILES = (VIDEO_FILE, STRIP_FILE, "video.webm", "preview.mp4")  # older exports may have the last two
+# A POSIX or Windows path from the root or the home folder, at the start of a text or a word.
+ABSOLUTE_PATH = re.compile(r"""(?<![^\s"'=(\[])(?:file://|~|[A-Za-z]:)?[/\\](?!\s)(?:[^/\\,\n]*[/\\])+""")
+PATH_KEYS = {"title", "titles", "settings", "problem", "details", "other_details"}
 EXPORT_LANE_BINS = 20_000  # high, because there is no server to fetch details from when zooming in
 
 
@@ -53,30 +60,22 @@ def export_viewer(
     """
     api = ViewerApi(FolderContents(folder), segments, column_map)
     video = _find_video(api.contents, name)
-    media_type = get_browser_media_type(video.path) if video.path else None  # None unless browsers can play it
-    video_file = f"video.{(media_type or 'video/mp4').removeprefix('video/')}"
-    needs_fallback = video.path is not None and media_type is not None and not has_universal_codec(video.path)
     static_files = [path for path in sorted(STATIC.iterdir()) if path.is_file() and not is_system_file(path.name)]
     assets = [f"static/{path.name}" for path in static_files if path.name != PAGE_FILE]
     target = GuardedFolder(output, "view --output", WriteGuard(folder_inputs(folder), *segments), _is_exported)
-    target.check(video_file, STRIP_FILE, PAGE_FILE, RESPONSES_FILE, *assets)
-    if needs_fallback:
-        target.check(PREVIEW_FILE)
+    target.check(VIDEO_FILE, STRIP_FILE, PAGE_FILE, RESPONSES_FILE, *assets)
 
-    details = {**api.video(video.id), "location": escape_unprintable(video.name), "folder": ""}  # hide local paths
-    responses = _collect_responses(api, video, details)
-
+    ranges = list_extracted_ranges(video)
+    responses = _collect_responses(api, video)
+    details = responses[f"api/videos/{video.id}"]
     for asset in assets:
         target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
     # "playing" is what the viewer plays: "original", "preview" (transcoded), or "" if the video is unavailable.
-    if details["playing"] and _write_filmstrip(video, target):
+    if details["playing"] and _write_filmstrip(video, ranges, target):
         responses[f"strips/{video.id}.jpg"] = STRIP_FILE
-    if details["playing"] and _write_video(video, target, video_file, can_copy=media_type is not None):
-        responses[f"media/{video.id}"] = video_file
+    if details["playing"] and _write_video(video, ranges, target):
+        responses[f"media/{video.id}"] = VIDEO_FILE
         details["playing"] = "original"
-        if needs_fallback and _write_video(video, target, PREVIEW_FILE, can_copy=False):
-            responses[f"previews/{video.id}"] = PREVIEW_FILE
-            responses[f"api/videos/{video.id}/preview"] = {"share": 1.0, "is_ready": True, "problem": ""}
     else:
         details.update(playing="", problem="The video is not included in this export.")
     for file in MEDIA_FILES:  # files left by an earlier export may show another video
@@ -86,14 +85,17 @@ def export_viewer(
     return output / PAGE_FILE
 
 
-def _collect_responses(api: ViewerApi, video: VideoItem, details: dict[str, Any]) -> dict[str, Any]:
-    """Return the JSON responses that the viewer needs for one video, by URL. `details` describes the video."""
-    videos = [{**video_summary(video), "folder": ""}]
+def _collect_responses(api: ViewerApi, video: VideoItem) -> dict[str, Any]:
+    """Return the JSON responses that the viewer needs for one video, by URL."""
+    name = ABSOLUTE_PATH.sub("", escape_unprintable(video.name))
+    # Errors name local paths, unfinished features name hosts, and the key is a hash of the path.
+    public = {"name": name, "location": name, "folder": "", "key": "", "failures": {}, "unfinished": {}}
+    summary = video_summary(video) | public
     lanes = [lanes_payload(item, EXPORT_LANE_BINS) for item in video.features]
     responses: dict[str, Any] = {
-        "api/run": {"folder": escape_unprintable(video.name), "videos": videos, "searchable": [], "is_whole": True},
+        "api/run": {"folder": name, "videos": [summary], "searchable": [], "is_whole": True},
         "api/tables": api.tables(video.id),
-        f"api/videos/{video.id}": details,
+        f"api/videos/{video.id}": api.video(video.id) | public,
         f"api/videos/{video.id}/lanes": [*api.table_lanes(video.id), *lanes],
     }
     for item in video.features:
@@ -115,38 +117,49 @@ def _collect_responses(api: ViewerApi, video: VideoItem, details: dict[str, Any]
     return responses
 
 
+def _remove_folders(value: Any, may_be_path: bool = False) -> Any:
+    """Reduce the absolute paths below the `PATH_KEYS` of a JSON value, such as a checkpoint's, to their file names."""
+    if isinstance(value, str) and may_be_path:
+        return ABSOLUTE_PATH.sub("", value)
+    if isinstance(value, dict):
+        return {key: _remove_folders(item, may_be_path or key in PATH_KEYS) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_remove_folders(item, may_be_path) for item in value]
+    return value
+
+
 def _write_page(target: GuardedFolder, responses: dict[str, Any]) -> None:
     """Write the responses as a script, and an `index.html` that loads this script first."""
     # Escape "<", so that no text in the data can be read as an HTML tag.
-    text = json.dumps(responses).replace("<", "\\u003c")
+    text = json.dumps(_remove_folders(responses)).replace("<", "\\u003c")
     target.write_bytes(RESPONSES_FILE, f"{RESPONSES_PREFIX}{text};\n".encode())
     html = (STATIC / PAGE_FILE).read_text(encoding="utf-8")
     target.write_bytes(PAGE_FILE, html.replace("<script defer", f"{RESPONSES_TAG}\n    <script defer", 1).encode())
 
 
-def _write_filmstrip(video: VideoItem, target: GuardedFolder) -> bool:
+def _write_filmstrip(video: VideoItem, ranges: Sequence[Segment], target: GuardedFolder) -> bool:
     """Write the video's filmstrip. Returns False if the video is unreadable."""
     strip = None
     with log_and_ignore(VideoFeaturesError, log, "Exporting without a filmstrip"):
-        strip = render_filmstrip(video)
+        strip = render_filmstrip(video, ranges)
     if strip is None:
         return False
     target.write_bytes(STRIP_FILE, strip)
     return True
 
 
-def _write_video(video: VideoItem, target: GuardedFolder, name: str, *, can_copy: bool) -> bool:
-    """Copy the video, or transcode it if browsers cannot play it. Returns False if the video is unreadable."""
+def _write_video(video: VideoItem, ranges: Sequence[Segment], target: GuardedFolder) -> bool:
+    """Write the time ranges of the video. Returns False if the video is unreadable."""
     try:
-        with target.write(name) as temporary:
-            if can_copy and video.path:
-                shutil.copyfile(video.path, temporary)
-            else:
-                write_preview(video.location, temporary)
+        with target.write(VIDEO_FILE) as temporary:
+            # A copy of a time range would start at an earlier keyframe.
+            is_copied = ranges == WHOLE_VIDEO and video.path is not None and copy_for_browser(video.path, temporary)
+            if not is_copied:
+                write_preview(video.location, temporary, fps=video.fps, ranges=ranges, quality=EXPORT_QUALITY)
     except OutputError:  # a write error fails the export, unlike an unreadable video
         raise
     except VideoFeaturesError as error:
-        log.warning("The viewer is exported without its %s: %s", "preview" if name == PREVIEW_FILE else "video", error)
+        log.warning("The viewer is exported without its video: %s", error)
         return False
     return True
 

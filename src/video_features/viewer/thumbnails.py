@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import io
 import logging
+from collections.abc import Sequence
+from fractions import Fraction
 from functools import cache
 
 import numpy as np
@@ -24,6 +26,7 @@ from ..errors import (
 from ..media import RGB, open_source
 from ..media.seeking.range_readers import read_frame_at
 from ..media.source import PLAYBACK_READ_OPTIONS
+from ..media.timeline.segments import Segment
 from ..results.flow_image import flow_to_image
 from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
@@ -39,7 +42,7 @@ STRIP_FRAMES = 6
 
 def render_frame(video: VideoItem, seconds: float) -> bytes:
     """Return the frame displayed at a time, as JPEG. Raises MediaError if the video cannot be read."""
-    return _to_jpeg(_resize(read_frame_at(video.location, seconds), FRAME_HEIGHT))
+    return _to_jpeg(_resize(_read_frame(video, seconds), FRAME_HEIGHT))
 
 
 def render_boxed_frame(item: FeatureItem, step: int, seconds: float) -> bytes:
@@ -47,16 +50,20 @@ def render_boxed_frame(item: FeatureItem, step: int, seconds: float) -> bytes:
     item.check_step(step)
     if BOX not in item.detection_keys:
         raise SettingsError(f"{item.title} has no boxes")
-    image = Image.fromarray(_resize(read_frame_at(item.video.location, seconds), FRAME_HEIGHT))
+    image = Image.fromarray(_resize(_read_frame(item.video, seconds), FRAME_HEIGHT))
     SavedBox.read(item, step).draw(image, item.video.location)
     return _to_jpeg(np.asarray(image))
 
 
-def render_filmstrip(video: VideoItem) -> bytes:
-    """Return evenly spaced frames side by side, as JPEG."""
-    duration = get_video_seconds(video)
-    frames = (read_frame_at(video.location, (k + 0.5) * duration / STRIP_FRAMES) for k in range(STRIP_FRAMES))
-    return _to_jpeg(np.hstack([_resize(frame, STRIP_HEIGHT) for frame in frames]))
+def render_filmstrip(video: VideoItem, ranges: Sequence[Segment]) -> bytes:
+    """Return frames that are evenly spaced within the time ranges, side by side, as JPEG."""
+    duration = Fraction(get_video_seconds(video))
+    bounds = np.array([segment.overlap(Fraction(0), duration) for segment in ranges], float)
+    elapsed = np.cumsum(bounds[:, 1] - bounds[:, 0])  # at the end of each range
+    positions = (np.arange(STRIP_FRAMES) + 0.5) * elapsed[-1] / STRIP_FRAMES
+    indices = np.searchsorted(elapsed[:-1], positions, "right")
+    times = bounds[indices, 1] - (elapsed[indices] - positions)
+    return _to_jpeg(np.hstack([_resize(_read_frame(video, seconds), STRIP_HEIGHT) for seconds in times]))
 
 
 def render_flow(flow: npt.NDArray[np.floating]) -> bytes:
@@ -109,6 +116,10 @@ def _probe_audio(location: str) -> bool | None:
             return source.audio is not None
     except MediaError as error:
         return False if isinstance(error, NotApplicableError) else None
+
+
+def _read_frame(video: VideoItem, seconds: float) -> RGB:
+    return read_frame_at(video.location, seconds, video.fps)
 
 
 def _resize(rgb: RGB, height: int) -> RGB:

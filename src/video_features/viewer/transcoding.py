@@ -1,29 +1,40 @@
-"""Transcode videos that browsers cannot play into small MP4 previews (H.264, AAC) with the same timestamps."""
+"""Write MP4 files (H.264) that every browser plays, with the times of the features and no metadata of the recording."""
 
 from __future__ import annotations
 
 import logging
 import shutil
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from fractions import Fraction
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import av
+import numpy as np
+import numpy.typing as npt
+from av.container import OutputContainer
+from av.video.reformatter import ColorRange, Colorspace
 
 from .._utils.hints import render
 from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped, set_stop_condition
 from ..errors import MediaError, VideoFeaturesError, one_line_message
-from ..media import AudioChunk, Frame, iter_samples, open_source
+from ..media import RGB, AudioChunk, Frame, iter_samples, open_source
+from ..media.audio.audio_track import AudioFileTrack
 from ..media.containers.ffmpeg_calls import LENIENT_TAGS
 from ..media.encoding.audio_encoder import FALLBACK_SAMPLE_RATE, AudioEncoder
-from ..media.encoding.video_encoder import VideoEncoder, open_output
-from ..media.source import PLAYBACK_READ_OPTIONS
+from ..media.encoding.remuxing import copy_h264_without_metadata
+from ..media.encoding.video_encoder import BT709, VideoEncoder, open_output
+from ..media.seeking.range_readers import DISPLAY_READ_OPTIONS
+from ..media.timeline.segments import Segment
+from ..media.video.video_track import VideoFileTrack
 from ..storage.paths.locations import display_location
 from ..storage.paths.member_paths import split_member_path
 from ..storage.temporary_download import create_temporary_folder
+from .extracted_ranges import WHOLE_VIDEO, overlaps, select_overlapping
 
 log = logging.getLogger(__name__)
 
@@ -31,10 +42,19 @@ log = logging.getLogger(__name__)
 BROWSER_VIDEO_CODECS = {"mp4": {"h264", "av1"}, "webm": {"vp8", "vp9", "av1"}}
 BROWSER_AUDIO_CODECS = {"aac", "mp3", "opus", "vorbis", "flac"}
 BROWSER_PIXEL_FORMATS = {"yuv420p", "yuvj420p"}
-PREVIEW_HEIGHT = 480
 IMAGE_FOLDER_FPS = 25  # images have no frame rate of their own; not used for video files
-ENCODER_OPTIONS = {"crf": "28", "preset": "veryfast"}
+BLACK_FRAME_SECONDS = 10  # a gap is filled with frames this long
 SHUTDOWN_SECONDS = 5  # how long to wait for each thread on exit
+
+
+@dataclass(frozen=True)
+class Quality:
+    max_height: int
+    crf: int
+
+
+PREVIEW_QUALITY = Quality(max_height=480, crf=28)  # the user is waiting
+EXPORT_QUALITY = Quality(max_height=1080, crf=23)
 
 
 def get_browser_media_type(path: Path) -> str | None:
@@ -61,19 +81,41 @@ def get_browser_media_type(path: Path) -> str | None:
         return None
 
 
-def has_universal_codec(path: Path) -> bool:
-    """Return whether a playable file is H.264. Other codecs may be missing, as AV1 is in Safari on M1 and M2."""
-    try:
-        with av.open(f"file:{path}", **LENIENT_TAGS) as container:
-            return container.streams.video[0].codec_context.codec.canonical_name == "h264"
-    except (av.FFmpegError, OSError):  # transcoding the file reports the cause
+def copy_for_browser(video: Path, path: Path) -> bool:
+    """Copy a playable H.264 video without re-encoding it. Returns False if it has to be transcoded instead."""
+    if get_browser_media_type(video) != "video/mp4":
         return False
+    with (
+        log_and_ignore((MediaError, av.FFmpegError, ValueError), log, "Transcoding instead"),
+        open_source(video) as source,
+    ):
+        frames = source.video
+        if not isinstance(frames, VideoFileTrack) or frames.codec != "h264":  # Safari on M1 and M2 lacks AV1
+            return False
+        audio = source.audio if frames.container.handle.streams.audio else None
+        assert audio is None or isinstance(audio, AudioFileTrack)
+        copy_h264_without_metadata(frames, audio, path)
+        return True
+    return False
 
 
-def write_preview(location: str, path: Path, progress: Callable[[float], object] = lambda fraction: None) -> None:
-    """Write an MP4 preview, reporting the completed fraction. Any failure is raised as a VideoFeaturesError."""
+def write_preview(
+    location: str,
+    path: Path,
+    progress: Callable[[float], object] = lambda fraction: None,
+    *,
+    fps: float | None = None,
+    ranges: Sequence[Segment] = WHOLE_VIDEO,
+    quality: Quality = PREVIEW_QUALITY,
+) -> None:
+    """Transcode a video, reporting the completed fraction. Any failure is raised as a VideoFeaturesError.
+
+    Args:
+        fps: The frame rate of a source that has none, such as a folder of images.
+        ranges: Sorted and disjoint. The preview is black and silent before and between them, and ends with the last.
+    """
     try:
-        _transcode(location, path, progress)
+        _transcode(location, path, progress, fps or IMAGE_FOLDER_FPS, ranges, quality)
     except VideoFeaturesError:
         raise
     except Exception as error:  # PyAV raises errors of many types
@@ -130,38 +172,88 @@ class PreviewTranscoder:
             pass
 
 
-def _transcode(location: str, path: Path, progress: Callable[[float], object]) -> None:
-    """Encode a video at a height of at most `PREVIEW_HEIGHT`, with mono audio. The first frame gives the size."""
-    options = PLAYBACK_READ_OPTIONS
-    with open_source(location, fps=IMAGE_FOLDER_FPS) as source:
+def _transcode(
+    location: str,
+    path: Path,
+    progress: Callable[[float], object],
+    fps: float,
+    ranges: Sequence[Segment],
+    quality: Quality,
+) -> None:
+    """Encode the time ranges of a video, with mono audio. The first frame gives the size."""
+    options = DISPLAY_READ_OPTIONS
+    with open_source(location, fps=fps) as source:
         height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
-    if min(height, width) > PREVIEW_HEIGHT:  # downscaling while decoding saves most of the time of tone mapping
-        options = replace(options, shorter_side=PREVIEW_HEIGHT)
-    with open_source(location, fps=IMAGE_FOLDER_FPS) as source:
+    if min(height, width) > quality.max_height:  # downscaling while decoding saves most of the time of tone mapping
+        options = replace(options, shorter_side=quality.max_height)
+    scale = min(1.0, quality.max_height / height)
+    width, height = (2 * max(1, round(side * scale / 2)) for side in (width, height))  # H.264 needs even sides
+    is_whole = ranges == WHOLE_VIDEO
+    span = Segment(ranges[0].start, ranges[-1].end)
+    with open_source(location, fps=fps, segment=None if is_whole else span) as source, open_output(path) as container:
         video = source.frame_track(options)
         tracks: list[Any] = [video]
-        sample_rate = None
+        writer = _FrameWriter(container, width, height, video.fps, quality.crf)
+        audio_encoder = None
         with log_and_ignore(MediaError, log, "Transcoding without audio"):  # no audio
             audio = source.sound_track(options)
             tracks.append(audio)
-            sample_rate = audio.describe().sample_rate or FALLBACK_SAMPLE_RATE
+            audio_encoder = AudioEncoder(container, audio.describe().sample_rate or FALLBACK_SAMPLE_RATE, "mono")
         end = float(video.end_seconds or 0)
-        scale = min(1.0, PREVIEW_HEIGHT / height)
-        even_width, even_height = (2 * max(1, round(side * scale / 2)) for side in (width, height))  # as H.264 needs
-        template = av.VideoFrame(even_width, even_height, "yuv420p")
-        with open_output(path) as container:
-            video_encoder = VideoEncoder(container, template, video.fps, ENCODER_OPTIONS)
-            audio_encoder = None if sample_rate is None else AudioEncoder(container, sample_rate, "mono")
-            for _, sample in source.samples(tracks, in_step=True):
-                raise_if_stopped()
-                if isinstance(sample, AudioChunk) and audio_encoder is not None:
-                    mono = sample.waveform.mean(axis=1, keepdims=True)
-                    audio_encoder.write(mono, round(sample.seconds * sample.rate), sample.rate)
-                # Other samples are decoding errors. They are ignored, so such a video is previewed up to the error.
-                elif isinstance(sample, Frame):
-                    scaled = av.VideoFrame.from_ndarray(sample.rgb).reformat(even_width, even_height, "yuv420p")
-                    video_encoder.write(scaled, sample.seconds, sample.end_seconds)
-                    progress(min(1.0, float(sample.end_seconds) / end) if end else 0.0)
-            video_encoder.finish()
-            if audio_encoder is not None:
-                audio_encoder.finish()
+        wants = None if is_whole else partial(overlaps, ranges)
+        for track, sample in source.samples(tracks, wants, in_step=True):
+            raise_if_stopped()
+            if isinstance(sample, MediaError):  # such a video is previewed up to the error
+                continue
+            if span.ends_by(sample.seconds):
+                if track in tracks:
+                    tracks.remove(track)
+            elif isinstance(sample, AudioChunk) and audio_encoder is not None:
+                audio_encoder.write(_mix_down(sample, ranges), round(sample.seconds * sample.rate), sample.rate)
+            elif isinstance(sample, Frame) and overlaps(ranges, sample.seconds, sample.end_seconds):
+                if not is_whole:
+                    writer.fill_until(sample.seconds)
+                writer.write(sample.rgb, sample.seconds, sample.end_seconds)
+                progress(min(1.0, float(sample.end_seconds) / end) if end else 0.0)
+        writer.finish()
+        if audio_encoder is not None:
+            audio_encoder.finish()
+
+
+def _mix_down(chunk: AudioChunk, ranges: Sequence[Segment]) -> npt.NDArray[np.float32]:
+    """Return mono samples (n, 1) that are silent outside the time ranges."""
+    mono = np.zeros((len(chunk.waveform), 1), np.float32)
+    for segment in select_overlapping(ranges, chunk.seconds, chunk.end_seconds):
+        kept = segment.select_ticks(range(len(mono)), chunk.rate, chunk.seconds)
+        mono[kept.start : kept.stop] = chunk.waveform[kept.start : kept.stop].mean(axis=1, keepdims=True)
+    return mono
+
+
+class _FrameWriter:
+    """Encodes RGB frames at one size. The colors are tagged, because browsers guess differently otherwise."""
+
+    def __init__(self, container: OutputContainer, width: int, height: int, fps: Fraction, crf: int) -> None:
+        self._black = np.zeros((height, width, 3), np.uint8)
+        self._end_seconds = Fraction(0)
+        options = {"crf": str(crf), "preset": "veryfast"}
+        self._encoder = VideoEncoder(container, self._convert(self._black), fps, options)
+
+    def write(self, rgb: RGB, seconds: Fraction, end_seconds: Fraction) -> None:
+        self._encoder.write(self._convert(rgb), seconds, end_seconds)
+        self._end_seconds = end_seconds
+
+    def fill_until(self, seconds: Fraction) -> None:
+        """Write black frames from the end of the last frame, or from 0 s."""
+        while self._end_seconds < seconds:
+            self.write(self._black, self._end_seconds, min(seconds, self._end_seconds + BLACK_FRAME_SECONDS))
+
+    def finish(self) -> None:
+        self._encoder.finish()
+
+    def _convert(self, rgb: RGB) -> av.VideoFrame:
+        height, width, _ = self._black.shape
+        frame = av.VideoFrame.from_ndarray(rgb).reformat(
+            width, height, "yuv420p", dst_colorspace=Colorspace.ITU709, dst_color_range=ColorRange.MPEG
+        )
+        frame.colorspace = frame.color_primaries = frame.color_trc = BT709
+        return frame

@@ -6,11 +6,13 @@ import json
 import threading
 import urllib.error
 import urllib.request
+import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import av
 import numpy as np
 import numpy.typing as npt
 import pytest
@@ -92,13 +94,13 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @contextmanager
 def serving(folder: Path, port: int = 0, **options: Any) -> Iterator[str]:
     """Serve the viewer for a folder, and yield its URL."""
-    with prepare_server(folder, port=port, **options) as (address, server, listening):
-        thread = threading.Thread(target=server.run, args=[[listening]])
+    with prepare_server(folder, port=port, **options) as prepared:
+        thread = threading.Thread(target=prepared.run)
         thread.start()
         try:
-            yield address
+            yield prepared.url
         finally:  # or pytest never ends after a failure
-            server.should_exit = True
+            prepared.server.should_exit = True
         thread.join(30)
         assert not thread.is_alive()
 
@@ -112,6 +114,11 @@ def fetch(address: str, path: str, body: bytes | None = None, **headers: str) ->
     except urllib.error.HTTPError as error:
         status, content, found = error.code, error.read(), dict(error.headers)
     return status, json.loads(content) if found.get("content-type") == "application/json" else content, found
+
+
+def hash_frames(path: Path) -> list[int]:
+    with av.open(str(path)) as container:
+        return [zlib.crc32(frame.to_ndarray().tobytes()) for frame in container.decode(video=0)]
 
 
 def fetch_when_indexed(address: str, path: str) -> Any:

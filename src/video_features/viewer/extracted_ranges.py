@@ -1,0 +1,48 @@
+"""The time ranges of a video that were extracted."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from fractions import Fraction
+
+from ..analysis.search.folder_items import FeatureItem, VideoItem
+from ..media.timeline.frame_rates import as_fraction
+from ..media.timeline.segments import Segment
+
+WHOLE_VIDEO = (Segment(),)
+DETECTED_SEGMENTS = ("shots", "sentences")  # unlike a table, these settings select nothing beforehand
+
+
+def list_extracted_ranges(video: VideoItem) -> tuple[Segment, ...]:
+    """Return the sorted, disjoint time ranges that any of a video's features was asked to read."""
+    segments = [segment for item in video.features for segment in _list_requested(item)]
+    merged: list[Segment] = []
+    for segment in sorted(segments, key=lambda segment: segment.start):
+        if not merged or (merged[-1].end is not None and merged[-1].end < segment.start):
+            merged.append(segment)
+        elif merged[-1].end is not None and not segment.ends_by(merged[-1].end):
+            merged[-1] = Segment(merged[-1].start, segment.end)
+    return tuple(merged)
+
+
+def _list_requested(item: FeatureItem) -> Sequence[Segment]:
+    if item.metadata is None:
+        return WHOLE_VIDEO
+    source = item.metadata.source
+    if source.segments and item.metadata.provenance.settings.get("segments") not in (None, *DETECTED_SEGMENTS):
+        return [Segment(as_fraction(max(0, start)), as_fraction(end)) for start, end in source.segments if start < end]
+    return [source.segment or Segment()]
+
+
+def select_overlapping(ranges: Sequence[Segment], start: Fraction, end: Fraction) -> Iterator[Segment]:
+    """Yield those of the sorted, disjoint `ranges` that overlap the time from `start` to `end`."""
+    first = bisect_left(ranges, True, key=lambda segment: not segment.ends_by(start))
+    for segment in ranges[first:]:
+        if segment.clamp_start(start) >= end:
+            return
+        yield segment
+
+
+def overlaps(ranges: Sequence[Segment], start: Fraction, end: Fraction) -> bool:
+    return any(select_overlapping(ranges, start, end))
