@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 import socket
+from collections.abc import Callable
 from dataclasses import fields
 from pathlib import Path
 from typing import Any
@@ -234,6 +236,46 @@ def test_snapshot_reproduces_the_run(video: Path, tmp_path: Path, monkeypatch: p
     more = written(elsewhere / "run.yaml", f"{file.read_text(encoding='utf-8')}paths: [{video}]\ndevice: cpu\n")
     assert outcome(run_cli("extract", "--config", more, "--output-path", "other", "--extraction-fps", 10)) == "done"
     assert len(list(Path("other", "configs").iterdir())) == 1
+
+
+@pytest.fixture
+def saved_config(video: Path, tmp_path: Path) -> Path:
+    """The config of a run in the project `old`, relative to that project."""
+    (tmp_path / "old/videos").mkdir(parents=True)
+    shutil.copy(video, tmp_path / "old/videos")
+    options = ["--layout", "mirror", "--input-root", tmp_path / "old/videos", "--device", "cpu"]
+    run_cli("extract", "colour", tmp_path / "old/videos", "-o", tmp_path / "old/out", *options)
+    (file,) = tmp_path.glob("old/out/configs/*.yaml")
+    return file.relative_to(tmp_path / "old")
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+@pytest.mark.parametrize("transfer", [shutil.move, shutil.copytree])
+def test_snapshot_follows_its_project(
+    saved_config: Path, tmp_path: Path, transfer: Callable[[Path, Path], object], is_edited: bool
+) -> None:
+    new = tmp_path / "new"
+    transfer(tmp_path / "old", new)
+    if is_edited:
+        written(new / saved_config, f"{(new / saved_config).read_text(encoding='utf-8')}device: cpu\n")
+    write_video(new / "videos/added.mp4", gray_frames(3))
+    assert outcome(run_cli("extract", "--config", new / saved_config, new / "videos/added.mp4")) == "done"
+    assert list(tmp_path.rglob("added_colour.npy")) == [new / "out/colour/added_colour.npy"]
+
+
+def test_snapshot_keeps_the_paths_that_did_not_move(saved_config: Path, tmp_path: Path) -> None:
+    shutil.move(tmp_path / "old/out", tmp_path / "archived")
+    values = read_config(str(tmp_path / "archived/configs" / saved_config.name), "file")
+    assert (values["output_path"], values["input_root"]) == (str(tmp_path / "archived"), str(tmp_path / "old/videos"))
+
+
+def test_snapshot_keeps_an_output_path_that_the_user_chose(saved_config: Path, tmp_path: Path) -> None:
+    file = tmp_path / "old" / saved_config
+    shutil.copytree(file.parent, tmp_path / "configs")  # the project's own folder of configs
+    assert read_config(str(tmp_path / "configs" / file.name), "file")["output_path"] == str(tmp_path / "old/out")
+    for chosen in (tmp_path / "out", tmp_path / "old/second"):
+        written(file, yaml.safe_dump(yaml.safe_load(file.read_bytes()) | {"output_path": str(chosen)}))
+        assert read_config(str(file), "file")["output_path"] == str(chosen)
 
 
 def test_a_file_that_cannot_be_written_is_a_warning(

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import logging
+import os
+import re
 import textwrap
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from .._utils.hints import ConfigKeys, render
+from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, one_line_message, redact_location
 from ..messages import shell_quote
 from ..storage.atomic_write import short_hash
@@ -24,6 +29,8 @@ from .shared import is_recent, is_shared
 from .validation import list_choices
 from .vision_language_settings import VisionLanguageSettings, count_requests
 
+log = logging.getLogger(__name__)
+
 FEATURE_KEY = "feature"
 YAML_SUFFIXES = (".yaml", ".yml")
 # Run settings that determine inputs and outputs. The others, such as devices, are specific to a machine.
@@ -33,6 +40,8 @@ SAVED_RUN_SETTINGS = (
 )
 MAPPING_SETTINGS = ("column_map", "model_kwargs")  # a mapping under these keys is a value, and not a section
 LINE_WIDTH = 110
+SNAPSHOT_NAME = re.compile(r".+-[0-9a-f]{8}\.yaml")
+OUTPUT_FOLDER_MARKS = ("outcomes.jsonl", ".video_features")
 
 
 def read_config(file: str, where: str) -> dict[str, Any]:
@@ -66,7 +75,63 @@ def read_config(file: str, where: str) -> dict[str, Any]:
         raise SettingsError(f"{where}: {duplicate} is given more than once")
     if document.pop("config", None) is not None:
         raise SettingsError(f"{where}: a config file cannot include another one; remove the key `config`")
+    document = _follow_moved_folder(document, absolute_path(Path(file).expanduser()), text)
     return {key: mark_unquoted_question(key, value) for key, value in _flatten(document, where)}
+
+
+def _follow_moved_folder(document: dict[Any, Any], file: Path, text: str) -> dict[Any, Any]:
+    """If a run saved this config in an output folder that was moved or copied since, update the config's paths."""
+    saved = document.get("output_path")
+    folder = file.parent.parent
+    if not isinstance(saved, str) or not _is_in_output_folder(file):
+        return document
+    if os.path.realpath(saved) == os.path.realpath(folder) or not _was_saved_in(saved, file, text):
+        return document
+    log.debug("%s was saved in %s, which is now %s", file.name, redact_location(saved), folder)
+    if Path(saved).is_absolute():
+        document = _move_paths(document, saved, folder)
+    return document | {"output_path": str(folder)}
+
+
+def _is_in_output_folder(file: Path) -> bool:
+    """Return whether a file is where a run saves its config. A project may have its own folder `configs`."""
+    if file.parent.name != "configs" or not SNAPSHOT_NAME.fullmatch(file.name):
+        return False
+    return any(os.path.lexists(file.parent.parent / name) for name in OUTPUT_FOLDER_MARKS)
+
+
+def _was_saved_in(output_path: str, file: Path, text: str) -> bool:
+    """Return whether a config's `output_path` is the one that its run saved, and not one that the user entered."""
+    import yaml
+
+    with log_and_ignore((yaml.YAMLError, TypeError, ValueError), log, "%s has been edited", file):
+        settings = yaml.safe_load(text)
+        if file.stem.endswith(tuple(_hash_settings(settings, has_server=served) for served in (False, True))):
+            return True
+    # The file has been edited, perhaps in another line. Look for signs of a move or a copy.
+    old = Path(output_path)
+    if not old.is_absolute() or old.name != file.parent.parent.name:
+        return False
+    return not os.path.lexists(old.parent) or os.path.lexists(old / file.parent.name / file.name)
+
+
+def _move_paths(value: Any, old_folder: str, new_folder: Path) -> Any:
+    """Replace each path in a YAML value, if there is a file at the same place relative to the new output folder."""
+    move = partial(_move_paths, old_folder=old_folder, new_folder=new_folder)
+    if isinstance(value, dict):
+        return {move(key): move(item) for key, item in value.items()}  # a model's section may be named by its folder
+    if isinstance(value, list):
+        return [move(item) for item in value]
+    if isinstance(value, str) and Path(value).is_absolute() and Path(value).drive == Path(old_folder).drive:
+        moved = os.path.normpath(new_folder / os.path.relpath(value, old_folder))
+        if os.path.lexists(moved):
+            return type(value)(moved)
+    return value
+
+
+def _hash_settings(settings: Any, *, has_server: bool) -> str:
+    """Return the digest in a saved config's file name."""
+    return short_hash(json.dumps(settings, sort_keys=True) + ("server" if has_server else ""), 8)
 
 
 def _describe_yaml_error(error: Exception) -> str:
@@ -227,7 +292,7 @@ class ConfigSnapshot:
         self._own_models = own_models
         # The address is not saved. Without it, the command would load a local model of the same name.
         self._has_server = any(map(count_requests, by_name.values()))
-        digest = short_hash(json.dumps(self._settings, sort_keys=True) + ("server" if self._has_server else ""), 8)
+        digest = _hash_settings(self._settings, has_server=self._has_server)
         self.name = f"{'-'.join(features or by_name)[:100]}-{digest}.yaml"
 
     def as_text(self) -> str:
