@@ -306,7 +306,7 @@ def strip_location(reason: str, location: str) -> Message:
 
 
 def redact_urls(text: str) -> str:
-    """Remove credentials, queries and fragments from all URLs in a text.
+    """Remove credentials, session IDs, queries and fragments from all URLs in a text.
 
     `https://me:password@host/v.mp4?X-Amz-Signature=…#t=3` becomes `https://host/v.mp4`. Object storage URLs (`s3://`)
     lose only `user:password@` and `?name=value`, because object names may contain `#` and `?`, and `name@` may name an
@@ -314,7 +314,8 @@ def redact_urls(text: str) -> str:
     """
     if ":" not in text:  # fast path for plain paths
         return text
-    return PATH_WITH_QUERY.sub(r"\1", URL_IN_TEXT.sub(_redact_match, text))
+    text = URL_IN_TEXT.sub(_redact_match, text)
+    return PATH_IN_TEXT.sub(lambda match: remove_session(match[1]), text)
 
 
 def redact_location(location: str) -> str:
@@ -332,8 +333,17 @@ def redact_location(location: str) -> str:
 URL_START = r"(https?:/{1,2}|[A-Za-z][A-Za-z0-9+.-]+://)"
 FULL_URL = re.compile(f"{URL_START}(.*)", re.IGNORECASE | re.DOTALL)
 URL_IN_TEXT = re.compile(rf"{URL_START}((?:(?!::\w+://)[^\s\"<>])+)", re.IGNORECASE)
-PATH_WITH_QUERY = re.compile(r"(\burl: /[^\s?]*)\?\S*")  # as in urllib3's messages
+PATH_IN_TEXT = re.compile(r"(\burl: /[^\s?]*)(\?\S*)?")  # as in urllib3's messages
+# A path parameter that carries a session, as in `a.mp4;jsessionid=1F3A`. Others, as in `lr;v=2/a.mp4`, name the file.
+SESSION_PARAMETER = re.compile(
+    r";(?:[\w.$-]*(?:sess(?:ion)?[_-]?id\w*|session|token)|sid|cfid)=[^;/?#]*", re.IGNORECASE
+)
 OBJECT_STORAGE_QUERY = re.compile(r"\?(…|[\w.~%-]+=).*", re.DOTALL)
+
+
+def remove_session(url: str) -> str:
+    """Remove the path parameters that carry a session from an HTTP URL, or from its path."""
+    return SESSION_PARAMETER.sub("", url) if ";" in url else url
 
 
 def _redact_match(match: re.Match[str]) -> str:
@@ -343,10 +353,10 @@ def _redact_match(match: re.Match[str]) -> str:
 
 
 def _redact_url(scheme: str, rest: str) -> str:
-    """Return the part of a URL after its scheme, without credentials, query and (for HTTP) fragment."""
+    """Return the part of a URL after its scheme, without credentials, query and (for HTTP) session and fragment."""
     if scheme.lower().startswith("http"):
         without_credentials = re.sub(r"^([^/?#@]*:[^/]*|[^/?#]*)@", "", rest)
-        return re.split("[?#]", without_credentials, maxsplit=1)[0]
+        return remove_session(re.split("[?#]", without_credentials, maxsplit=1)[0])
     without_credentials = re.sub(r"^[^/?#@]*:[^/]*@", "", rest)
     return OBJECT_STORAGE_QUERY.sub("", without_credentials)
 

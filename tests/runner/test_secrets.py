@@ -16,11 +16,12 @@ from click.testing import CliRunner, Result
 from support.media.media_files import gray_frames, write_video
 from support.mocks.servers import Request, serving
 from support.running import run_cli
-from video_features import Video, extract, load, plan, status
+from video_features import Video, extract, load, open_index, plan, status
 from video_features.cli.main import cli, main
 from video_features.errors import MediaError, one_line_message, redact_location, redact_urls
 from video_features.media.sources import remote_files
 from video_features.storage.paths.locations import to_stored_location
+from video_features.storage.paths.member_paths import join_member_path, split_member_path
 
 SECRET = re.compile(r"S3CR3T|\bme[:@]", re.IGNORECASE)
 QUERY = "X-Amz-Credential=S3CR3T%2F1&X-Amz-Signature=S3CR3T"
@@ -115,6 +116,45 @@ def test_tracebacks_expose_no_secret(server: str, tmp_path: Path, caplog: pytest
     assert not SECRET.search(result.output + caplog.text)
 
 
+SESSION_PATHS = {  # {path: (output name, output name in 0.15)}
+    "a.mp4;jsessionid=S3CR3T": ("a", "a"),
+    "b.mp4;jsessionid=S3CR3T.node1": ("b", "b.mp4;jsessionid=S3CR3T"),
+    "c;JSESSIONID=S3CR3T?v=1": ("c", "c;JSESSIONID=S3CR3T"),
+    "app;jsessionid=S3CR3T/d.mp4": ("d", "d"),
+}
+
+
+def test_session_appears_in_no_file_or_output(server: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG, "video_features")
+    host = redact_urls(server)
+    urls = [f"{host}/{path}" for path in (*SESSION_PATHS, "text.mp4;jsessionid=S3CR3T", "busy.mp4;jsessionid=S3CR3T")]
+    options = ["-o", tmp_path, "--layout", "mirror", "--input-root", host]
+    first = run_cli("extract", "quality", *urls, *options)
+    assert "4 done, 0 skipped, 2 failed" in first.stderr
+    check_no_secret(tmp_path, first, caplog)
+    assert sorted(video.name for video in open_index(tmp_path).videos) == ["a", "app/d", "b", "c"]
+    again = run_cli("extract", "quality", *(url.replace("S3CR3T", "S3CR3T2") for url in urls), *options)
+    assert "0 done, 4 skipped, 2 failed" in again.stderr
+
+
+@pytest.mark.parametrize("path", SESSION_PATHS)
+def test_legacy_outputs_with_a_session_count_as_done(server: str, tmp_path: Path, path: str) -> None:
+    url = f"{redact_urls(server)}/{path}"
+    (done,) = extract(Video(url, id=SESSION_PATHS[path][1]), "quality", output=tmp_path)
+    (sidecar,) = tmp_path.glob("quality/*.json")
+    sidecar.write_text(sidecar.read_text().replace(redact_urls(url), url.partition("?")[0]))
+    for given in (url, url.replace("S3CR3T", "S3CR3T2")):
+        (again,) = extract(given, "quality", output=tmp_path)
+        assert (again.status, again.files) == ("skipped", done.files)
+        assert open_index(tmp_path).find(given).path == redact_urls(url)
+
+
+def test_session_of_an_archive_stays_with_the_archive() -> None:
+    member = split_member_path("https://host/a.zip/b.mp4;jsessionid=S?c=1")
+    assert member == ("https://host/a.zip;jsessionid=S?c=1", "b.mp4")
+    assert join_member_path(*member) == "https://host/a.zip/b.mp4;jsessionid=S?c=1"
+
+
 @pytest.mark.slow
 def test_legacy_metadata_with_full_urls_still_matches(server: str, tmp_path: Path) -> None:
     """Older releases stored full URLs, including their credentials, next to the outputs."""
@@ -183,6 +223,11 @@ def test_urls_that_differ_in_their_query_are_two_videos(server: str, tmp_path: P
         ("https://S@host/@a/v.mp4", "https://host/@a/v.mp4"),
         ("https://me:S?S#S@host/v.mp4", "https://host/v.mp4"),
         ("https:/host/v.mp4?sig=S", "https:/host/v.mp4"),
+        ("https://host/v.mp4;jsessionid=S.node1!-2?a=S", "https://host/v.mp4"),
+        ("https://host/app;JSESSIONID=S/v.mp4;PHPSESSID=S;v=2;sid=S", "https://host/app/v.mp4;v=2"),
+        ("https://host/run;lr=0.1/a;b.mp4", "https://host/run;lr=0.1/a;b.mp4"),
+        ("s3://bucket/a;sid=1.mp4", "s3://bucket/a;sid=1.mp4"),
+        ("with url: /v.mp4;jsessionid=S (Caused by", "with url: /v.mp4 (Caused by"),
         ("HTTP://host?S", "HTTP://host"),
         ("s3://key:S@bucket/a#b.mp4?sig=S", "s3://bucket/a#b.mp4"),
         ("s3://bucket/what?/a.mp4", "s3://bucket/what?/a.mp4"),

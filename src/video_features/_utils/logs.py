@@ -18,7 +18,7 @@ PACKAGE = __name__.partition(".")[0]
 SILENT_WAIT_SECONDS = 3.0
 VERBOSE_FLAGS = ("-v", "--verbose")
 # HTTP clients also quote pieces of a URL, which `redact_urls` cannot recognize: `/a.mp4?token=…`, `password@host`.
-URL_SECRETS = re.compile(r"""\?[\w.~%-]+=[^\s'"]*|[^\s'"/@]+@(?=[\w\[])""")
+URL_SECRETS = re.compile(r"""[?;][\w.~%-]+=[^\s'"]*|[^\s'"/@]+@(?=[\w\[])""")
 
 
 def is_verbose() -> bool:

@@ -59,6 +59,7 @@ from .scanning.archive_scan import (
     find_sequential_archive,
     sort_by_archive,
 )
+from .session_names import SessionNames
 
 log = logging.getLogger(__name__)
 
@@ -345,7 +346,14 @@ def _create_tasks(
         concurrency = get_concurrency(first[1].path)
         items = chain([first], indexed)
         addresses = LocalAddresses(folders)
-        yield from map_concurrently(lambda item: _create_task(*item, run, folders, addresses), items, concurrency)
+        session_names = SessionNames(run.output_path)
+
+        def create(item: tuple[int, Video]) -> Task:
+            task = _create_task(*item, run, folders, addresses)
+            legacy_name = None if task.error is not None else session_names.find(task.video)
+            return task if legacy_name is None else replace(task, name=legacy_name)
+
+        yield from map_concurrently(create, items, concurrency)
 
 
 def _create_task(

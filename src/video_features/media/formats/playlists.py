@@ -76,7 +76,7 @@ def resolve_playlist(file: AvInput, head: bytes, url: str, identity: Identity, w
     playlist_error = next(
         (text for pattern, text in PLAYLIST_MESSAGES.items() if re.match(pattern, head, re.DOTALL)), None
     )
-    if url.partition("?")[0].lower().endswith(".m3u"):  # may be a bare list of file names
+    if display_location(url).lower().endswith(".m3u"):  # may be a bare list of file names
         playlist_error = playlist_error or PLAYLIST_MESSAGES[M3U]
     if playlist_error is None:  # not a playlist
         return file
@@ -204,7 +204,7 @@ class HlsPlaylist(io.BytesIO):
             return self._add_placeholder(_decode_data_url(uri), "")
         url = self._resolve(uri, base)
         if url not in self._placeholders:
-            suffix = re.search(r"\.\w+$", urllib.parse.urlsplit(url).path, re.ASCII)
+            suffix = re.search(r"\.\w+$", urllib.parse.urlsplit(display_location(url)).path, re.ASCII)
             self._placeholders[url] = self._add_placeholder(url, suffix[0] if suffix else "")
         return self._placeholders[url]
 

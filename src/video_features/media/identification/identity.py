@@ -19,7 +19,7 @@ import numpy.typing as npt
 
 from ..._utils.hints import is_command_running
 from ..._utils.logs import log_and_ignore
-from ...errors import MediaError
+from ...errors import MediaError, remove_session
 from ...storage.base import SMALL_BUFFER_BYTES
 from ...storage.paths.locations import (
     EMPTY_PATH_MESSAGE,
@@ -296,7 +296,7 @@ def _identify_remote(url: str) -> Identity:
     address = display_location(url)
     if is_http_url(url):
         parts = urllib.parse.urlsplit(url)
-        path = PurePosixPath(urllib.parse.unquote(parts.path))
+        path = PurePosixPath(urllib.parse.unquote(remove_session(parts.path)))
         # Drop the query: it may hold a signature, which is secret and changes.
         address = display_location(parts._replace(query="", fragment="").geturl())
     is_stills = not is_redacted(url) and _is_frame_stack(path.name, partial(open_remote, url))

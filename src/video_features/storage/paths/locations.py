@@ -11,13 +11,13 @@ import urllib.parse
 from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePath, PurePosixPath
 
-from ...errors import VERDICT_ERRNOS, describe_os_error, redact_location
+from ...errors import VERDICT_ERRNOS, describe_os_error, redact_location, remove_session
 
 Location = Path | str  # a local path, or a remote URL
 URL_PREFIX = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://|file:/")  # Spark writes `file:/a.mp4`
 # HTTP URLs are special: they cannot be listed, and `?` starts a query. In other URLs, `?` is part of the name.
 HTTP_SCHEMES = ("http:", "https:")
-REDACTED_SUFFIX = "?…"  # marks a stored URL whose query or credentials were removed
+REDACTED_SUFFIX = "?…"  # marks a stored URL whose query, session or credentials were removed
 # Cameras and broadcasts, which are endless and cannot be read twice.
 LIVE_SCHEMES = ("mms", "rist", "rtmp", "rtmps", "rtp", "rtsp", "rtsps", "srt", "srtp", "tcp", "udp")
 LIVE_PIPE_ADVICE = (
@@ -243,11 +243,11 @@ def relative_parent(root: Location, location: str) -> str | None:
 
 
 def _without_query(url: str) -> str:
-    """Drop the query of an HTTP URL and decode its `%` escapes. Other URLs are returned unchanged."""
+    """Drop the query and session of an HTTP URL and decode its `%` escapes. Other URLs are returned unchanged."""
     if not is_http_url(url):
         return url
     parts = urllib.parse.urlsplit(url)
-    return f"{parts.scheme}://{parts.netloc}{urllib.parse.unquote(parts.path)}"
+    return f"{parts.scheme}://{parts.netloc}{urllib.parse.unquote(remove_session(parts.path))}"
 
 
 def is_glob(location: str) -> bool:

@@ -16,7 +16,7 @@ from string import ascii_lowercase
 from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
-from ...errors import escape_unprintable
+from ...errors import SESSION_PARAMETER, escape_unprintable
 from ...messages import shell_quote
 from .locations import URL_PREFIX, is_http_url, is_remote, to_local_path
 
@@ -100,7 +100,11 @@ def _split_url(url: str) -> MemberPath | None:
 
 
 def _split_query(location: str) -> tuple[str, str]:
-    path = re.split("[?#]", location, maxsplit=1)[0] if is_http_url(location) else location
+    """Split an HTTP URL before its query, or before a session at the end of its path, which belongs to the archive."""
+    if not is_http_url(location):
+        return location, ""
+    path = re.split("[?#]", location, maxsplit=1)[0]
+    path = re.sub(f"(?i)(?:{SESSION_PARAMETER.pattern})+$", "", path)
     return path, location.removeprefix(path)
 
 
