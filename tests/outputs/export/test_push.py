@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
+from typing import Any
 
 import datasets
 import lance
@@ -127,7 +128,9 @@ def test_datasets_library_loads_every_config(tmp_path: Path, monkeypatch: pytest
 
 def test_all_output_files_are_uploaded(outputs: Path, hub: Hub) -> None:
     card, names = push(outputs, TARGET)
-    assert hub.files == {"README.md": card.encode(), **{name: (outputs / name).read_bytes() for name in names}}
+    assert hub.files.keys() == {"README.md", *names} and hub.card == card
+    for name in names:  # only the checkpoint's path in the footer differs
+        assert pq.read_table(pa.BufferReader(hub.files[name])).equals(pq.read_table(outputs / name))
     assert push(outputs, TARGET) == (card, names) and len(hub.uploaded) == 2, "nothing has changed"
 
 
@@ -308,8 +311,8 @@ def test_nothing_is_uploaded_if_the_card_cannot_be_parsed(outputs: Path, hub: Hu
 def test_card_edit_during_the_upload_is_kept(outputs: Path, hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
     upload = HubDataset.upload
 
-    def edited_meanwhile(self: HubDataset, folder: Path, names: list[str]) -> None:
-        upload(self, folder, names)
+    def edited_meanwhile(self: HubDataset, *arguments: Any) -> None:
+        upload(self, *arguments)
         hub.edit("---\n{license: mit}\n---\nMine.\n")
 
     monkeypatch.setattr(HubDataset, "upload", edited_meanwhile)

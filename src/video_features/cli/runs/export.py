@@ -130,8 +130,8 @@ def convert(
 def push(folder: str, target: str, dry_run: bool) -> None:
     """Upload the finished outputs in FOLDER as a dataset, with a card that describes how they were extracted.
 
-    New datasets are private. The uploaded metadata includes the paths of your videos. Uploads are resumable, and manual
-    edits to the dataset card are kept. Log in first with `hf auth login`.
+    New datasets are private. Videos are named by their paths below their common folder, and checkpoints by their file
+    names. Uploads are resumable, and manual edits to the dataset card are kept. Log in first with `hf auth login`.
     """
     from ...outputs.export.push import push as upload
 

@@ -30,6 +30,7 @@ from ...errors import escape_unprintable
 from ...storage.atomic_write import short_hash
 from ..provenance import Provenance
 from .hub_upload import suggest_conversion
+from .public_files import OutputFile
 
 log = logging.getLogger(__name__)
 
@@ -66,11 +67,11 @@ for features in iter_features("FOLDER"):  # to which you have downloaded this da
 class FeatureGroup:
     """The outputs of one feature with the same settings and weights.
 
-    `files` are relative to the uploaded folder, and `shapes` has the shape of one time step for each array.
+    `files` are keyed by their names on the Hub, and `shapes` has the shape of one time step for each array.
     """
 
     provenance: Provenance
-    files: dict[str, None] = field(default_factory=dict)  # an ordered set
+    files: dict[str, OutputFile] = field(default_factory=dict)
     num_videos: int = 0
     num_steps: int = 0
     shapes: dict[str, list[int]] = field(default_factory=dict)
@@ -80,9 +81,14 @@ class FeatureGroup:
         return " ".join(name for name in (self.provenance.feature, self.provenance.model_name) if name)
 
 
-def list_lance_datasets(groups: Iterable[FeatureGroup]) -> list[str]:
-    files = (PurePosixPath(name) for group in groups for name in group.files if name.endswith(".lance"))
-    return list(dict.fromkeys(str(file.parent.parent) for file in files))
+def list_lance_datasets(groups: Iterable[FeatureGroup]) -> dict[str, Path]:
+    """Return {folder on the Hub: local folder}."""
+    datasets = {}
+    for group in groups:
+        for name, file in group.files.items():
+            if name.endswith(".lance"):
+                datasets[str(PurePosixPath(name).parent.parent)] = file.path.parent.parent
+    return datasets
 
 
 def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) -> str:
@@ -139,12 +145,12 @@ def _group_parquet_files(groups: Iterable[FeatureGroup], folder: Path, target: s
     tables: dict[tuple[str, str], tuple[str, list[str]]] = {}  # {(folder, schema): (title, files)}
     unreadable: dict[str, None] = {}  # an ordered set of file names
     for group in groups:
-        for name in group.files:
+        for name, file in group.files.items():
             if name.endswith(".parquet"):
                 import pyarrow as pa  # optional dependency
                 import pyarrow.parquet as pq
 
-                schema = pq.read_schema(folder / name).remove_metadata()
+                schema = pq.read_schema(file.path).remove_metadata()
                 if any(isinstance(column, pa.BaseExtensionType) for column in schema.types):
                     unreadable[name] = None
                     continue

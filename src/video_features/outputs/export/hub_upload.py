@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter
-from collections.abc import Iterable
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from posixpath import dirname
@@ -14,11 +14,14 @@ from ...errors import OutputError
 from ...messages import shell_quote
 from ...storage.http.retries import call_hub_with_retries
 from ...storage.paths.locations import absolute_path
+from .public_files import OutputFile
+from .public_metadata import PublicPaths
 
 log = logging.getLogger(__name__)
 
 CARD_NAME = "README.md"
 FILES_PER_COMMIT = 100  # the Hub's recommendation, because larger commits may hit its one-minute timeout
+COPIED_BYTES_PER_COMMIT = 1 << 30  # limits the temporary copies, which are removed after each commit
 UPLOAD_RETRY_DELAYS_SECONDS = (5, 15, 60, 300, 600, 1200, 1800)  # outlasts the Hub's hourly commit limit
 FILES_MESSAGE = "Upload features of videos"
 CARD_MESSAGE = "Describe the features of videos"
@@ -41,13 +44,22 @@ class HubDataset:
         self._hub = HfApi(library_name="video_features")
         _with_retries(partial(self._hub.create_repo, repo_id, repo_type="dataset", private=True, exist_ok=True))
 
-    def upload(self, folder: Path, names: list[str]) -> None:
-        """Upload files. The Hub skips files that it already has, so an interrupted upload resumes."""
-        for start in range(0, len(names), FILES_PER_COMMIT):
-            batch = names[start : start + FILES_PER_COMMIT]
-            self._commit({name: folder / name for name in batch}, FILES_MESSAGE)
-            if len(names) > FILES_PER_COMMIT:
-                log.info("uploaded %s of %s files", f"{start + len(batch):,}", f"{len(names):,}")
+    def upload(self, files: Mapping[str, OutputFile], paths: PublicPaths) -> None:
+        """Upload {name on the Hub: file}. The Hub skips files that it already has, so an interrupted upload resumes."""
+        pending = deque(files)
+        while pending:
+            with TemporaryDirectory() as scratch:
+                batch: dict[str, Path | bytes] = {}
+                copied_bytes = 0
+                while pending and len(batch) < FILES_PER_COMMIT and copied_bytes < COPIED_BYTES_PER_COMMIT:
+                    name = pending.popleft()
+                    copy = Path(scratch, f"{len(batch)}{files[name].path.suffix}")
+                    batch[name] = files[name].make_public(paths, copy)
+                    if batch[name] == copy:
+                        copied_bytes += copy.stat().st_size
+                self._commit(batch, FILES_MESSAGE)
+            if len(batch) < len(files):
+                log.info("uploaded %s of %s files", f"{len(files) - len(pending):,}", f"{len(files):,}")
 
     def write_card(self, text: str) -> None:
         self._commit({CARD_NAME: text.encode()}, CARD_MESSAGE)
@@ -72,27 +84,27 @@ class HubDataset:
         _with_retries(commit)
 
 
-def check_hub_limits(folder: Path, names: list[str], *, pack_as: str, target: str) -> None:
-    """Raise OutputError if the files `names` exceed a hard limit, and warn if they exceed a recommended limit.
+def check_hub_limits(folder: Path, files: Mapping[str, OutputFile], *, pack_as: str, target: str) -> None:
+    """Raise OutputError if the files exceed a hard limit, and warn if they exceed a recommended limit.
 
     The messages suggest converting to the dataset format `pack_as`, and pushing that to `target`.
     """
     how_to_pack = suggest_conversion(folder, pack_as, target)
-    entries_per_folder = Counter(dirname(path) for path in _add_parent_folders(names))
+    entries_per_folder = Counter(dirname(path) for path in _add_parent_folders(files))
     fullest, count = entries_per_folder.most_common(1)[0]
     if count > MAX_FOLDER_ENTRIES:
         raise OutputError(
             f"{folder / fullest}: has {count:,} files to upload, and the Hugging Face Hub takes up to "
             f"{MAX_FOLDER_ENTRIES:,} in a folder; {how_to_pack}"
         )
-    if len(names) > RECOMMENDED_MAX_FILES:
+    if len(files) > RECOMMENDED_MAX_FILES:
         advice = f"the Hugging Face Hub advises against more than {RECOMMENDED_MAX_FILES:,}"
-        log.warning("%s: has %s files to upload, and %s; %s", folder, f"{len(names):,}", advice, how_to_pack)
-    for name in names:
-        size = (folder / name).stat().st_size
+        log.warning("%s: has %s files to upload, and %s; %s", folder, f"{len(files):,}", advice, how_to_pack)
+    for file in files.values():
+        size = file.path.stat().st_size
         if size > RECOMMENDED_MAX_FILE_BYTES:
             message = "%s: has %.0f GB, and the Hugging Face Hub advises against files of more than %.0f GB"
-            log.warning(message, folder / name, size / 1e9, RECOMMENDED_MAX_FILE_BYTES / 1e9)
+            log.warning(message, file.path, size / 1e9, RECOMMENDED_MAX_FILE_BYTES / 1e9)
 
 
 def suggest_conversion(folder: Path, format: str, target: str) -> str:

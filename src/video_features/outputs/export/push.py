@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from os import PathLike
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import yaml
 
@@ -14,12 +15,17 @@ from ..._utils.hints import names_unsupported_libraries
 from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
+from ...storage.atomic_write import short_hash
+from ...storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 from ...storage.paths.locations import glob_user_files, is_file, parse_location
-from ..provenance import OutputMetadata
+from ..file_names import get_model_folder
+from ..provenance import OutputMetadata, Provenance
 from ..readers.index import OutputIndex, load_index
 from ..readers.videos.saved_videos import SavedVideo
 from .dataset_card import DESCRIPTION_TEMPLATE, FeatureGroup, list_lance_datasets, merge_cards, render_dataset_card
 from .hub_upload import CARD_NAME, HubDataset, check_hub_limits
+from .public_files import OutputFile, check_lance_indexes
+from .public_metadata import PublicPaths, to_public_json
 
 log = logging.getLogger(__name__)
 HUB_TARGET_PATTERN = re.compile(r"hf://datasets/([\w.-]+/[\w.-]+)/?")
@@ -31,6 +37,9 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     """Upload the finished outputs in a folder as a dataset on the Hugging Face Hub.
 
     Uploads are resumable. They require a login, through `hf auth login` or the `HF_TOKEN` environment variable.
+
+    In what is uploaded, a video is named by its path below the videos' common folder, and a checkpoint by its file
+    name. The local files keep their full paths.
 
     In an existing dataset card, only the description between two marker comments, the configs of these outputs and one
     tag are updated. Everything else is kept, except for comments in the YAML front matter.
@@ -61,7 +70,11 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
     if not isinstance(root, Path):
         raise SettingsError(f"{root}: expected a local folder; copy the outputs there first")
     index = load_index(root)
-    groups = _group_by_provenance(index, root)
+    roots_key = f"{root.resolve()} {repo_id}"
+    roots_file = cache_folder() / "uploads" / f"{short_hash(roots_key)}.json"
+    previous_roots = json.loads(read_cache_entry(roots_file, roots_key) or "[]")
+    paths = PublicPaths([*index.outputs, *index.former_outputs], previous_roots)
+    groups = _group_by_provenance(index, root, paths)
     if not groups:
         raise OutputError(f"{root}: has no finished outputs to upload")
     index.warn_about_unfinished()
@@ -72,34 +85,36 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
             "`extract --prune` removes them",
             pluralize(len(index.former_outputs), "output"),
         )
-    feature_files = (name for group in groups for name in group.files)
-    names = sorted({*feature_files, *_iter_lance_metadata_files(groups, root)} - {CARD_NAME})
+    files = _list_files(groups)
     has_flow = any(
         # `is_flow` expects a leading time axis, whose length does not matter.
         is_flow([0, *shape], group.provenance.settings)
         for group in groups
         for shape in group.shapes.values()
     )
-    check_hub_limits(root, names, pack_as="webdataset" if has_flow else "parquet", target=target)
+    check_hub_limits(root, files, pack_as="webdataset" if has_flow else "parquet", target=target)
     card = render_dataset_card(repo_id, groups, root)
     if not dry_run:
-        card = _upload(root, repo_id, card, names)
-    return card, names
+        write_cache_entry(roots_file, roots_key, json.dumps(paths.roots))
+        card = _upload(repo_id, card, files, paths)
+    return card, list(files)
 
 
-def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
+def _upload(repo_id: str, card: str, files: Mapping[str, OutputFile], paths: PublicPaths) -> str:
     """Upload the files, then the card that refers to them. Returns the card, merged with the existing card."""
     url = f"hf://datasets/{repo_id}"
     try:
         dataset = HubDataset(repo_id)
         merge_cards(dataset.read_card(), card)  # fail before uploading anything
-        dataset.upload(folder, names)
+        dataset.upload(files, paths)
         card = merge_cards(dataset.read_card(), card)  # the card may have been edited during a long upload
         dataset.write_card(card)
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         cause = f"expected README.md in UTF-8, with metadata in YAML ({one_line_message(error)})"
         editor = f"https://huggingface.co/datasets/{repo_id}/edit/main/README.md"
         raise OutputError(f"{url}: {cause}; edit it at {editor}, then push again") from error
+    except OutputError:  # a local file is at fault
+        raise
     except Exception as error:  # from huggingface_hub or its HTTP client
         cause = one_line_message(error)
         raise OutputError(f"{url}: cannot be written ({cause}); rerun the command to resume the upload") from error
@@ -112,7 +127,7 @@ def _upload(folder: Path, repo_id: str, card: str, names: list[str]) -> str:
     return card
 
 
-def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]:
+def _group_by_provenance(index: OutputIndex, folder: Path, paths: PublicPaths) -> list[FeatureGroup]:
     """Group the outputs by feature and settings, and collect each group's files, shapes and counts."""
     groups: dict[tuple[str, str], FeatureGroup] = {}
     former = set(index.former_outputs)
@@ -121,9 +136,16 @@ def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]
         metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
         provenance = metadata.provenance
         key = provenance.feature, str(sorted(provenance.get_compared_settings().items()))
-        group = groups.setdefault(key, FeatureGroup(provenance))
-        # `files` is a dict that serves as an ordered set.
-        group.files.update((Path(file).relative_to(folder).as_posix(), None) for file in output.files)
+        if key not in groups:
+            groups[key] = FeatureGroup(Provenance.from_json(to_public_json(provenance.as_json(), paths)))
+        group = groups[key]
+        # A model that is named by its folder's path has that path in the name of its output folder too.
+        model_folder, public_folder = get_model_folder(provenance), get_model_folder(group.provenance)
+        for file in map(Path, output.files):
+            name = file.relative_to(folder).as_posix()
+            if model_folder != public_folder:
+                name = name.replace(model_folder.partition("/")[2], public_folder.partition("/")[2], 1)
+            _add_file(group.files, name, OutputFile(file, is_shard=output.is_in_dataset))
         if output in former:  # saved under a video's former name: uploaded, but not counted
             continue
         video = index.get_video(output)
@@ -136,8 +158,29 @@ def _group_by_provenance(index: OutputIndex, folder: Path) -> list[FeatureGroup]
     return list(groups.values())
 
 
-def _iter_lance_metadata_files(groups: Iterable[FeatureGroup], folder: Path) -> Iterator[str]:
-    """Yield the manifests and search indexes that Lance keeps next to the shards."""
-    for dataset in list_lance_datasets(groups):
-        paths = glob_user_files(folder / dataset, "_*/**/*")
-        yield from (path.relative_to(folder).as_posix() for path in paths if is_file(path))
+def _list_files(groups: list[FeatureGroup]) -> dict[str, OutputFile]:
+    """Return the files to upload, sorted by their names on the Hub."""
+    files: dict[str, OutputFile] = {}
+    for group in groups:
+        for name, file in group.files.items():
+            _add_file(files, name, file)
+    for name, file in _iter_lance_metadata_files(groups):
+        _add_file(files, name, file)
+    return {name: files[name] for name in sorted(files) if name != CARD_NAME}
+
+
+def _add_file(files: dict[str, OutputFile], name: str, file: OutputFile) -> None:
+    other = files.setdefault(name, file)
+    if other != file:
+        raise OutputError(
+            f"{other.path} and {file.path} would both be uploaded as {name}, since their models' folders share a name",
+            hints=["move the outputs of one model to another folder, and push that to another dataset"],
+        )
+
+
+def _iter_lance_metadata_files(groups: Iterable[FeatureGroup]) -> Iterator[tuple[str, OutputFile]]:
+    """Yield the manifests and search indexes that Lance keeps next to the shards, with their names on the Hub."""
+    for name, dataset in list_lance_datasets(groups).items():
+        check_lance_indexes(dataset)
+        for path in filter(is_file, glob_user_files(dataset, "_*/**/*")):
+            yield PurePosixPath(name, *path.relative_to(dataset).parts).as_posix(), OutputFile(path)
