@@ -1,5 +1,6 @@
 """What counts as a change of a user's model, and how `assume_unchanged` overrules a change."""
 
+import dataclasses
 import errno
 import hashlib
 import importlib
@@ -21,6 +22,7 @@ from support.warning_lists import get_warnings
 from video_features import (
     OutputError,
     SettingsError,
+    VideoFeaturesError,
     WeightsError,
     classify,
     compare,
@@ -32,6 +34,8 @@ from video_features import (
     search,
     status,
 )
+from video_features.extraction import ImageTransform
+from video_features.models.custom.object_digest import hash_object
 from video_features.outputs.provenance import Provenance, get_library_versions
 
 TOY = """
@@ -389,19 +393,10 @@ def test_held_extractor_counts_by_its_settings_and_weights(caplog):
     assert "other weights" in get_conflict(hold(""), assume_unchanged=True)
 
 
-@pytest.mark.parametrize("is_legacy", [False, True])
-def test_held_features_survive_an_upgrade(is_legacy, monkeypatch):
+def test_held_features_survive_an_upgrade(monkeypatch):
     top = "from video_features import load\nheld = load('quality').extract('{}', source_fps=4)"
-    monkeypatch.setitem(get_library_versions(), "video_features", "0.5.0")
-    monkeypatch.setitem(get_library_versions(), "video_features_revision", "6")
-    with monkeypatch.context() as patch:  # 0.5.0 did not record OpenCV's version for this feature
-        patch.setattr("video_features.extraction.extractor.QUALITY", "")
-        run(define_toy("len(held)", top=top.format("b")))
-    if is_legacy:
-        edit_sidecars(lambda metadata: metadata["code"].pop("aliases"))
-        shutil.rmtree("out/.video_features")
-    else:
-        monkeypatch.setitem(get_library_versions(), "av", "99")
+    run(define_toy("len(held)", top=top.format("b")))
+    monkeypatch.setitem(get_library_versions(), "av", "99")
     monkeypatch.setitem(get_library_versions(), "video_features", "99")
     assert run(define_toy("len(held)", top=top.format("b"))) == ["skipped"]
     assert run(define_toy("len(held)", top=top.format("c"))) == ["failed"]
@@ -524,3 +519,58 @@ def test_read_ahead_may_end_the_file(ending):
     run(str(toy))
     toy.write_text(toy.read_text() + ending)
     assert run(str(toy)) == ["skipped"]
+
+
+def save_with_the_first_scheme():
+    """Give the saved outputs another digest and no scheme, as releases up to 0.15 have saved them."""
+
+    def edit(metadata):
+        del metadata["code"]["scheme"]
+        metadata["code"]["digest"] = metadata["settings"]["configuration"] = "0123456789abcdef"
+        metadata["code"].pop("digest_without_paths", None)
+
+    edit_sidecars(edit)
+    shutil.rmtree("out/.video_features")
+
+
+def test_class_of_an_older_release_is_adopted_once():
+    run(define_toy())
+    save_with_the_first_scheme()
+    conflict = get_conflict(define_toy())
+    assert "saved by 0.15 or older" in conflict and "assume_unchanged" in conflict
+    assert run(define_toy(), assume_unchanged=True) == ["skipped"]
+    assert run(define_toy(), "ab") == ["skipped", "done"]
+    assert count_models("ab") == 1
+    assert "changed: compute" in get_conflict(define_toy("-frames"))
+
+
+@pytest.mark.parametrize(
+    ("create", "weight", "is_comparable"), [(define_toy, 1, True), (define_toy, 2, False), (write_toy, 2, False)]
+)
+def test_features_of_an_older_release_are_comparable_unless_the_model_differs(create, weight, is_comparable):
+    result = "np.arange(4) * frames * WEIGHT"
+    run(create(result, top="WEIGHT = np.full(4, 1.0)"), "abc")
+    save_with_the_first_scheme()
+    Path("out").rename("old")
+    run(create(result, top=f"WEIGHT = np.full(4, {weight}.0)"), "abc")
+    if is_comparable:
+        assert compare("old", "out", metrics="frechet").scores["frechet"].value == pytest.approx(0, abs=1e-4)
+    else:
+        with pytest.raises(VideoFeaturesError, match="configuration"):
+            compare("old", "out", metrics="frechet")
+
+
+def test_new_field_of_ours_counts_only_with_a_value():
+    later = dataclasses.make_dataclass("ImageTransform", [("gamma", float, 1.0)], bases=(ImageTransform,), frozen=True)
+    later.__module__ = ImageTransform.__module__
+    assert hash_object(later(crop=(8, 8))) == hash_object(ImageTransform(crop=(8, 8)))
+    assert hash_object(later(gamma=2.2)) != hash_object(later())
+
+
+def test_attribute_of_a_users_transform_counts():
+    class Gamma(ImageTransform):
+        def __init__(self, gamma):
+            super().__init__()
+            object.__setattr__(self, "gamma", gamma)
+
+    assert hash_object(Gamma(1.0)) == hash_object(Gamma(1.0)) != hash_object(Gamma(2.2))

@@ -123,7 +123,7 @@ def naming_unsupported_libraries() -> Iterator[None]:
 
 
 def names_unsupported_libraries(function: Function) -> Function:
-    """Decorate a public function. contextlib's own decorator would change the digests of models that call it."""
+    """Run a public function within `naming_unsupported_libraries`."""
 
     @functools.wraps(function)
     def call(*arguments: Any, **keywords: Any) -> Any:

@@ -19,6 +19,7 @@ from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from typing import Any
 
+from .._utils.log_once import log_once
 from ..storage import Storage
 from ..storage.atomic_write import short_hash
 from .provenance import Provenance
@@ -27,6 +28,8 @@ log = logging.getLogger(__name__)
 
 VERSIONS_LOG = ".video_features/code_versions"
 SHOWN_HASH_DIGITS = 12
+# How a class or a module is hashed. Releases up to 0.15 used scheme 1. The scheme does not affect model files.
+DIGEST_SCHEME = 2
 
 
 def get_code_settings(provenance: Provenance) -> dict[str, Any]:
@@ -80,6 +83,38 @@ def signatures_agree(stored: Provenance, current: Provenance) -> bool:
     return all(current.signatures[key].agrees_with(stored.signatures[key]) for key in keys)
 
 
+def has_other_scheme(first: Provenance, second: Provenance) -> bool:
+    """Return whether the digests of a user's class or module differ even if the model is unchanged."""
+    if first.code is None and second.code is None:
+        return False
+    older, newer = sorted([first, second], key=_get_scheme)
+    is_class_or_module = newer.code is not None and bool(newer.code.detail_hashes)  # a model file has no details
+    return is_class_or_module and _get_scheme(older) != _get_scheme(newer)
+
+
+def _get_scheme(provenance: Provenance) -> int:
+    return 1 if provenance.code is None else provenance.code.scheme
+
+
+def _agree_across_schemes(first: Provenance, second: Provenance) -> bool:
+    """Return whether two outputs of a class or module agree in everything but their incomparable digests."""
+    one, two = first.code, second.code
+    if one is None or two is None or not has_other_scheme(first, second):
+        return False
+    if (one.tensors, one.checkpoints, one.time_steps) != (two.tensors, two.checkpoints, two.time_steps):
+        return False
+    rest_one = str(first.settings.get("configuration")).replace(one.digest, "")
+    rest_two = str(second.settings.get("configuration")).replace(two.digest, "")
+    if rest_one != rest_two:
+        return False
+    if not (first.signatures and second.signatures):
+        log_once(
+            f"assuming that {first.feature} is unchanged: some of its features were saved by 0.15 or older, so its "
+            "code cannot be compared"
+        )
+    return True
+
+
 def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[str]:
     """Return the settings keys of checkpoints that the run records, but that an older release did not record."""
     if stored.code is not None:
@@ -107,6 +142,9 @@ def find_differences(first: Provenance, second: Provenance) -> dict[str, tuple[s
     equivalent = [name for name in actual_one if actual_one[name] == actual_two.get(name)]  # links vary by folder
     if signatures_agree(first, second):  # otherwise, a path that one digest ignores may lead to another file
         equivalent += list_equivalent_settings(first, second)
+        is_settled = "configuration" in equivalent or one.get("configuration") == two.get("configuration")
+        if not is_settled and _agree_across_schemes(first, second):
+            equivalent.append("configuration")
     differences = {}
     for name in one | two:
         if one.get(name) != two.get(name) and name not in equivalent:

@@ -103,6 +103,7 @@ class CodeMetadata:
         digest_without_paths: The same digest without the paths that the model holds. Empty if it holds none.
         tensors: A digest of the tensors and floating-point arrays that a class holds or uses as globals.
         time_steps: The lengths and hops of the model's windows, by name.
+        scheme: The `DIGEST_SCHEME` of the release that has computed the digests.
         part_hashes: See `hash_parts`. The parts are files or attributes. Empty if the signatures have the hashes.
         part_names: The names of those parts. They are not saved.
         aliases: The digests of equivalent versions, such as the model without `read_ahead`.
@@ -124,6 +125,7 @@ class CodeMetadata:
     checkpoints: str = ""
     details: dict[str, dict[str, str]] = field(default_factory=dict, compare=False, repr=False)
     detail_hashes: str = ""
+    scheme: int = 1
     covers_weights: bool = field(default=False, compare=False, repr=False)
 
     def __setstate__(self, state: dict[str, Any]) -> None:

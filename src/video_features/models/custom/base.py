@@ -49,9 +49,6 @@ class ModelIdentity:
     checkpoints: str = ""
     covers_weights: bool = False
 
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(vars(ModelIdentity(**state)))  # legacy pickles lack fields
-
 
 class CustomFeature(str):
     """The name of a user's own model, as a string that also holds the model's family.

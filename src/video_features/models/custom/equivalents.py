@@ -1,73 +1,113 @@
-"""Substitutes for parts of a user's model, from which its alias digests are computed.
+"""What the digest of a user's model contains in place of our own objects.
 
-Two versions of a model that share any digest count as the same model. See `outputs.code_versions`.
+The digest never walks their internals, so that a release can rename or add fields without changing it.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
-from dataclasses import replace
-from functools import partial
-from itertools import product
+from dataclasses import MISSING, Field, fields, is_dataclass
 from typing import Any
 
 import numpy as np
 
 from ...extraction.extractor import Extractor
-from ...outputs.provenance import REVISION_KEY, get_library_versions
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...results import Features, Outcome
 from ...results.lazy_arrays import LazyArrays
-from .base import ModelIdentity
 
-Substitute = Callable[[object], object]  # returns the values that it does not replace
+PACKAGE = __name__.partition(".")[0]
 
 
-def to_meaning(feature: str, value: object) -> object:
-    """Replace one of our objects by what determines its values, and a structured array by its unpadded fields."""
-    if isinstance(value, np.ndarray | np.void) and value.dtype.names:
-        return [(name, value[name]) for name in value.dtype.names]
+def to_meaning(value: object, feature: str) -> object:
+    """Replace one of our objects by what determines its values. Return any other object unchanged.
+
+    `feature` is the name of the model that holds the object.
+    """
     if isinstance(value, Extractor) and value.vf_loader is not None:
-        provenance = value.provenance()
-        settings = provenance.get_compared_settings()
-        results = [signature.cache_key for signature in provenance.signatures.values()]
-        return [str(value.feature), sorted(settings.items()), provenance.fast is None, value.predicts, results]
+        return _describe_extractor(value)
     if isinstance(value, Outcome):
         return [value.location, value.features]
     if isinstance(value, Features):
         times = [value.start_seconds, value.end_seconds, float(value.fps), value.padded_frames]
         return [value.name, LazyArrays.wrap(value.values), value.scales, times, value.texts, value.predictions]
-    if isinstance(value, LazyArrays):  # hashed here, because each memory map would keep a file open
-        return [(key, value.shape(key), hashlib.sha256(value.view(key).ravel().data).digest()) for key in value]
+    if isinstance(value, LazyArrays):
+        return [(key, _read_array(value, key)) for key in value]
     if isinstance(value, OutputIndex | SavedVideo):
         outputs = value.listing.outputs if isinstance(value, OutputIndex) else value.all_outputs
         return {output.copy() for output in outputs if output.feature != feature}  # without the model's own outputs
     if isinstance(value, SavedOutput):
         checksums = value.metadata.checksums
         return [value.name, value.model_label, sorted(checksums.items()) if checksums else value.version]
+    if extends_our_dataclass(type(value)):
+        return [type(value), _list_chosen_arguments(value), _list_own_attributes(value)]
     return value
 
 
-def list_legacy_substitutes() -> list[Substitute]:
-    """Return substitutes that reproduce the digests of 0.4.0 and 0.5.0, which saved no aliases. Add no release."""
-    installed = get_library_versions()["video_features"]  # an editable install keeps its version number
-    return [partial(_as_released, *release) for release in product({"0.4.0", "0.5.0", installed}, ["5", "6"])]
+def extends_our_dataclass(cls: type) -> bool:
+    return is_dataclass(cls) and any(_is_ours(base) and is_dataclass(base) for base in cls.__mro__)
 
 
-def _as_released(version: str, revision: str, value: Any) -> object:
-    if isinstance(value, ModelIdentity):
-        return replace(value, aliases=[], aliases_without_paths=[], details={}, checkpoints="", covers_weights=False)
-    is_record = isinstance(value, dict) and {"feature", "versions", "shapes"} <= value.keys()
-    if not is_record or not isinstance(value["versions"], dict):
-        return value
-    versions = {name: text for name, text in value["versions"].items() if name != "opencv"}  # added since
-    if versions != get_library_versions():  # only fresh `Features` change with the release
-        return value
-    record = value | {"versions": versions | {"video_features": version, REVISION_KEY: revision}}
-    if "code" in record:
-        released = ("digest", "digest_without_paths", "tensors", "time_steps", "part_hashes")
-        record["code"] = {name: item for name, item in record["code"].items() if name in released}
-    return record
+def describe_array(array: np.ndarray[Any, Any]) -> list[object]:
+    return [str(array.dtype), array.shape, hashlib.sha256(array.tobytes()).digest()]
+
+
+def _is_ours(cls: type) -> bool:
+    return str(cls.__module__).startswith(f"{PACKAGE}.")
+
+
+def _read_array(arrays: LazyArrays, key: str) -> object:
+    """Return an array, or for a file, a description that has the same digest: each memory map keeps a file open."""
+    is_in_memory = key not in arrays.files and not arrays.is_remote
+    return arrays.view(key) if is_in_memory else describe_array(arrays.view(key))
+
+
+def _describe_extractor(extractor: Extractor) -> list[object]:
+    provenance = extractor.provenance()
+    defaults = {field.name: _get_default(field) for field in fields(extractor.settings)}
+    if extractor.segmenter is not None:
+        prefix = extractor.segmenter.feature
+        defaults |= {f"{prefix}.{field.name}": _get_default(field) for field in fields(extractor.segmenter.settings)}
+    chosen = []
+    for name, value in sorted(provenance.get_compared_settings().items()):
+        default = defaults.get(name)
+        if value != (list(default) if isinstance(default, tuple) else default):  # the values are JSON
+            chosen.append((name, value))
+    results = [signature.cache_key for signature in provenance.signatures.values()]
+    return [str(extractor.feature), chosen, provenance.fast is None, extractor.predicts, results]
+
+
+def _list_chosen_arguments(value: Any) -> list[tuple[str, object]]:
+    """Return the arguments of a dataclass's constructor that differ from their defaults, sorted by name."""
+    chosen = []
+    for field in sorted(fields(value), key=lambda field: field.name):
+        if not field.init:
+            continue
+        argument = getattr(value, field.name)
+        default = _get_default(field)
+        # A user's factory is in no class attribute, so the class's digest does not cover its result.
+        has_users_factory = field.default_factory is not MISSING and not _is_our_field(type(value), field)
+        if has_users_factory or type(argument) is not type(default) or np.any(argument != default):
+            chosen.append((field.name, argument))
+    return chosen
+
+
+def _list_own_attributes(value: Any) -> list[tuple[str, object]]:
+    """Return the attributes that a user's subclass sets besides its constructor's arguments."""
+    ours = next(base for base in type(value).__mro__ if _is_ours(base))
+    if ours is type(value):
+        return []
+    arguments = {field.name for field in fields(value) if field.init}
+    known = {*arguments, *dir(ours), *getattr(ours, "__dataclass_fields__", ())}
+    return [(name, attribute) for name, attribute in vars(value).items() if name not in known]
+
+
+def _is_our_field(cls: type, field: Field[Any]) -> bool:
+    our_bases = filter(_is_ours, cls.__mro__)
+    return any(getattr(base, "__dataclass_fields__", {}).get(field.name) is field for base in our_bases)
+
+
+def _get_default(field: Field[Any]) -> object:
+    return field.default if field.default_factory is MISSING else field.default_factory()

@@ -18,6 +18,7 @@ from ...extraction import Extractor, Stream, Window
 from ...extraction.inference.model_host import WeightsInMemory
 from ...extraction.probing.probe import get_probe
 from ...messages import to_message
+from ...outputs.code_versions import DIGEST_SCHEME
 from ...outputs.model_signature import hash_parts
 from ...outputs.provenance import CodeMetadata, TrackedModel, WeightsMetadata, get_recorded_settings
 from ...storage.paths.locations import is_file, is_folder
@@ -45,6 +46,7 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     file_settings = _hash_file_settings(extractor)
     code = CodeMetadata(
         digest=feature.digest,
+        scheme=DIGEST_SCHEME,
         digest_without_paths="" if must_compare_paths else identity.digest_without_paths,
         tensors=identity.tensors,
         time_steps=_describe_time_steps(extractor),

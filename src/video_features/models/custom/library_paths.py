@@ -16,6 +16,10 @@ def is_library_path(path: str | Path) -> bool:
     return "site-packages" in resolved.parts or any(map(resolved.is_relative_to, _list_library_folders()))
 
 
+def is_our_path(path: str | Path) -> bool:
+    return Path(path).is_relative_to(PACKAGE_FOLDER)
+
+
 @cache
 def _list_library_folders() -> list[Path]:
     # On Windows, `getsitepackages` also returns the environment's root, which may hold the user's code.

@@ -2,6 +2,9 @@
 
 Hashing a pickle would not work: it contains tensor addresses and notebook cell numbers, which vary between processes,
 and it omits the code of imported functions.
+
+The walk stops at our own objects. A function or class of this package counts as its name, and an instance as
+`to_meaning` describes it. Any other change of what is hashed needs a new `DIGEST_SCHEME`.
 """
 
 from __future__ import annotations
@@ -25,16 +28,12 @@ import numpy as np
 from ..._utils.bytecode import iter_instructions, reads_name
 from ..._utils.logs import log_and_ignore
 from ...extraction.extractor import Extractor
-from ...extraction.stream import ModelSlot
-from ...settings.shared import COPIED_MARKER, FORMERLY_OWN
 from .base import CustomFeature, ModelIdentity
-from .equivalents import Substitute, list_legacy_substitutes, to_meaning
-from .library_paths import is_library_path
+from .equivalents import describe_array, extends_our_dataclass, to_meaning
+from .library_paths import is_library_path, is_our_path
 from .model_file import hash_module_files, module_uses_read_ahead
 from .path_rules import PathRule, create_class_rule, ignore_all_paths, without_origin
-from .run_state import Container, noting_writes, read_original_entries
-from .stable_fields import extends_our_dataclass, get_stable_state, make_stable_dataclass
-from .stable_functions import RELEASED_DIGESTS, is_our_decorated_function
+from .run_state import Container, read_original_entries
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +63,7 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
 
     Each of the named `parts`, such as a tensor, is also hashed separately, so that an error can say what has changed.
     """
-    hasher = _ObjectHasher()
+    hasher = _ObjectHasher(feature=getattr(model, "name", ""))
     digest = hasher.hash_model(model)
     constants = hasher.list_graph_constants()
     containers = list(hasher.containers.values())
@@ -81,15 +80,12 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
             parts={name: pathless.hash(part).hex() for name, part in parts.items()},
             covers_weights=hasher.has_seen_weights(),
         )
-        # Reading features fills their caches, which must not change the digest. The user's objects may raise anything.
-        with noting_writes(containers), log_and_ignore(Exception, log, "Cannot read what the model holds"):
-            identity.checkpoints = hasher.hash_checkpoints()
-            hasher.ignores_read_ahead = not hasher.has_own_read_ahead()
-            meaning: Substitute = partial(to_meaning, getattr(model, "name", ""))
-            for substitute in filter(hasher.is_affected_by, [*list_legacy_substitutes(), meaning]):
-                identity.aliases.append(hasher.restart(None, substitute).hash_model(model))
-                identity.aliases_without_paths.append(hasher.restart(path_rule, substitute).hash_model(model))
-            identity.details = hasher.restart(path_rule, meaning).hash_details(model, parts)
+        identity.checkpoints = hasher.hash_checkpoints()
+        ignores_read_ahead = hasher.has_unused_read_ahead()
+        if ignores_read_ahead:
+            identity.aliases = [hasher.restart(ignores_read_ahead=True).hash_model(model)]
+            identity.aliases_without_paths = [hasher.restart(path_rule, ignores_read_ahead=True).hash_model(model)]
+        identity.details = hasher.restart(path_rule, ignores_read_ahead=ignores_read_ahead).hash_details(model, parts)
     return digest, replace(
         identity,
         containers=containers,
@@ -150,22 +146,21 @@ def list_module_parts(model: Any) -> dict[str, object]:
 
 
 class _ObjectHasher:
-    def __init__(self, path_rule: PathRule | None = None, substitute: Substitute | None = None) -> None:
+    def __init__(
+        self, path_rule: PathRule | None = None, *, feature: str = "", ignores_read_ahead: bool = False
+    ) -> None:
         self._path_rule = path_rule
-        self._substitute = substitute  # set for an alias digest
-        self.ignores_read_ahead = False  # applies only to alias digests
+        self._feature = feature
+        self._ignores_read_ahead = ignores_read_ahead
         self._hash_module_files = cache(hash_module_files)
-        self._make_stable_dataclass = cache(make_stable_dataclass)
         self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
         # {id: (object, digest)}. Keeping each object alive prevents another object from getting the same id.
         self._seen: dict[int, tuple[Any, bytes]] = {}
 
-    def restart(self, path_rule: PathRule | None = None, substitute: Substitute | None = None) -> _ObjectHasher:
+    def restart(self, path_rule: PathRule | None = None, *, ignores_read_ahead: bool = False) -> _ObjectHasher:
         """Return a new hasher that reuses only the digests of source files, parameters and large arrays."""
-        hasher = _ObjectHasher(path_rule, substitute)
-        hasher.ignores_read_ahead = self.ignores_read_ahead
+        hasher = _ObjectHasher(path_rule, feature=self._feature, ignores_read_ahead=ignores_read_ahead)
         hasher._hash_module_files = self._hash_module_files
-        hasher._make_stable_dataclass = self._make_stable_dataclass
         hasher._seen = {key: (value, digest) for key, (value, digest) in self._seen.items() if _is_bulk_data(value)}
         return hasher
 
@@ -202,13 +197,10 @@ class _ObjectHasher:
         arrays = [value for value, _ in self._seen.values() if _may_be_weights(value)]
         return any(_is_bulk_data(array) or math.prod(array.shape) > 3 for array in arrays)
 
-    def has_own_read_ahead(self) -> bool:
-        """Return whether the hashed code reads its `read_ahead`, on which the model's values may then depend."""
+    def has_unused_read_ahead(self) -> bool:
+        """Return whether a hashed class sets `read_ahead`, and no hashed code reads it. It then affects no value."""
         seen = [value for value, _ in self._seen.values()]
-        return any(map(_sets_read_ahead, seen)) and any(map(_uses_read_ahead, seen))
-
-    def is_affected_by(self, substitute: Substitute) -> bool:
-        return any(_sets_read_ahead(value) or substitute(value) is not value for value, _ in self._seen.values())
+        return any(map(_sets_read_ahead, seen)) and not any(map(_uses_read_ahead, seen))
 
     def hash_details(self, model: object, parts: Mapping[str, object]) -> dict[str, dict[str, str]]:
         """Return the digests of the variables and fields in each part, and in each member that a class inherits."""
@@ -217,7 +209,7 @@ class _ObjectHasher:
             if not _is_library_class(base):
                 self._seen[id(base)] = base, CYCLE  # a method that calls `super` refers to its class
                 members = {name: item for name, item in self._read(base).items() if not name.startswith("__")} | members
-        if self.ignores_read_ahead:
+        if self._ignores_read_ahead:
             members.pop("read_ahead", None)
         details = {}
         for name, member in members.items():
@@ -256,26 +248,19 @@ class _ObjectHasher:
             value = self._path_rule(value)  # mask file paths that must not affect the digest
         if isinstance(value, SCALAR_TYPES):
             return hashlib.sha256(repr(value).encode()).digest()
-        if isinstance(value, FunctionType) and is_our_decorated_function(value):
-            return self._hash_decorated_function(value)
         if id(value) not in self._seen:
             # `CYCLE` is a placeholder digest for references back to `value`. Storing `value` keeps its ID unique.
             self._seen[id(value)] = value, CYCLE
             digest = hashlib.sha256()
-            for part in self._list_parts(value if self._substitute is None else self._substitute(value)):
+            for part in self._list_parts(to_meaning(value, self._feature)):
                 digest.update(self.hash(part))
             self._seen[id(value)] = value, digest.digest()
         return self._seen[id(value)][1]
 
-    def _hash_decorated_function(self, function: FunctionType) -> bytes:
-        if function.__qualname__ in RELEASED_DIGESTS:
-            return bytes.fromhex(RELEASED_DIGESTS[function.__qualname__])
-        return self.hash(inspect.unwrap(function))
-
     def list_graph_constants(self) -> list[Any]:
         """Return the constant tensors in the TorchScript graphs that this hasher has seen.
 
-        They are hashed separately, because adding them to the model's digest would invalidate saved digests.
+        They are part of the model's signature, and not of its digest.
         """
         script_class: Any = getattr(sys.modules.get("torch.jit"), "ScriptModule", ())
         scripts: list[Any] = [value for value, _ in self._seen.values() if isinstance(value, script_class)]
@@ -328,16 +313,10 @@ class _ObjectHasher:
             for name, item in self._read(cls).items()
             if not name.startswith("__") or inspect.isfunction(item)
         }
-        if self._substitute is not None and self.ignores_read_ahead and _sets_read_ahead(cls):
+        if self._ignores_read_ahead and _sets_read_ahead(cls):
             members.pop("read_ahead", None)
-        if COPIED_MARKER in vars(cls):  # the member is a mixin's, and is hashed there
-            members.pop(FORMERLY_OWN, None)
-        if "__dataclass_fields__" in vars(cls) and extends_our_dataclass(cls):
-            # The digest must not change when a release adds a field to our base class.
-            # Generated methods such as `__init__` list all inherited fields, so regenerate them without our new fields.
-            stable = self._make_stable_dataclass(cls)
-            self._seen[id(stable)] = stable, CYCLE  # the new methods refer to `stable`, as the originals refer to `cls`
-            members |= {name: item for name, item in vars(stable).items() if _is_generated(members.get(name))}
+        if extends_our_dataclass(cls):  # generated methods such as `__init__` list our fields too
+            members = {name: item for name, item in members.items() if not _is_generated(item)}
             members.pop("__annotate_func__", None)  # since Python 3.14; it captures the class's dictionary
         return [cls.__bases__, sorted(members.items())]
 
@@ -373,6 +352,13 @@ def _is_library_class(cls: type) -> bool:
     return is_installed or cls.__module__ == "builtins"
 
 
+def _is_our_public_function(function: FunctionType) -> bool:
+    """Return False for a closure, whose captured values are its arguments, and for a user's wrapper of our function."""
+    codes = [function.__code__, getattr(inspect.unwrap(function), "__code__", None)]
+    is_ours = all(code is not None and is_our_path(code.co_filename) for code in codes)
+    return is_ours and "<locals>" not in function.__qualname__
+
+
 def _is_generated(member: object) -> bool:
     return inspect.isfunction(member) and inspect.unwrap(member).__code__.co_filename == "<string>"
 
@@ -382,13 +368,15 @@ def _list_function_parts(
 ) -> list[Any]:
     """Return the values to hash for a function.
 
-    A library function is hashed by its name and closure. A user's function is hashed by its code, defaults and closure,
-    and by the globals and modules that it uses.
+    Our functions are hashed by name, and a library's by name and closure. A user's function is hashed by its code,
+    defaults and closure, and by the globals and modules that it uses.
 
     Args:
         read: Returns the entries of a closure cell or a dict, as they were before any forward pass.
         hash_files: Returns the digests of a module's source files, given the module's name.
     """
+    if _is_our_public_function(function):
+        return [function.__qualname__]
     captured = [value for cell in function.__closure__ or () for value in read(cell).values()]
     code = function.__code__
     if is_library_path(code.co_filename):
@@ -408,14 +396,16 @@ def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
     torch = sys.modules.get("torch")  # unless PyTorch is imported, there are no tensors or modules
     if torch is not None and isinstance(value, torch.Tensor | torch.nn.Module):
         return _list_pytorch_parts(value, read)
+    if isinstance(value, np.ndarray | np.void) and value.dtype.names:  # the padding between fields has random bytes
+        return [(name, value[name]) for name in value.dtype.names]
     if isinstance(value, np.ndarray) and not value.dtype.hasobject:
-        return [str(value.dtype), value.shape, hashlib.sha256(value.tobytes()).digest()]
+        return describe_array(value)
     try:
         reduced = value.__reduce_ex__(PICKLE_PROTOCOL)
     except Exception as error:  # such as a lock or an open file
         log.debug("Only the type of a %s identifies the model: %s", type(value).__name__, error)
         return [type(value)]
-    reduced = _stabilize_reduced(value, reduced, read)
+    reduced = _without_run_state(value, reduced, read)
     wrapped = getattr(value, "__wrapped__", None)  # a function under `functools.cache` reduces to only its name
     return [type(value), reduced, wrapped]
 
@@ -437,28 +427,16 @@ def _list_pytorch_parts(value: Any, read: EntryReader) -> list[Any]:
     return [type(value), _get_module_state(read(vars(value)))]
 
 
-def _stabilize_reduced(value: Any, reduced: Any, read: EntryReader) -> Any:
-    """Adjust the result of `value.__reduce_ex__`, so that neither forward passes nor new releases change its hash.
+def _without_run_state(value: Any, reduced: Any, read: EntryReader) -> Any:
+    """Adjust the result of `value.__reduce_ex__`, so that forward passes do not change its hash.
 
     `reduced` is a tuple (constructor, arguments, state, …), in which the state is optional, or the name of a global.
     """
-    if isinstance(value, Extractor) and value.vf_loader is not None:  # an extractor from `load`
-        restore, (feature, pickled_settings, *_) = reduced  # further arguments do not affect the extractor's values
-        reduced = (restore, (feature, pickled_settings))
     # `read` returns the attributes from before any forward pass. If there were none, pickle would have saved no state.
     attributes = getattr(value, "__dict__", None)
     was_empty_before_passes = isinstance(attributes, dict) and not read(attributes)
     if was_empty_before_passes and attributes and _has_state(reduced, attributes):
         reduced = _with_state(reduced, None)
-    # Every `Stream` has a `ModelSlot`. Restore the attribute that it had in 0.4.0, which saved digests include.
-    if isinstance(value, ModelSlot):
-        state = {"legacy_verdicts": {}, **read(vars(value))}
-        # These affect only speed and memory, and saved digests lack them.
-        for name in ("tunable_builder", "cpu_batch_size", "estimate_untiled_bytes"):
-            state.pop(name, None)
-        return _with_state(reduced, state)
-    if extends_our_dataclass(type(value)) and reduced[0].__name__ == "__newobj__":  # it has no custom `__reduce__`
-        return _with_state(reduced, get_stable_state(value))
     return reduced
 
 

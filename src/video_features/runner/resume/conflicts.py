@@ -16,7 +16,13 @@ from ...media.file_kinds import RAW_H26X_SUFFIXES
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
 from ...messages import AnyHint, Hint, Message, Setting, either, join_messages
-from ...outputs.code_versions import get_code_settings, is_same_code, list_equivalent_settings, signatures_agree
+from ...outputs.code_versions import (
+    get_code_settings,
+    has_other_scheme,
+    is_same_code,
+    list_equivalent_settings,
+    signatures_agree,
+)
 from ...outputs.legacy_revisions import RAW_STREAM_REVISION
 from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata, get_revision
@@ -250,10 +256,18 @@ def describe_settings_conflict(
             f"script computes tensors, such as prompt embeddings, {remedy}"
         )
     if _are_same_except_for_code(old, new, provenance):
+        evidence_of_change = _find_objection(stored.provenance, provenance)
+        if has_other_scheme(stored.provenance, provenance) and not evidence_of_change:
+            adopt = Hint(
+                "if you have not edited the model since, run once with {assume_unchanged}", assume_unchanged=True
+            )
+            return Message(
+                "was saved by 0.15 or older, so the model's code cannot be compared",
+                hints=[either(adopt, *CONFLICT_HINTS)],
+            )
         subject = Message(
             "was extracted with other code or attributes ({})", changed_model_parts or _describe_code(provenance)
         )
-        evidence_of_change = _find_objection(stored.provenance, provenance)
         if evidence_of_change:
             return Message("{}, and {}", subject, evidence_of_change, hints=hints)
         return Message("{}", subject, hints=[either(ASSUME_UNCHANGED_HINT, *CONFLICT_HINTS)])
@@ -441,6 +455,8 @@ def _describe_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list
 def _describe_changed_parts(stored: Provenance, current: Provenance) -> str:
     """Name the files, tensors and attributes in which a user's model differs from the stored model, if known."""
     if current.code is None or (is_same_code(stored, current) and signatures_agree(stored, current)):
+        return ""
+    if has_other_scheme(stored, current):
         return ""
     old_python, new_python = (one.versions.get("python", "").rpartition(".")[0] for one in (stored, current))
     if current.code.details and old_python not in ("", new_python):  # a model file has no details: its text is hashed
