@@ -166,7 +166,7 @@ test-images:
 	scripts/image.sh Dockerfile.cuda $(BUILD_ARGUMENTS)
 
 smoke-image:
-	scripts/image.sh Dockerfile EXTRAS=index "EXCLUDE=torch torchvision"
+	scripts/image.sh Dockerfile EXTRAS=xlsx "EXCLUDE=torch torchvision"
 
 lint-workflows: | $(ACTIONLINT)
 	PATH="$(CURDIR)/$(ACTIONLINT)/bin:$$PATH" actionlint

@@ -73,7 +73,7 @@ def run_together(*extractors: video_features.Extractor) -> None:
 
 def forget_frames(extractor: video_features.Extractor) -> None:
     """Empty the cache of the vision encoder, which all extractors share: each case must encode its own frames."""
-    runtime: Any = extractor.vf_get_host(extractor.streams[0]).runner.runtime
+    runtime: Any = extractor.get_host(extractor.streams[0]).runner.runtime
     for module in runtime.model.modules():
         if isinstance(module, ChatModel):
             module.encoder_cache.clear()

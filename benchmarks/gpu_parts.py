@@ -122,7 +122,7 @@ def measure_mode(mode: str, extractor: Extractor, exact: Features, case: Case, f
     `run_seconds` is the approximate duration of the run, or 0 for a single extraction without warm-up.
     """
     video, end = case.source(folder), case.end_seconds
-    device = extractor.vf_get_host(extractor.streams[0]).runner.device.type
+    device = extractor.get_host(extractor.streams[0]).runner.device.type
     compared = None
     if device == "cuda":
         torch.cuda.empty_cache()

@@ -58,7 +58,7 @@ def extract_with_batches(case: Case, folder: Path, precision: str) -> tuple[npt.
     batches: list[Call] = []
     with watch_batches(extractor, batches.append):
         features = extractor.extract(case.source(folder), end_seconds=case.end_seconds)
-    hosts = map(extractor.vf_get_host, extractor.all_streams())
+    hosts = map(extractor.get_host, extractor.all_streams())
     if not all(host.runner.runtime.name.startswith("openvino") for host in hosts):
         raise SystemExit(f"{case.name}: the model fell back to PyTorch; leave this case out")
     return np.array(features.values[extractor.streams[0].key]), batches

@@ -47,7 +47,7 @@ class _WatchedRunner:
 @contextmanager
 def watch_batches(extractor: Extractor, report: Callable[[Call], object]) -> Iterator[None]:
     """Inside the block, report each batch of the extractor's models. `report` is called from several threads."""
-    hosts = [(host, host.runner) for host in map(extractor.vf_get_host, extractor.all_streams())]
+    hosts = [(host, host.runner) for host in map(extractor.get_host, extractor.all_streams())]
     for host, model in hosts:
         host.runner = _WatchedRunner(model, report)  # type: ignore[assignment]
     try:

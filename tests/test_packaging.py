@@ -100,7 +100,7 @@ def test_extras_are_documented_under_their_names(metadata: Message) -> None:
     for page in (ROOT / "docs" / "install.md", ROOT / "CONTRIBUTING.md"):
         section = page.read_text(encoding="utf-8").partition("## Extras")[2].partition("\n## ")[0]
         documented.update(re.findall(r"^\| `(\w+)` \|", section, flags=re.MULTILINE))
-    assert documented == extras - {"index"}  # empty, and kept for old install commands
+    assert documented == extras
     named = {
         extra
         for path in (ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("src/**/*.py"))
@@ -127,7 +127,7 @@ def test_the_commands_of_the_wheel_run(programs: Path, tmp_path: Path) -> None:
 
 
 def test_the_wheel_extracts(programs: Path, bikes: Path, tmp_path: Path) -> None:
-    settings = ("--model-name", "tf_efficientnet_lite0", "--extraction-total", "4", "--runtime", "torch")
+    settings = ("--model", "tf_efficientnet_lite0", "--extraction-total", "4", "--runtime", "torch")
     run_isolated(programs / "video-features", "extract", "timm", bikes, *settings, "--device", "cpu", folder=tmp_path)
     (saved,) = tmp_path.rglob("bikes_timm.npy")
     features = np.load(saved)

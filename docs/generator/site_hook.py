@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import Any
 
 from mkdocs.config.defaults import MkDocsConfig
@@ -11,7 +10,6 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 from site_links import embed_examples, rewrite_links
 from site_pages import generate_files, link_features
-from site_redirects import write_redirects
 
 from video_features.cli.main import cli
 from video_features.models import registry
@@ -44,7 +42,3 @@ def on_page_markdown(markdown: str, page: Page, **kwargs: Any) -> str:
 def on_page_content(html: str, **kwargs: Any) -> str:
     """Remove the escape from `|` in table cells. GitHub needs it, and Python-Markdown keeps it within code."""
     return re.sub(r"(?s)<td\b.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)
-
-
-def on_post_build(config: MkDocsConfig) -> None:
-    write_redirects(Path(config.site_dir))

@@ -11,11 +11,9 @@ Importing this package does not import PyTorch, nor does running a model that wa
 
 from __future__ import annotations
 
-import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from ._compat.aliases import LegacyModuleFinder
 from .errors import MediaError, OutputError, ServerError, SettingsError, VideoFeaturesError, WeightsError
 
 if TYPE_CHECKING:
@@ -131,8 +129,6 @@ _READER_MODULES = {
     "open_video": ".inputs.open_video",
     "stack_features": ".outputs.readers.stack_features",
 }
-
-sys.meta_path.insert(0, LegacyModuleFinder())
 
 
 def _import_public_name(name: str) -> Any:

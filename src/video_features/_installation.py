@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 PROJECT = "video_features"
 PACKAGE_FOLDER = Path(__file__).parent
-UNLISTED_EXTRAS = ("dev", "docs", "index")  # `index` needs no packages
+UNLISTED_EXTRAS = ("dev", "docs")
 OPENCV = "opencv-contrib-python-headless"
 # Any of these packages provides `cv2`. Only the extra `tvl1` needs a contrib build.
 OPENCV_PACKAGES = (OPENCV, "opencv-contrib-python", "opencv-python-headless", "opencv-python")

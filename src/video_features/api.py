@@ -493,7 +493,7 @@ def load(
     warn_about_unused_prompts(request)
     warn_about_stride_gaps(request, [extractor])
     if has_default_colors(request, extractor.name):
-        extractor = extractor.changed(vf_color_notice=ColorNotice())  # warns if a video's color tags are ignored
+        extractor = extractor.changed(color_notice=ColorNotice())  # warns if a video's color tags are ignored
     given_setting_names = [
         name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES
     ]

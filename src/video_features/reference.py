@@ -197,8 +197,8 @@ class BaseExtractor:
             self.name2module = {"model": self._extractor}
             keys = [output.key for output in list_outputs(self._extractor.streams)]
             self.output_feat_keys = [*keys, *self._timing_keys]
-            assert self._extractor.vf_device is not None
-            hint = describe_idle_tensor_cores(self._extractor, self._extractor.vf_device, settings)
+            assert self._extractor.device is not None
+            hint = describe_idle_tensor_cores(self._extractor, self._extractor.device, settings)
             if hint is not None:
                 log_once(hint)  # as a warning, because these programs do not set up logging
         return self.name2module

@@ -18,6 +18,7 @@ from docs.doc_examples import fake_models
 from support.media.corpus import turned
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.synthetic_footage import film, photo
+from support.running import run_cli
 from video_features import (
     Features,
     OutputError,
@@ -379,7 +380,9 @@ def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
         for number in range(videos):
             save_quality(tmp_path / f"run{videos}", f"{number}.mp4", steps=1100, sharpness=np.arange(1100))
         tracemalloc.start()
-        table(tmp_path / f"run{videos}", per="step", where="sharpness > 9", save_to=tmp_path / "rows.csv")
+        run_cli(
+            "table", tmp_path / f"run{videos}", "--per", "step", "--where", "sharpness > 9", "-o", tmp_path / "rows.csv"
+        )
         peaks.append(tracemalloc.get_traced_memory()[1])
         tracemalloc.stop()
     assert len((tmp_path / "rows.csv").read_text().splitlines()) == 1 + 10 * 1090

@@ -32,8 +32,8 @@ def test_outputs_of_the_short_options_count_as_done_for_the_long_ones(video: Pat
     assert result.exit_code == 0, result.output
     assert (out / "timm" / MODEL / "grey_timm.pkl").is_file()
     assert [len(features.values["timm"]) for features in iter_features(out)] == [2]
-    long = ["--file-with-video-paths", listing, "--output-path", out, "--model-name", MODEL, "--extraction-fps", 5]
-    result = invoke("extract", "timm", *long, "--colours", "tagged", "--on-extraction", "save_pickle")
+    long = ["--from-list", listing, "--output", out, "--model", MODEL, "--fps", 5]
+    result = invoke("extract", "timm", *long, "--colors", "tagged", "--format", "save_pickle")
     assert result.exit_code == 0 and result.output.startswith("skipped: ")
 
 

@@ -57,11 +57,9 @@ def test_help_texts_name_options_and_config_templates_name_keys() -> None:
 
 
 def test_settings_may_be_written_with_dashes_or_underscores(video: Path, tmp_path: Path) -> None:
-    for k, options in enumerate((["--model-name", "--extraction-fps"], ["--model_name", "--extraction_fps"])):
+    for k, options in enumerate((["--model", "--fps"], ["--model_name", "--extraction_fps"])):
         name, fps = options
-        result = invoke(
-            "extract", "timm", video, name, "tf_efficientnet_lite0", fps, 5, "--output-path", tmp_path / str(k)
-        )
+        result = invoke("extract", "timm", video, name, "tf_efficientnet_lite0", fps, 5, "--output", tmp_path / str(k))
         assert result.exit_code == 0, result.output
     first, second = (saved(tmp_path / str(k)) for k in range(2))
     assert len(first["grey_timm.npy"]) == 2
@@ -73,9 +71,9 @@ def test_several_features_have_their_own_settings_and_weights(
     video: Path, tmp_path: Path, synthetic_checkpoint: Callable[[str, str], Path]
 ) -> None:
     result = invoke(
-        *("extract", "timm,resnet", video, "--timm.model-name", "tf_efficientnet_lite0", "--timm.extraction-fps", 5),
-        *("--resnet.model-name", "resnet18", "--resnet.weights", synthetic_checkpoint("resnet", "resnet18")),
-        *("--batch-size", 4, "--output-path", tmp_path / "out"),
+        *("extract", "timm,resnet", video, "--timm.model", "tf_efficientnet_lite0", "--timm.fps", 5),
+        *("--resnet.model", "resnet18", "--resnet.weights", synthetic_checkpoint("resnet", "resnet18")),
+        *("--batch-size", 4, "--output", tmp_path / "out"),
     )
     assert result.exit_code == 0, result.output
     arrays = saved(tmp_path / "out")
@@ -86,8 +84,8 @@ def test_several_features_have_their_own_settings_and_weights(
 def test_paths_are_read_from_a_list_file(video: Path, tmp_path: Path) -> None:
     (tmp_path / "list.txt").write_text(f"\n{video}\n\n{tmp_path / 'missing.mp4'}\n", encoding="utf-8")
     result = invoke(
-        *("extract", "timm", "--file-with-video-paths", tmp_path / "list.txt", "--model-name", "tf_efficientnet_lite0"),
-        *("--output-path", tmp_path / "out"),
+        *("extract", "timm", "--from-list", tmp_path / "list.txt", "--model", "tf_efficientnet_lite0"),
+        *("--output", tmp_path / "out"),
     )
     assert result.exit_code == 1
     assert "1 done, 0 skipped, 1 failed" in result.stderr
@@ -95,8 +93,8 @@ def test_paths_are_read_from_a_list_file(video: Path, tmp_path: Path) -> None:
 
 def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path) -> None:
     result = invoke(
-        *("extract", "timm", bikes, "--model-name", "tf_efficientnet_lite0", "--extraction-fps", 0.5, "--show-pred"),
-        *("--output-path", tmp_path),
+        *("extract", "timm", bikes, "--model", "tf_efficientnet_lite0", "--fps", 0.5, "--show-pred"),
+        *("--output", tmp_path),
     )
     title, *lines = result.stdout.splitlines()
     assert title == f"{bikes}  timm" and 1 <= len(lines) <= 5, "a row every two seconds"
@@ -111,24 +109,24 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", "resnett", "a.mp4"], "unknown feature 'resnett': did you mean resnet"),
         (["extract", "resnet"], "no videos: give one or more paths"),
         (
-            ["extract", "resnet", "a.mp4", "--model-name", "resnet181"],
-            "unknown resnet --model-name 'resnet181': did you",
+            ["extract", "resnet", "a.mp4", "--model", "resnet181"],
+            "unknown resnet --model 'resnet181': did you",
         ),
-        (["extract", "clip", "a.mp4", "--model-name", "vit-b/32"], "did you mean ViT-B/32"),
+        (["extract", "clip", "a.mp4", "--model", "vit-b/32"], "did you mean ViT-B/32"),
         (["extract", "timm", "a.mp4"], "timm needs a --model"),
         (["extract", "resnet", "a.mp4", "--batch-size", "two"], "--batch-size must be a whole number, got 'two'"),
         (["extract", "resnet", "a.mp4", "--batch-size", "0"], "--batch-size must be greater than 0, got 0"),
-        (["extract", "resnet", "a.mp4", "--extraction-fps", "1", "--extraction-total", "2"], "mutually exclusive"),
+        (["extract", "resnet", "a.mp4", "--fps", "1", "--extraction-total", "2"], "mutually exclusive"),
         (
-            ["extract", "resnet", "a.mp4", "--on-extraction", "save"],
-            "unknown --on-extraction 'save': available: print, hdf5, ",
+            ["extract", "resnet", "a.mp4", "--format", "save"],
+            "unknown --format 'save': available: print, hdf5, ",
         ),
         (["extract", "resnet", "a.mp4", "--device", "cuda:99"], "device 'cuda:99' is not available on this machine"),
         (["extract", "resnet", "a.mp4", "--device", "cpu,cpu"], "device takes one device; for several, use --devices"),
         (["extract", "resnet", "a.mp4", "--extraction-fsp", "1"], "did you mean --fps?"),
         (["extract", "resnet", "a.mp4", "--batch", "1"], "did you mean --batch-size"),
         (["extract", "resnet,clip", "a.mp4", "--resnet.pred-texts", "x"], "unknown option '--resnet.pred-texts'; see "),
-        (["extract", "--output-path", "out", "resnet", "a.mp4"], "the feature comes first: "),
+        (["extract", "--output", "out", "resnet", "a.mp4"], "the feature comes first: "),
         (["extract", ",", "a.mp4"], "unknown feature ''"),
         (["extract", "resnet", "a.mp4", "--gpu"], "use --device cuda"),
         (["extract", "resnet", "a.mp4", "extraction_fps=1"], "use the option --fps"),
@@ -136,13 +134,13 @@ def test_consecutive_equal_predictions_share_a_line(bikes: Path, tmp_path: Path)
         (["extract", "resnet", "--from-list", "."], "is a folder"),
         (["models", "timm", "zzz"], "no timm model has 'zzz' in its name"),
         (["models", "tim"], "unknown feature 'tim': did you mean timm?"),
-        # An unset shell variable: --output-path "$OUT".
-        (["extract", "resnet", "a.mp4", "--output-path", ""], "--output-path is empty; was a shell variable unset?"),
+        # An unset shell variable: --output "$OUT".
+        (["extract", "resnet", "a.mp4", "--output", ""], "--output is empty; was a shell variable unset?"),
         (["status", ""], "folder: an empty path"),
         (["demo", "--output", ""], "--output is empty"),
         (
-            ["extract", "resnet", "nowhere.mp4", "--extraction-fps", "1e-9"],
-            "--extraction-fps must be at least 0.00001, got 1e-09 (from one frame a day to",
+            ["extract", "resnet", "nowhere.mp4", "--fps", "1e-9"],
+            "--fps must be at least 0.00001, got 1e-09 (from one frame a day to",
         ),
         (
             ["extract", "resnet", "nowhere.mp4", "--extraction-total", "1000000000"],
@@ -163,9 +161,7 @@ def test_wrong_usage_is_explained_with_status_2(arguments: list[str], message: s
 
 def test_dry_run_prints_shapes_and_writes_nothing(video: Path, tmp_path: Path, bikes: Path) -> None:
     missing, output = tmp_path / "missing.mp4", tmp_path / "out"
-    result = invoke(
-        "extract", "r21d,clip", bikes, video, missing, "--extraction-fps", 5, "--dry-run", "--output-path", output
-    )
+    result = invoke("extract", "r21d,clip", bikes, video, missing, "--fps", 5, "--dry-run", "--output", output)
     assert result.exit_code == 1 and not output.exists()
     assert result.stdout.splitlines() == [
         f"{bikes}: 10.00 s at 25 fps",
@@ -238,7 +234,7 @@ def test_models_command_lists_and_filters() -> None:
 
 
 def test_weights_commands_on_the_packaged_file() -> None:
-    options = ("timm", "--model-name", "tf_efficientnet_lite0")
+    options = ("timm", "--model", "tf_efficientnet_lite0")
     assert invoke("weights", "list", *options).output.splitlines()[1].startswith("tf_efficientnet_lite0  yes    19 MB")
     assert "sha256 579344248a93" in invoke("weights", "fetch", *options).output
     assert "as published" in invoke("weights", "verify", *options).output
@@ -253,9 +249,7 @@ def test_ctrl_c_reports_remaining_videos_and_exits_130(
         raise KeyboardInterrupt
 
     monkeypatch.setattr(FileSink, "write", interrupted)
-    result = invoke(
-        "extract", "timm", video, "--model-name", "tf_efficientnet_lite0", "--output-path", tmp_path / "out"
-    )
+    result = invoke("extract", "timm", video, "--model", "tf_efficientnet_lite0", "--output", tmp_path / "out")
     assert result.exit_code == 130
     assert "interrupted: 0 done" in result.stderr
     assert not [path for path in (tmp_path / "out" / "timm").rglob("*") if path.is_file()]
@@ -276,7 +270,7 @@ def test_ctrl_c_while_the_first_line_is_being_printed(
     monkeypatch.setattr(std.TqdmDefaultWriteLock, "th_lock", threading.RLock())  # which the interruption leaves locked
     monkeypatch.setattr(std.TqdmDefaultWriteLock, "create_mp_lock", interrupted)
     result = invoke(
-        "extract", "timm", video, "--model-name", "tf_efficientnet_lite0", "--output-path", tmp_path / "out", "--quiet"
+        "extract", "timm", video, "--model", "tf_efficientnet_lite0", "--output", tmp_path / "out", "--quiet"
     )
     assert result.exit_code == 130 and "interrupted: " in result.stderr
 
@@ -291,7 +285,7 @@ def test_the_reference_command_line_writes_the_same_files(
     words += [f"video_paths=[{video}, {other}]", f"output_path={tmp_path / 'theirs'}", "isolate=false"]
     assert reference_cli.main(words) == 0
     assert "device 'cuda:99' is not available" in caplog.text and "using the CPU instead" in caplog.text
-    invoke("extract", "timm", video, other, "--model-name", "tf_efficientnet_lite0", "--output-path", tmp_path / "ours")
+    invoke("extract", "timm", video, other, "--model", "tf_efficientnet_lite0", "--output", tmp_path / "ours")
     theirs = saved(tmp_path / "theirs" / "timm" / "tf_efficientnet_lite0")
     assert set(theirs) == set(saved(tmp_path / "ours")) and "with space_timm.npy" in theirs
     for name, array in saved(tmp_path / "ours").items():
@@ -354,7 +348,7 @@ def test_feature_name_is_shorthand_for_extract(tmp_path: Path, monkeypatch: pyte
     monkeypatch.chdir(tmp_path)
     write_video(tmp_path / "a.mp4", gray_frames(3))
     planned = [
-        invoke(*words, "--model-name", "tf_efficientnet_lite0", "--dry-run")
+        invoke(*words, "--model", "tf_efficientnet_lite0", "--dry-run")
         for words in (("timm", "a.mp4"), ("extract", "timm", "a.mp4"))
     ]
     assert planned[0].stdout == planned[1].stdout != "" and planned[0].exit_code == 0, planned[0].output
@@ -366,8 +360,8 @@ def test_feature_name_is_shorthand_for_extract(tmp_path: Path, monkeypatch: pyte
 
 
 def test_misplaced_settings_and_features_get_a_hint() -> None:
-    told = invoke("extract", "vggish", "a.mp4", "--extraction-fps", "1").stderr
-    assert "--extraction-fps is a setting of clip, " in told and "but not of vggish; see " in told
+    told = invoke("extract", "vggish", "a.mp4", "--fps", "1").stderr
+    assert "--fps is a setting of clip, " in told and "but not of vggish; see " in told
     told = invoke("extract", "timm", "resnet", "a.mp4").stderr
     assert "resnet is a feature: join features with commas, as in `extract timm,resnet a.mp4`" in told
 
@@ -376,6 +370,6 @@ def test_a_failure_is_explained_once(tmp_path: Path, video: Path) -> None:
     """The advice is printed with the video; the summary only has the cause."""
     (tmp_path / "other").mkdir()
     other = write_video(tmp_path / "other" / video.name, gray_frames(3))
-    words = ("--model-name", "tf_efficientnet_lite0", "--output-path", tmp_path / "out")
+    words = ("--model", "tf_efficientnet_lite0", "--output", tmp_path / "out")
     told = invoke("extract", "timm", video, other, *words).stderr
     assert told.count("its outputs would have the same names as those") == 2 and told.count("--recursive") == 1

@@ -4,20 +4,14 @@ from __future__ import annotations
 
 import inspect
 import pickle
-import pydoc
-import re
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import click
-import numpy as np
 import pytest
 
 import video_features
-from support.media.media_files import gray_frames, write_video
-from support.outputs.viewer_run import write_features
-from video_features import SegmentRow, SettingsError
+from video_features import SettingsError
 from video_features.cli.main import cli
 from video_features.models import registry
 from video_features.runner.request import Request
@@ -52,34 +46,6 @@ OTHER_FUNCTIONS = {
     "embed_text": {"--queries"},
 }
 
-# {command: {released spelling: current spelling}}
-RELEASED_OPTIONS = {
-    "extract clip": {
-        "--output-path": "--output",
-        "--model-name": "--model",
-        "--extraction-fps": "--fps",
-        "--on-extraction": "--format",
-        "--file-with-video-paths": "--from-list",
-        "--colours": "--colors",
-    },
-    "extract raft": {"--finetuned-on": "--model"},
-    "extract clip,r21d": {"--clip.model-name": "--clip.model", "--r21d.extraction-fps": "--r21d.fps"},
-    "convert": {"--to": "--format", "--into": "--output"},
-    "cut": {"--into": "--output"},
-    "view": {"--export": "--output"},
-    "demo": {"--output-path": "--output"},
-    "embed-text": {"--model-name": "--model"},
-    "doctor": {"--model-name": "--model"},
-    "weights list": {"--model-name": "--model"},
-    "weights fetch": {"--model-name": "--model"},
-    "weights verify": {"--model-name": "--model"},
-    "search": {"--save": "--output"},
-    "table": {"--save": "--output"},
-    "classify": {"--save": "--output"},
-    "compare": {"--save-summary": "--output"},
-    "duplicates": {"--save-to": "--output"},
-}
-
 
 def find_command(words: str) -> click.Command:
     name, _, subcommand = words.partition(" ")
@@ -97,7 +63,7 @@ def list_long_names(option: click.Option) -> list[str]:
 
 
 def get_function(words: str) -> Callable[..., Any]:
-    """Return a command's function as it is defined, without its released keywords."""
+    """Return a command's function as it is defined."""
     return inspect.unwrap(getattr(video_features, FUNCTIONS[words]))
 
 
@@ -117,7 +83,7 @@ def test_the_destination_is_output(words: str) -> None:
         assert "output" in inspect.signature(get_function(words)).parameters
 
 
-@pytest.mark.parametrize("words", sorted({*list_commands(), *RELEASED_OPTIONS}))
+@pytest.mark.parametrize("words", sorted({*list_commands(), "extract clip,r21d", "weights list", "weights fetch"}))
 def test_an_option_has_one_long_name(words: str) -> None:
     assert [option.opts for option in iter_visible_options(words) if len(list_long_names(option)) != 1] == []
 
@@ -155,20 +121,7 @@ def test_results_can_be_printed_as_json(words: str) -> None:
     assert any(option.opts == ["--json"] and option.is_flag for option in iter_visible_options(words))
 
 
-@pytest.mark.parametrize("words", RELEASED_OPTIONS)
-def test_released_options_parse_but_are_not_listed(words: str) -> None:
-    command = find_command(words)
-    help_text = command.get_help(click.Context(command, terminal_width=10_000, max_content_width=10_000))
-
-    def parse(*arguments: str) -> dict[str, Any]:
-        return command.make_context(words, list(arguments), resilient_parsing=True).params
-
-    for released, current in RELEASED_OPTIONS[words].items():
-        assert parse(released, "csv") == parse(current, "csv") != parse()
-        assert not re.search(rf"{re.escape(released)}(?![\w-])", help_text)
-
-
-def test_short_and_released_keywords_select_the_same_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_short_and_long_keywords_select_the_same_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     def stop(request: Request) -> None:
         raise LookupError(request)
 
@@ -185,34 +138,6 @@ def test_short_and_released_keywords_select_the_same_settings(monkeypatch: pytes
     assert short == released != parse()
     with pytest.raises(SettingsError, match="output and output_path are the same setting"):
         video_features.extract("a.mp4", "resnet", output="a", output_path="b")
-
-
-def test_released_keywords_of_functions_work(tmp_path: Path) -> None:
-    video = write_video(tmp_path / "a.mp4", gray_frames(5))
-    run = tmp_path / "run"
-    write_features(run, video, "clip", np.eye(2, dtype=np.float32), "ViT-B_32")
-    (converted,) = video_features.convert(output_path=run, to="pickle", into=tmp_path / "copy")
-    (again,) = video_features.convert(folder=run, format="pickle", output=tmp_path / "copy")
-    assert (converted.status, again.status) == ("done", "skipped")
-    rows = [SegmentRow(str(video), 0, 0.1)]
-    assert video_features.cut(rows, into=tmp_path / "clips", progress=False)[0].status == "done"
-    assert video_features.cut(rows, output=tmp_path / "clips", progress=False)[0].status == "skipped"
-    push, target = video_features.push, "hf://datasets/me/videos"
-    assert push(output_path=run, target=target, dry_run=True) == push(folder=run, target=target, dry_run=True)
-
-
-@pytest.mark.parametrize("name", sorted({*FUNCTIONS.values(), "load", "plan"}))
-def test_help_shows_no_released_keywords(name: str) -> None:
-    text = pydoc.plain(pydoc.render_doc(getattr(video_features, name)))
-    signature = text[text.index(f"\n{name}(") : text.index(") -> ")]
-    released = r"\b(output_path|to|into|save_to|save_summary|scores|model_name|extraction_fps|on_extraction)[:=]"
-    assert re.findall(released, signature) == []
-
-
-def test_signatures_have_the_released_keywords() -> None:
-    assert {"model_name", "extraction_fps", "output_path"} <= set(inspect.signature(video_features.extract).parameters)
-    bound = inspect.signature(video_features.convert).bind(output_path="a", to="pickle", into="b")
-    assert bound.args == ("a", "pickle", "b")
 
 
 @pytest.mark.parametrize("name", sorted(set(FUNCTIONS.values())))

@@ -32,7 +32,7 @@ from video_features.runtimes.graph_safety import STATELESS_NAMES
 from video_features.runtimes.pytorch import TorchRuntime
 from video_features.storage.caches.disk_cache import cache_folder
 
-LITE0 = ("timm", "--model-name", "tf_efficientnet_lite0")
+LITE0 = ("timm", "--model", "tf_efficientnet_lite0")
 
 
 def doctor(*arguments):
@@ -141,7 +141,7 @@ def test_the_other_models_are_checked_after_one_has_failed(monkeypatch, tmp_path
 
 @pytest.mark.parametrize(
     ("arguments", "message"),
-    [(["resnit"], "did you mean resnet"), (["resnet", "clip", "--model-name", "RN50"], "exactly one FEATURE")],
+    [(["resnit"], "did you mean resnet"), (["resnet", "clip", "--model", "RN50"], "exactly one FEATURE")],
 )
 def test_usage_errors_come_before_any_work(arguments, message):
     result = doctor(*arguments)

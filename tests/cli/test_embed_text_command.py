@@ -92,7 +92,7 @@ def test_queries_become_the_files_that_qvhighlights_reads(tmp_path: Path) -> Non
     (tmp_path / "val.jsonl").write_text("\n".join(json.dumps({"qid": n, "query": q}) for n, q in queries.items()))
     weights, folder = tmp_path / "clip.pth", tmp_path / "texts"
     torch.save(small_clip(), weights)
-    given = ["embed-text", "clip", "--model-name", "custom", "--weights", str(weights)]
+    given = ["embed-text", "clip", "--model", "custom", "--weights", str(weights)]
     given += ["--queries", str(tmp_path / "val.jsonl")]
     done = CliRunner().invoke(cli, [*given, "--output", str(folder)])
     assert done.output == f"{folder}: 2 files\n"

@@ -249,12 +249,14 @@ def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.Log
 def test_cut_reports_a_failure_without_the_options_of_extract(tmp_path: Path, options: list[str]) -> None:
     (tmp_path / "empty").mkdir()
     (tmp_path / "parts.csv").write_text(f"path,start_seconds,end_seconds\n{tmp_path / 'empty'},0,1\n")
-    done = CliRunner().invoke(cli, ["cut", str(tmp_path / "parts.csv"), "--into", str(tmp_path / "clips"), *options])
+    done = CliRunner().invoke(cli, ["cut", str(tmp_path / "parts.csv"), "--output", str(tmp_path / "clips"), *options])
     assert "no videos or frames" in done.output and not OPTION.findall(done.output)
 
 
 def test_convert_reports_a_conflict_without_the_options_of_extract(tmp_path: Path) -> None:
     for name in ("one", "two"):
         write_features(tmp_path / name, tmp_path / name / "a.mp4", "clip", np.eye(2, dtype=np.float32), "ViT-B_32")
-        done = CliRunner().invoke(cli, ["convert", str(tmp_path / name), "--to", "npy", "-o", str(tmp_path / "out")])
+        done = CliRunner().invoke(
+            cli, ["convert", str(tmp_path / name), "--format", "npy", "-o", str(tmp_path / "out")]
+        )
     assert "another video" in done.output and set(OPTION.findall(done.output)) == {"--overwrite"}

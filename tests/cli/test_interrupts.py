@@ -24,7 +24,7 @@ sys.argv = {words!r}
 {start}
 """
 LITE0 = "tf_efficientnet_lite0"
-WORDS = ["video-features", "extract", "timm", "missing.mp4", "--model-name", LITE0]
+WORDS = ["video-features", "extract", "timm", "missing.mp4", "--model", LITE0]
 MODULE = "runpy.run_module('video_features', run_name='__main__', alter_sys=True)"
 SCRIPT = "from video_features.__main__ import main; main()"
 MAIN = f"runpy.run_path({str(ROOT / 'main.py')!r}, run_name='__main__')"

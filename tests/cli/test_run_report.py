@@ -33,7 +33,7 @@ def command(*words: object) -> Result:
 
 
 def test_run_reports_its_features_and_device(video: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    words = ("extract", "colour,trouble", video, "--device", "cpu", "--output-path", tmp_path / "out")
+    words = ("extract", "colour,trouble", video, "--device", "cpu", "--output", tmp_path / "out")
     with caplog.at_level(logging.INFO):
         assert command(*words).exit_code == 0
     first, *loading = caplog.messages
@@ -53,7 +53,7 @@ def test_run_reports_its_features_and_device(video: Path, tmp_path: Path, caplog
 
 def test_first_line_names_the_models(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO):
-        command("extract", "resnet,raft", "a.mp4", "--weights", tmp_path / "no.pth", "--output-path", tmp_path / "out")
+        command("extract", "resnet,raft", "a.mp4", "--weights", tmp_path / "no.pth", "--output", tmp_path / "out")
     assert caplog.messages[0] == f"Extracting resnet (resnet50) and raft (sintel) into {tmp_path / 'out'}"
 
 
@@ -62,15 +62,15 @@ def test_first_line_names_the_models(tmp_path: Path, caplog: pytest.LogCaptureFi
     [
         ("resnet,clip", True),
         ("resnet,raft", False),
-        ("clip --model-name ViT-L/14", False),
+        ("clip --model ViT-L/14", False),
         ("i3d", False),
         ("i3d --streams rgb", True),
         ("i3d --streams rgb --stack-size 16", True),
         ("s3d --stack-size 1024", False),
         ("r21d --resize 720 --crop-size 720", False),
-        ("timm --model-name resnet50.a1_in1k", True),
-        ("timm --model-name vit_base_patch16_224", True),
-        ("timm --model-name vit_7b_patch16_dinov3", False),
+        ("timm --model resnet50.a1_in1k", True),
+        ("timm --model vit_base_patch16_224", True),
+        ("timm --model vit_7b_patch16_dinov3", False),
         ("colour", False),
     ],
 )
@@ -89,7 +89,7 @@ def test_a_machine_with_several_gpus_uses_all_of_them(
         "video_features.cli.runs.extract.assign_gpu_processes", lambda are_small: ["cpu", "cpu"]
     )  # no GPU
     videos = [write_video(tmp_path / f"{name}.mp4", gray_frames(3)) for name in "abc"]
-    words = ("extract", "colour", *videos, "--isolate", "--output-path")
+    words = ("extract", "colour", *videos, "--isolate", "--output")
     with caplog.at_level(logging.INFO):
         assert command(*words, tmp_path / "out").exit_code == 0
         assert caplog.messages[0] == f"Extracting colour into {tmp_path / 'out'} on cpu"
@@ -98,24 +98,22 @@ def test_a_machine_with_several_gpus_uses_all_of_them(
         assert command(*words, tmp_path / "one", "--device", "cpu").exit_code == 0
         assert caplog.messages[0] == f"Extracting colour into {tmp_path / 'one'}", "as the user says"
         caplog.clear()
-        assert command("extract", "colour", videos[0], "--isolate", "--output-path", tmp_path / "a").exit_code == 0
+        assert command("extract", "colour", videos[0], "--isolate", "--output", tmp_path / "a").exit_code == 0
         assert caplog.messages[0] == f"Extracting colour into {tmp_path / 'a'}", "one video takes one process"
         caplog.clear()
-        printed = command("extract", "colour", *videos, "--isolate", "--on-extraction", "print")
+        printed = command("extract", "colour", *videos, "--isolate", "--format", "print")
     assert caplog.messages[0] == "Extracting colour" and printed.stdout.count("colour\n") == 3
 
 
 def test_quiet_still_prints_failures(video: Path, tmp_path: Path) -> None:
     words = ("extract", "colour", video, tmp_path / "missing.mp4", "--device", "cpu", "--quiet")
-    result = command(*words, "--output-path", tmp_path / "out")
+    result = command(*words, "--output", tmp_path / "out")
     assert (result.exit_code, result.stderr) == (1, f"failed: colour: {tmp_path / 'missing.mp4'}: no such file\n")
     assert "--quiet" in command("extract", "colour", "--help").stdout
 
 
 def test_one_video_needs_no_summary(video: Path, tmp_path: Path) -> None:
-    (line,) = command(
-        "extract", "colour", video, "--device", "cpu", "--output-path", tmp_path / "out"
-    ).stderr.splitlines()
+    (line,) = command("extract", "colour", video, "--device", "cpu", "--output", tmp_path / "out").stderr.splitlines()
     file = tmp_path / "out" / "colour" / "a_colour.npy"
     assert re.fullmatch(
         re.escape(f"done: {video}: colour (5, 5) → {file}") + r" \(0.2 s of video in \d+\.\d s, ×[\d.]+ real time\)",
@@ -179,20 +177,18 @@ def test_failed_start_leaves_no_folder(video: Path, tmp_path: Path, monkeypatch:
         monkeypatch.setattr(VideoProcessor, "load", refuse)
     weights = ("--weights", tmp_path / "no.pth") if how == "missing" else ()
     words = ("extract", "trouble", video, "--device", "cpu", *weights)
-    failed = command(*words, "--output-path", tmp_path / "new" / "out")
+    failed = command(*words, "--output", tmp_path / "new" / "out")
     assert failed.exit_code == 1 and failed.stderr.startswith("Error: trouble: "), failed.stderr
     assert not (tmp_path / "new").exists()
     (tmp_path / "mine").mkdir()
-    assert command(*words, "--output-path", tmp_path / "mine").exit_code == 1
+    assert command(*words, "--output", tmp_path / "mine").exit_code == 1
     assert (tmp_path / "mine").is_dir() and not list((tmp_path / "mine").iterdir())
 
 
 def test_failed_start_keeps_files_of_other_runs(video: Path, tmp_path: Path) -> None:
     list(extract(video, "trouble", device="cpu", output=tmp_path / "out"))
     before = sorted((tmp_path / "out").rglob("*"))
-    missing = command(
-        "extract", "trouble", "b.mp4", "--weights", tmp_path / "no.pth", "--output-path", tmp_path / "out"
-    )
+    missing = command("extract", "trouble", "b.mp4", "--weights", tmp_path / "no.pth", "--output", tmp_path / "out")
     assert missing.exit_code == 1 and sorted((tmp_path / "out").rglob("*")) == before
 
 

@@ -152,7 +152,7 @@ USAGE_ERRORS = {
     "main.py feature_type=resnet video_paths=a.mp4 batch_size=two": "batch_size must be a whole number",
 }
 MISSING_INPUTS = {
-    "extract resnet --file-with-video-paths nowhere.txt": "no such file",
+    "extract resnet --from-list nowhere.txt": "no such file",
     "main.py feature_type=resnet file_with_video_paths=nowhere.txt": "no such file",
 }
 
@@ -188,12 +188,12 @@ def test_pytorch_is_imported_once_by_the_first_command_and_never_later(tmp_path:
         "TORCH_HOME": str(tmp_path / "torch"),
     }
     command = [sys.executable, "-m", "video_features", "extract", "timm", str(carphone), "--device", "cpu"]
-    command += ["--model-name", "tf_efficientnet_lite0", "--extraction-fps", "1"]
+    command += ["--model", "tf_efficientnet_lite0", "--fps", "1"]
     rows = []
     for run in ("cold", "warm"):
         imports.write_text("")
         output = tmp_path / run
-        subprocess.run([*command, "--output-path", str(output)], env=environment, check=True)
+        subprocess.run([*command, "--output", str(output)], env=environment, check=True)
         processes = {line for line in imports.read_text().splitlines() if line.endswith(" torch")}
         assert len(processes) == (run == "cold"), imports.read_text()
         rows.append(np.load(next(output.rglob("*_timm.npy"))))

@@ -88,7 +88,7 @@ def test_a_table_fits_the_screen(columns: int) -> None:
 def test_rows_show_model_and_source() -> None:
     lines = listed("pwc")
     assert lines[1].startswith("pwc_net_sintel  no")
-    (line,) = listed("raft", "--model-name", "kitti")[1:]
+    (line,) = listed("raft", "--model", "kitti")[1:]
     assert line.startswith("kitti  no ") and line.endswith("download.pytorch.org")
 
 
@@ -96,13 +96,13 @@ def test_the_size_that_torchvision_publishes() -> None:
     size = published("resnet", "resnet18").size_bytes
     assert size == pytest.approx(46_830_571, rel=1e-4)  # of resnet18-f37072fd.pth
     assert ResNet18_Weights.IMAGENET1K_V1.meta["_file_size"] * 1024**2 == pytest.approx(size, abs=1)
-    assert listed("resnet", "--model-name", "resnet18")[1].split()[:4] == ["resnet18", "no", "47", "MB"]
+    assert listed("resnet", "--model", "resnet18")[1].split()[:4] == ["resnet18", "no", "47", "MB"]
 
 
 def test_licenses_match_the_publishers() -> None:
-    found = {(family, name): published(family, name).licence for family, name in LICENSES}
+    found = {(family, name): published(family, name).license for family, name in LICENSES}
     assert found == {model: licence for model, (licence, _) in LICENSES.items()}
-    assert {published(family, name).licence for family, name in UNKNOWN_LICENSES} == {"unknown"}
+    assert {published(family, name).license for family, name in UNKNOWN_LICENSES} == {""}
 
 
 def test_json_has_all_fields(checkpoints: Path) -> None:

@@ -28,20 +28,20 @@ from video_features.cli.main import cli
 CLASSIFY = "classify run --labels labels.csv --folds 2 --predict all"
 # {(command, parameter): (command line, a file name for {})}
 FILES = {
-    ("search", "output"): ("search run --like a.mp4@1 --save {}", "x.csv"),
+    ("search", "output"): ("search run --like a.mp4@1 --output {}", "x.csv"),
     ("search", "contact_sheet"): ("search run --like a.mp4@1 --top 1 --contact-sheet {}", "x.png"),
-    ("table", "output"): ("table run --segments labels.csv --save {}", "x.csv"),
-    ("classify", "output"): (f"{CLASSIFY} --save {{}}", "x.csv"),
+    ("table", "output"): ("table run --segments labels.csv --output {}", "x.csv"),
+    ("classify", "output"): (f"{CLASSIFY} --output {{}}", "x.csv"),
     ("classify", "figure"): (f"{CLASSIFY} --figure {{}}", "x.svg"),
     ("classify", "save_classifier"): (f"{CLASSIFY} --save-classifier {{}}", "x.safetensors"),
-    ("compare", "output"): ("compare run --save-summary {}", "x.npz"),
+    ("compare", "output"): ("compare run --output {}", "x.npz"),
     ("embed-text", "output"): ("embed-text colour rain -o {}", "x.npy"),
 }
 # {(command, parameter): (command line, the files that it writes into the folder `out`)}
 FOLDERS = {
     ("view", "output"): ("view run --video a -o out", "index.html video.mp4 strip.jpg saved.js static/main.js"),
     ("cut", "output"): ("cut parts.csv -o out", "part.mp4 metadata.csv"),
-    ("duplicates", "output"): ("duplicates run --threshold 0.99 --with-flat --save-to out", "pairs.csv keep.csv"),
+    ("duplicates", "output"): ("duplicates run --threshold 0.99 --with-flat --output out", "pairs.csv keep.csv"),
     ("convert", "output"): ("convert run --format csv -o out", "words.csv sentences.csv"),
 }
 # Destinations with tests of their own, below or in test_demo.py.
@@ -164,8 +164,8 @@ def test_in_a_folder_only_own_files_are_replaced(line: str, names: str) -> None:
     "line",
     [
         "view run --video a -o out",
-        "duplicates run --threshold 0.9 --with-flat --save-to out",
-        "duplicates run --threshold 0.9 --with-flat --save-to out --format parquet",
+        "duplicates run --threshold 0.9 --with-flat --output out",
+        "duplicates run --threshold 0.9 --with-flat --output out --format parquet",
         *(f"convert run --format {format} --per word -o out" for format in ("csv", "json", "parquet", "edl", "otio")),
     ],
 )
@@ -210,7 +210,7 @@ def test_saved_files_and_videos_are_inputs_under_the_name_of_a_table() -> None:
     shutil.copy("a.mp4", "video.csv")
     write_features(Path("run"), Path("video.csv").absolute(), "clip", np.eye(4, dtype=np.float32), "ViT-B_32")
     for name in ("video.csv", "run/clip/ViT-B_32/b_clip.json"):
-        assert "is an input" in run_line(f"table run --save {name}").output
+        assert "is an input" in run_line(f"table run --output {name}").output
 
 
 def test_a_frame_of_a_folder_of_images_is_an_input() -> None:
@@ -222,7 +222,7 @@ def test_a_frame_of_a_folder_of_images_is_an_input() -> None:
 
 def test_two_outputs_cannot_share_a_file() -> None:
     Path("x.csv").symlink_to("x.png")
-    assert "two outputs" in run_line("search run --like a.mp4@1 --save x.csv --contact-sheet x.png").output
+    assert "two outputs" in run_line("search run --like a.mp4@1 --output x.csv --contact-sheet x.png").output
 
 
 def test_config_replaces_nothing() -> None:

@@ -28,7 +28,6 @@ sys.path.append(str(ROOT / "docs" / "generator"))
 from family_info import FamilyInfo  # noqa: E402
 from family_pages import COMMITTED_FAMILIES, render_page  # noqa: E402
 from site_pages import generate_files  # noqa: E402
-from site_redirects import REDIRECTS  # noqa: E402
 
 from video_features.settings.validation import list_choices  # noqa: E402
 from video_features.settings.visual_settings import VisualSettings  # noqa: E402
@@ -68,12 +67,6 @@ def test_the_site_builds_without_a_warning(tmp_path: Path) -> None:
         assert all(f"<code>{option}" in html for option in FamilyInfo(name).own_options)
     api = (tmp_path / "api" / "index.html").read_text(encoding="utf-8")
     assert set(re.findall(r"<h2 [^>]*>(\w+)", api)) == set(video_features.__all__)
-    for name in REDIRECTS:
-        assert not (ROOT / "docs" / f"{name}.md").exists(), "the redirect would replace this page"
-        (url,) = re.findall(r'href="(.*?)"', (tmp_path / name / "index.html").read_text(encoding="utf-8"))
-        folder, _, anchor = url.partition("#")
-        target = (tmp_path / name / folder / "index.html").read_text(encoding="utf-8")
-        assert not anchor or f'id="{anchor}"' in target
 
 
 def test_reference_has_the_parameters_of_every_function() -> None:

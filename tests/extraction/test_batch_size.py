@@ -85,7 +85,7 @@ def test_flow_gets_few_pairs(device: Device, height: int, expected: int) -> None
     stream = make_stream(Recorder(), (1,), window=Window(2, 1), embedding_shape=lambda *size: (2, *size))
     extractor = Extractor(feature="zeros", settings=FrameSettings(runtime="torch"), streams=[stream]).load_on(device)
     frame = np.zeros((3, height, height * 16 // 9), np.uint8)
-    assert extractor.vf_get_host(stream).choose_batch_size(stream, None, frame) == expected
+    assert extractor.get_host(stream).choose_batch_size(stream, None, frame) == expected
 
 
 @pytest.mark.parametrize(
@@ -98,4 +98,4 @@ def test_a_second_of_audio_counts_as_a_frame(device: Device, precision: str, sec
     audio = AudioWindow(16_000, Window(), samples, Fraction(seconds))
     settings = AudioSettings(runtime="torch", precision=precision)
     extractor = Extractor(feature="zeros", settings=settings, streams=[stream], audio=audio).load_on(device)
-    assert extractor.vf_get_host(stream).choose_batch_size(stream, None, np.zeros(samples, np.float32)) == expected
+    assert extractor.get_host(stream).choose_batch_size(stream, None, np.zeros(samples, np.float32)) == expected

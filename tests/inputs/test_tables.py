@@ -41,7 +41,7 @@ def by_command(form: Form, patch: pytest.MonkeyPatch) -> list[Video]:
     Path("list.mp4").write_bytes(form.content)
     given: list[Video] = []
     patch.setattr("video_features.cli.runs.extract.report_dry_run", lambda request: given.extend(request.videos) or 0)
-    args = ["extract", "resnet", "--dry-run", "--file-with-video-paths", "list.mp4"]
+    args = ["extract", "resnet", "--dry-run", "--from-list", "list.mp4"]
     args += [] if form.video_root is None else ["--video-root", form.video_root]
     args += [] if form.source_fps is None else ["--source-fps", str(form.source_fps)]
     result = CliRunner().invoke(cli, args, catch_exceptions=False)
@@ -305,7 +305,7 @@ def test_list_of_bare_names_gives_one_message(
     Path("data").mkdir()
     Path("data/a.mp4").touch()
     Path("data/list.txt").write_text("a.mp4\nb.mp4\nc.mp4\n")
-    result = CliRunner().invoke(cli, ["extract", "resnet", "--file-with-video-paths", "data/list.txt", *options])
+    result = CliRunner().invoke(cli, ["extract", "resnet", "--from-list", "data/list.txt", *options])
     assert result.exit_code == 1 and result.output.count("no such file") == 1
     assert "--video-root data" in " ".join(result.output.split())
 

@@ -15,7 +15,7 @@ from support.media.media_files import gray_frames, tones, write_audio, write_vid
 from video_features import OutputError, extract
 from video_features.cli.main import cli
 
-LITE0 = ["--model-name", "tf_efficientnet_lite0", "--device", "cpu"]
+LITE0 = ["--model", "tf_efficientnet_lite0", "--device", "cpu"]
 
 
 def cut(path: Path, bikes: Path) -> Path:
@@ -43,9 +43,7 @@ def test_each_bad_file_reports_one_line_and_the_rest_are_done(tmp_path: Path, bi
     }
     output = tmp_path / "out"
     paths = [str(path) for path in (good[0], *bad, good[1])]
-    result = CliRunner().invoke(
-        cli, ["extract", "timm", *paths, *LITE0, "--extraction-fps", "5", "--output-path", str(output)]
-    )
+    result = CliRunner().invoke(cli, ["extract", "timm", *paths, *LITE0, "--fps", "5", "--output", str(output)])
     assert result.exit_code == 1
     failures = [line for line in result.stderr.splitlines() if line.startswith("failed")]
     assert len(failures) == len(bad)

@@ -138,7 +138,7 @@ def test_transform_may_be_a_plain_function(monkeypatch):
     register_variant(monkeypatch)
     features = load("misspelled", device="cpu").extract(FRAMES, source_fps=10)
     np.testing.assert_array_equal(features.embeddings, FRAMES[:, 0, 0])
-    assert registry.family("misspelled").weights.licence == "mit"
+    assert registry.family("misspelled").weights.license == "mit"
 
 
 @pytest.mark.parametrize("missing", ["transform", "weights", "build_model"])

@@ -330,7 +330,7 @@ def test_torchvision_models_match_torchvision(tmp_path: Path, name: str, stack_s
     assert [entry.label for entry in actual] == [weights.meta["categories"][index] for index in best.indices]
     assert np.allclose([entry.logit for entry in actual], best.values, atol=1e-4)
     embeddings = features.values["torchvision_video"]
-    assert embeddings.shape == (1, *extractor.streams[0].row_shape) and embeddings.std() > 0
+    assert embeddings.shape == (1, *extractor.streams[0].output_shape) and embeddings.std() > 0
 
 
 @pytest.mark.slow

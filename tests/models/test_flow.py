@@ -759,7 +759,7 @@ def test_native_and_reference_cli_agree(tmp_path: Path, synthetic_checkpoint: Ch
     video = write_video(tmp_path / "a.mp4", gray_frames(4, 128, 160))
     weights = synthetic_checkpoint("raft", "raft")
     words = ["extract", "raft", video, "--weights", weights, "--num-flow-updates", 1, "--side-size", 170]
-    words += ["--no-resize-to-smaller-edge", "--preview", "--flow-dtype", "float16", "--output-path", tmp_path / "ours"]
+    words += ["--no-resize-to-smaller-edge", "--preview", "--flow-dtype", "float16", "--output", tmp_path / "ours"]
     done = CliRunner().invoke(cli, [str(word) for word in words])
     assert done.exit_code == 0, done.output
     theirs = ["feature_type=raft", f"video_paths={video}", f"weights={weights}", "num_flow_updates=1", "side_size=170"]

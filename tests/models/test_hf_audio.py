@@ -169,7 +169,7 @@ def test_text_embedding_needs_a_tokenizer(tmp_path: Path) -> None:
 def test_several_files_in_a_new_process(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
     # The checkpoint's metadata is cached, so the preprocessing threads are the first to need transformers.
     paths = [write_audio(tmp_path / f"{k}.wav", tones(k, 16_000)) for k in (2, 3, 4, 5)]
-    words = ["extract", "hf_audio", *paths, "--model-name", checkpoint("wavlm"), "--on-extraction", "print"]
+    words = ["extract", "hf_audio", *paths, "--model", checkpoint("wavlm"), "--format", "print"]
     load("hf_audio", model=str(checkpoint("wavlm")), device="cpu")
     done = subprocess.run(command(*words), capture_output=True, text=True)
     assert done.returncode == 0, done.stderr

@@ -36,7 +36,7 @@ for name, settings in json.loads(sys.argv[1]).items():
     streams = []
     for predict in (False, True):
         for stream in family.build(family.Settings(**settings), predict=predict).streams:
-            shape = stream.row_shape if isinstance(stream.row_shape, tuple) else stream.row_shape(256, 256)
+            shape = stream.output_shape if isinstance(stream.output_shape, tuple) else stream.output_shape(256, 256)
             streams.append([stream.key, stream.weights.source, shape, stream.labels])
     results[name] = [streams, sorted({"torch", "torchvision", "timm", "open_clip"} & set(sys.modules))]
 print(json.dumps(results))

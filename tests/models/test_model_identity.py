@@ -541,7 +541,8 @@ def test_class_of_an_older_release_is_adopted_once():
     assert run(define_toy(), assume_unchanged=True) == ["skipped"]
     assert run(define_toy(), "ab") == ["skipped", "done"]
     assert count_models("ab") == 1
-    assert "changed: compute" in get_conflict(define_toy("-frames"))
+    assert "changed: compute" in get_conflict(define_toy("-frames"), "b")
+    assert run(define_toy("-frames")) == ["failed"]
 
 
 @pytest.mark.parametrize(
@@ -554,10 +555,10 @@ def test_features_of_an_older_release_are_comparable_unless_the_model_differs(cr
     Path("out").rename("old")
     run(create(result, top=f"WEIGHT = np.full(4, {weight}.0)"), "abc")
     if is_comparable:
-        assert compare("old", "out", metrics="frechet").scores["frechet"].value == pytest.approx(0, abs=1e-4)
+        assert len(find_duplicates("out", against="old", threshold=0.99, with_flat=True).pairs) == 3
     else:
         with pytest.raises(VideoFeaturesError, match="configuration"):
-            compare("old", "out", metrics="frechet")
+            find_duplicates("out", against="old", threshold=0.99, with_flat=True)
 
 
 def test_new_field_of_ours_counts_only_with_a_value():

@@ -87,7 +87,7 @@ def test_video_models(
     assert logits is not None and stream.labels is not None and len(stream.labels) == 400
     assert_close(features, GOLDEN[f"{case}/features"], 1e-4)
     assert_close(logits, GOLDEN[f"{case}/logits"], 1e-4)
-    assert tuple(features.shape[1:]) == stream.row_shape
+    assert tuple(features.shape[1:]) == stream.output_shape
     assert stream.run.runtime.name.startswith(runtime)
 
 

@@ -58,11 +58,11 @@ def published_weights(model_name):
 
 
 def build(settings, *, predict):
-    def stream(key, network, row_shape, **options):
+    def stream(key, network, embedding_shape, **options):
         weights = published_weights(settings.model_name)
         network = WithHead(network, None)
         return Stream(
-            key=key, model="grey", weights=weights, build_network=lambda path: network, row_shape=row_shape, **options
+            key=key, model="grey", weights=weights, build_model=lambda path: network, embedding_shape=embedding_shape, **options,
         )
 
     size, step = settings.stack_size, settings.step_size
@@ -133,7 +133,7 @@ def test_plugin_is_available_in_api_and_both_clis(video: Path, tmp_path: Path) -
     assert "--stack-size" in run_command("extract", "motion", "--help").output
     (outcome,) = extract(video, "motion")
     assert outcome.features is not None and set(outcome.features.values) == {"brightness", "change"}
-    assert run_command("extract", "motion", video, "--output-path", tmp_path / "ours").exit_code == 0
+    assert run_command("extract", "motion", video, "--output", tmp_path / "ours").exit_code == 0
     words = ["feature_type=motion", f"video_paths={video}", "on_extraction=save_numpy"]
     assert reference_cli.main([*words, f"output_path={tmp_path / 'theirs'}"]) == 0
     for folder in ("ours", "theirs"):

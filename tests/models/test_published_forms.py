@@ -63,7 +63,7 @@ def test_original_family_runs_from_the_command_line(
     options, shapes = RUNS[feature]
     files = published_forms.ORIGINAL_FAMILIES[feature]
     weights = [f"{option}={synthetic_checkpoint(*names)}" for option, names in files.items()]
-    command = ["extract", feature, str(video), *weights, *options.split(), "--output-path", str(tmp_path / "out")]
+    command = ["extract", feature, str(video), *weights, *options.split(), "--output", str(tmp_path / "out")]
     result = CliRunner().invoke(cli, command)
     assert result.exit_code == 0, result.output
     (metadata,) = (tmp_path / "out" / feature).rglob(f"a_{feature}.json")

@@ -86,7 +86,7 @@ def test_every_model_runs_in_half_precision(extractor: Extractor) -> None:
         with simulated_cuda():
             for link in stream.chain():
                 value = run_on_gpu(link, value, "bf16")
-        expected = stream.row_shape(*FRAME.shape[:2]) if callable(stream.row_shape) else stream.row_shape
+        expected = stream.output_shape(*FRAME.shape[:2]) if callable(stream.output_shape) else stream.output_shape
         assert (stream.join or value.shape[-len(expected) :] == expected) and value.dtype == np.float32
 
 

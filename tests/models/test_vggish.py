@@ -261,7 +261,7 @@ def test_audio_buffer_is_bounded(extractor: Extractor) -> None:
 @pytest.mark.slow
 def test_extract_command(tmp_path: Path, vggish_weights: Path, pca: Path, bigbuckbunny: Path) -> None:
     words = ["extract", "vggish", str(bigbuckbunny), "--hop-seconds", "0.32", "--post-process", "--device", "cpu"]
-    files = ["--weights", str(vggish_weights), "--weights.pca", str(pca), "--output-path", str(tmp_path / "ours")]
+    files = ["--weights", str(vggish_weights), "--weights.pca", str(pca), "--output", str(tmp_path / "ours")]
     result = CliRunner().invoke(cli, words + files)
     assert result.exit_code == 0, result.output
     assert "vggish (14, 128)" in result.stderr

@@ -48,7 +48,7 @@ def test_tensors_are_named_and_shaped_as_in_the_published_files(name: str) -> No
     published = json.loads((synthetic_weights.GOLDEN / "videomae_v2_keys.json").read_text())[size]
     assert {key: list(tensor.shape) for key, tensor in model.state_dict().items()} == published
     extractor = videomae_v2.VideoMaeV2.build(videomae_v2.Settings(model_name=name), predict=False)
-    assert [*extractor.streams[0].row_shape] == published["fc_norm.weight"]  # type: ignore[misc]
+    assert [*extractor.streams[0].output_shape] == published["fc_norm.weight"]  # type: ignore[misc]
 
 
 @pytest.mark.slow

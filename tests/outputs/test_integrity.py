@@ -372,7 +372,7 @@ def test_data_is_on_disk_before_the_output_counts_as_done(
 @pytest.mark.parametrize("way", ["flag", "config", "reference"])
 def test_verify_on_the_command_line(way: str, tmp_path: Path) -> None:
     video, out = write_video(tmp_path / "a.mp4", gray_frames(3)), tmp_path / "out"
-    words = ["extract", "colour", str(video), "--output-path", str(out), "--device", "cpu"]
+    words = ["extract", "colour", str(video), "--output", str(out), "--device", "cpu"]
     run = CliRunner().invoke
     assert run(cli, words).exit_code == 0
     original = (path := out / "colour" / "a_colour.npy").read_bytes()

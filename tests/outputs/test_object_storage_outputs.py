@@ -230,7 +230,7 @@ def test_glob_works_in_a_folder_with_glob_characters(videos: list[Path], out: st
 
 
 def test_command_line_accepts_bucket_urls(videos: list[Path], out: str) -> None:
-    words = ["extract", "colour", *map(str, videos), "--output-path", f"{out}/", "--device", "cpu", "--log-json"]
+    words = ["extract", "colour", *map(str, videos), "--output", f"{out}/", "--device", "cpu", "--log-json"]
     found = CliRunner().invoke(cli, words)
     assert found.exit_code == 0, found.output
     *_, summary = (json.loads(line) for line in found.stderr.splitlines())

@@ -61,7 +61,7 @@ def test_every_reader_selects_the_model(folder: Path, name: str, model: str, cap
     steps = 4 + list(MODELS).index(model)
     assert [features.model_name for features in iter_features(folder, name)] == [model, model] and not caplog.records
     assert load_features(folder, video="bunny", feature=name).model_name == model
-    assert compare(folder, scores="consistency", feature=name).made_by["settings"]["model_name"] == model
+    assert compare(folder, metrics="consistency", feature=name).made_by["settings"]["model_name"] == model
     assert find_duplicates(folder, feature=name, with_flat=True).rows == 2 * steps
     parts = {f"part{k}": load_features(folder, video="bunny", feature=other) for k, other in enumerate(MODELS)}
     assert len(align(parts, like=name)) == steps

@@ -216,7 +216,7 @@ def test_project_from_another_system_is_resumed_and_cut(former_path, tmp_path):
     sidecar.write_text(json.dumps(metadata), encoding="utf-8")
 
     table = here / "table.csv"
-    subprocess.run(command("table", here / "out", "--save", table), check=True)
+    subprocess.run(command("table", here / "out", "--output", table), check=True)
     assert [clip.status for clip in cut(table, output=here / "clips")] == ["done"]
     assert run_trouble(here / "videos", here / "out") == ["skipped"]
 

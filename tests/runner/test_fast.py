@@ -77,7 +77,7 @@ def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
     assert 0 < np.abs(fast.embeddings - exact.embeddings).max() < 0.05 * np.abs(exact.embeddings).max()
     np.testing.assert_array_equal(fast.start_seconds, exact.start_seconds)
     (stream,) = extractor.streams
-    assert extractor.vf_get_host(stream).choose_batch_size(stream, None) == 8
+    assert extractor.get_host(stream).choose_batch_size(stream, None) == 8
 
 
 def test_given_settings_are_kept_also_by_the_saved_config(vit, videos, tmp_path):

@@ -48,11 +48,11 @@ def test_inapplicable_feature_is_empty_and_not_a_failure(files: list[Path], tmp_
 
 
 def test_command_succeeds_with_inapplicable_features(files: list[Path], tmp_path: Path) -> None:
-    done = command(BOTH, *files, "--output-path", tmp_path / "out")
+    done = command(BOTH, *files, "--output", tmp_path / "out")
     assert done.exit_code == 0, done.output
     assert f"not applicable: colour: {files[0]}: no video stream in it, only audio (pcm_s16le)\n" in done.stderr
     assert "2 done, 0 skipped, 0 failed, 2 not applicable (2 features of each video)" in done.stderr
-    logged = command(BOTH, *files, "--output-path", tmp_path / "out", "--log-json")
+    logged = command(BOTH, *files, "--output", tmp_path / "out", "--log-json")
     events = [json.loads(line) for line in logged.stderr.splitlines()]
     assert [entry["status"] for entry in events if entry["event"] == "outcome"].count("not applicable") == 2
     summary = next(entry for entry in events if entry["event"] == "summary")
@@ -70,12 +70,12 @@ def test_file_without_a_track_for_any_feature_fails(files: list[Path], tmp_path:
         assert (outcome.status, outcome.error, outcome.features) == ("failed", "MediaError", None)
         (planned,) = plan(path, features)
         assert planned.reasons and not planned.not_applicable
-    assert command("colour", talk, "--output-path", tmp_path / "out").exit_code == 1
+    assert command("colour", talk, "--output", tmp_path / "out").exit_code == 1
 
 
 def test_shared_failure_reason_is_printed_once(tmp_path: Path) -> None:
     (tmp_path / "notes.mp4").write_text("no video")
-    logged = command(BOTH, tmp_path / "notes.mp4", "--output-path", tmp_path / "out").stderr
+    logged = command(BOTH, tmp_path / "notes.mp4", "--output", tmp_path / "out").stderr
     assert (
         logged.count(f"failed: colour, loudness: {tmp_path / 'notes.mp4'}: not a video")
         == logged.count("failed: ") - 1

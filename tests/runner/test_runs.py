@@ -199,17 +199,17 @@ def test_retry_failed_runs_only_failed_videos(videos: list[Path], tmp_path: Path
     broken = tmp_path / "in" / "broken.mp4"
     broken.write_bytes(b"no video")
     out = tmp_path / "out"
-    args = ("extract", "trouble", *videos[:2], broken, "--output-path", out, "--device", "cpu")
+    args = ("extract", "trouble", *videos[:2], broken, "--output", out, "--device", "cpu")
     assert command(*args).exit_code == 1
     write_video(broken, gray_frames(4))
     retried = command(*args, videos[2], "--retry-failed")
     assert retried.exit_code == 0 and "broken.mp4" in retried.stderr and "a.mp4" not in retried.stderr
-    nothing = command("extract", "trouble", "--retry-failed", "--output-path", out, "--device", "cpu")
+    nothing = command("extract", "trouble", "--retry-failed", "--output", out, "--device", "cpu")
     assert nothing.exit_code == 0 and "0 done, 0 skipped, 0 failed" in nothing.stderr
     broken.write_bytes(b"no video")
     (refused,) = extract_trouble(broken, tmp_path)
     assert refused.status == "failed"
-    again = command("extract", "trouble", "--retry-failed", "--output-path", out, "--device", "cpu")
+    again = command("extract", "trouble", "--retry-failed", "--output", out, "--device", "cpu")
     assert again.exit_code == 1 and str(broken) in again.stderr
 
 
@@ -445,7 +445,7 @@ def test_the_summary_counts_and_groups_the_reasons(videos: list[Path], tmp_path:
     for name in ("x", "y"):
         (tmp_path / f"{name}.mp4").write_bytes(b"no video")
     bad = [tmp_path / "x.mp4", tmp_path / "y.mp4", tmp_path / "missing.mp4"]
-    result = command("extract", "trouble", *videos, *bad, "--output-path", tmp_path / "out", "--device", "cpu")
+    result = command("extract", "trouble", *videos, *bad, "--output", tmp_path / "out", "--device", "cpu")
     assert result.exit_code == 1
     *_, counts, first, second = result.stderr.splitlines()
     # Three videos of four frames at 25 fps, one embedding per frame.
@@ -458,7 +458,7 @@ def test_the_summary_counts_and_groups_the_reasons(videos: list[Path], tmp_path:
 def test_log_json_emits_outcomes_and_a_summary(videos: list[Path], tmp_path: Path) -> None:
     bad = tmp_path / "missing.mp4"
     result = command(
-        "extract", "trouble", videos[0], bad, "--output-path", tmp_path / "out", "--device", "cpu", "--log-json"
+        "extract", "trouble", videos[0], bad, "--output", tmp_path / "out", "--device", "cpu", "--log-json"
     )
     events = [json.loads(line) for line in result.stderr.splitlines()]
     assert [line["event"] for line in events] == ["outcome", "outcome", "summary"]
@@ -498,7 +498,7 @@ def test_full_disk_stops_the_run(videos: list[Path], tmp_path: Path, monkeypatch
     monkeypatch.setattr(
         Path, "write_bytes", lambda path, text: raise_disk_full() if len(text) > 100_000 else write(path, text)
     )
-    result = command("extract", "trouble", *videos, "--output-path", tmp_path / "out", "--device", "cpu")
+    result = command("extract", "trouble", *videos, "--output", tmp_path / "out", "--device", "cpu")
     assert result.exit_code == 1
     failed, stopped, error = result.stderr.splitlines()
     assert failed.startswith(f"failed: trouble: {videos[0]}: ") and failed.endswith("(No space left on device)")
@@ -518,7 +518,7 @@ def test_interrupt_leaves_no_partial_files_and_reports_remaining_videos(
         return write(self, name, *args)
 
     monkeypatch.setattr(FileSink, "write", interrupted)
-    result = command("extract", "trouble", *videos, "--output-path", tmp_path / "out", "--device", "cpu")
+    result = command("extract", "trouble", *videos, "--output", tmp_path / "out", "--device", "cpu")
     assert result.exit_code == 130
     assert "interrupted: 1 done, 0 skipped, 0 failed, 2 of 3 left; no file is half-written" in result.stderr
     assert {path.name[0] for path in (tmp_path / "out" / "trouble").iterdir()} == {"a"} and not list_claims(tmp_path)

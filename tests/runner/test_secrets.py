@@ -25,7 +25,7 @@ from video_features.storage.paths.member_paths import join_member_path, split_me
 
 SECRET = re.compile(r"S3CR3T|\bme[:@]", re.IGNORECASE)
 QUERY = "X-Amz-Credential=S3CR3T%2F1&X-Amz-Signature=S3CR3T"
-SETTINGS = ["--model-name", "tf_efficientnet_lite0", "--device", "cpu", "--extraction-fps", "5"]
+SETTINGS = ["--model", "tf_efficientnet_lite0", "--device", "cpu", "--fps", "5"]
 
 
 @pytest.fixture(autouse=True)
@@ -56,7 +56,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def run_timm(output: Path, *args: str) -> Result:
-    return run_cli("extract", "timm", *args, *SETTINGS, "--output-path", output)
+    return run_cli("extract", "timm", *args, *SETTINGS, "--output", output)
 
 
 def check_no_secret(output: Path, result: Result, caplog: pytest.LogCaptureFixture) -> None:

@@ -16,7 +16,7 @@ from video_features.cli.main import cli
 from video_features.errors import escape_unprintable
 from video_features.outputs.file_names import NameLimits
 
-SETTINGS = ["--model-name", "tf_efficientnet_lite0", "--device", "cpu"]
+SETTINGS = ["--model", "tf_efficientnet_lite0", "--device", "cpu"]
 DECEPTIVE = "a\u202e4pm.\u2066b\u200bc\u00ad\ufeff"  # U+202E displays the following text from right to left
 ESCAPED = "a\\u202e4pm.\\u2066b\\u200bc\\xad\\ufeff"
 
@@ -62,9 +62,9 @@ def test_deceptive_name_is_escaped_in_all_output(tmp_path: Path) -> None:
     (tmp_path / "list.csv").write_text(f"path,start\n{video},1\n")
     (listed := tmp_path / f"{DECEPTIVE}.csv").write_text("start\n1\n")
     for args in (
-        ["extract", "timm", str(video), str(damaged), *SETTINGS, "--output-path", str(output)],
+        ["extract", "timm", str(video), str(damaged), *SETTINGS, "--output", str(output)],
         ["extract", "timm", str(video), *SETTINGS, "--dry-run"],
-        ["extract", "timm", "--file-with-video-paths", str(listed), *SETTINGS],
+        ["extract", "timm", "--from-list", str(listed), *SETTINGS],
         ["extract", "timm", str(tmp_path), "--pattern", DECEPTIVE, *SETTINGS],
         ["status", str(output)],
         ["status", str(tmp_path / DECEPTIVE)],

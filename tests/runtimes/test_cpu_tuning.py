@@ -46,7 +46,7 @@ def test_tuned_model_matches_the_plain_one(feature, synthetic_checkpoint):
     with torch.inference_mode():
         expected = stream.build_model(weights).eval()(torch.from_numpy(example)[None])
     with profile(activities=[ProfilerActivity.CPU]) as profiler:
-        actual = extractor.vf_get_host(stream).runner([example])
+        actual = extractor.get_host(stream).runner([example])
     for values, reference in zip(actual, expected, strict=True):
         np.testing.assert_allclose(values, reference, atol=2e-5 * reference.abs().max().item())
     calls = [event.name for event in profiler.events()]

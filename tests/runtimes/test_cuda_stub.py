@@ -368,7 +368,7 @@ def check_precisions(checkpoints: dict[str, str], audio: str) -> None:
             assert observed == {expected} == {"tf32" if recorded["tf32"] else recorded["precision"]}, (feature, mode)
             assert "fast" in mode or get_own_counters().captures == captures
             for stream in extractor.all_streams():
-                assert (extractor.vf_get_host(stream).runner.runtime.graphs is not None) == ("fast" in mode), feature
+                assert (extractor.get_host(stream).runner.runtime.graphs is not None) == ("fast" in mode), feature
     assert get_own_counters().captures and not get_own_counters().illegal
 
 

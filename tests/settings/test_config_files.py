@@ -215,8 +215,8 @@ def outcome(result: Result) -> str:
 
 def test_snapshot_reproduces_the_run(video: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    shared = ["--output-path", "out", "--device", "cpu", "--on-extraction", "save_pickle"]
-    assert outcome(run_cli("extract", "colour", video, *shared, "--extraction-fps", 5)) == "done"
+    shared = ["--output", "out", "--device", "cpu", "--format", "save_pickle"]
+    assert outcome(run_cli("extract", "colour", video, *shared, "--fps", 5)) == "done"
     (file,) = Path("out", "configs").iterdir()
     assert re.fullmatch(r"colour-[0-9a-f]{8}\.yaml", file.name)
     kept = yaml.safe_load(file.read_text(encoding="utf-8"))
@@ -234,7 +234,7 @@ def test_snapshot_reproduces_the_run(video: Path, tmp_path: Path, monkeypatch: p
     assert reference.main([f"config={file}", f"video_paths={video}"]) == 0, "main.py reads it, too"
     # Another setting is another file, and paths may be in the file, too.
     more = written(elsewhere / "run.yaml", f"{file.read_text(encoding='utf-8')}paths: [{video}]\ndevice: cpu\n")
-    assert outcome(run_cli("extract", "--config", more, "--output-path", "other", "--extraction-fps", 10)) == "done"
+    assert outcome(run_cli("extract", "--config", more, "--output", "other", "--fps", 10)) == "done"
     assert len(list(Path("other", "configs").iterdir())) == 1
 
 
@@ -288,7 +288,7 @@ def test_a_file_that_cannot_be_written_is_a_warning(
 
 
 def test_no_file_is_written_where_nothing_runs(video: Path, tmp_path: Path) -> None:
-    out = ["--output-path", tmp_path / "out", "--device", "cpu"]
+    out = ["--output", tmp_path / "out", "--device", "cpu"]
     assert run_cli("extract", "colour", video, *out, "--dry-run").exit_code == 0
     assert run_cli("extract", "colour", video, *out, "--batch-size", "none at all").exit_code == 2
     assert run_cli("extract", "colour", tmp_path / "none.txt", "--retry-failed", *out).exit_code == 2

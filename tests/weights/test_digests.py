@@ -206,7 +206,7 @@ def test_weights_commands_bypass_the_hash_cache(file: Path, monkeypatch: pytest.
     monkeypatch.setattr(registry.family("resnet"), "published_weights", lambda name: PUBLISHED)
     for command in ("verify", "fetch", "verify"):
         count = opens(file)
-        ended = CliRunner().invoke(weights, [command, "resnet", "--model-name", "resnet18"])
+        ended = CliRunner().invoke(weights, [command, "resnet", "--model", "resnet18"])
         assert ended.exit_code == 0 and sha256(CONTENT) in ended.output, ended.output
         assert opens(file) > count
 

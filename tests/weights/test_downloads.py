@@ -317,7 +317,7 @@ def invoke(*arguments: object) -> Result:
 
 
 def listed(feature: str, model: str) -> dict[str, Any]:
-    (entry,) = json.loads(invoke("weights", "list", feature, "--model-name", model, "--json").stdout)
+    (entry,) = json.loads(invoke("weights", "list", feature, "--model", model, "--json").stdout)
     return dict(entry)
 
 
@@ -341,14 +341,14 @@ def test_fetch_then_extract_without_a_network_then_verify(
     requests = len(server.ranges)
     assert invoke("weights", "fetch", "r21d").exit_code == 0 and len(server.ranges) == requests
     video = write_video(tmp_path / "a.mp4", gray_frames(16))
-    assert invoke("extract", "r21d", video, "--output-path", tmp_path / "out").exit_code == 0
+    assert invoke("extract", "r21d", video, "--output", tmp_path / "out").exit_code == 0
 
     damaged = bytearray(server.content)
     damaged[len(damaged) // 2] ^= 1
     (cache / name).write_bytes(damaged)
     verified = invoke("weights", "verify", "r21d")
     assert verified.exit_code == 1 and f"{name}: damaged, or not the published file" in verified.stderr
-    refused = invoke("extract", "r21d", video, "--output-path", tmp_path / "other")
+    refused = invoke("extract", "r21d", video, "--output", tmp_path / "other")
     assert refused.exit_code == 1 and f"{name}: damaged" in refused.stderr
     assert not [path for path in (tmp_path / "other").rglob("*") if path.is_file()]
     assert len(server.ranges) == requests

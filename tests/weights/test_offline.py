@@ -99,7 +99,7 @@ def files(folder: Path) -> list[Path]:
 def test_offline_error_names_the_file_and_the_next_step(tmp_path: Path, command: str, feature: str, model: str) -> None:
     video, output = write_video(tmp_path / "a.mp4", gray_frames(2)), tmp_path / "new" / "out"
     words = ["extract", feature, video] if command == "extract" else ["weights", "fetch", feature]
-    result = invoke(*words, "--model-name", model, *(["--output-path", output] if command == "extract" else []))
+    result = invoke(*words, "--model", model, *(["--output", output] if command == "extract" else []))
     assert result.exit_code == 1 and result.stdout == ""
     (line,) = result.stderr.splitlines()
     looked_for, folder = MODELS[feature, model]
@@ -134,7 +134,7 @@ def test_missing_labels_are_reported(tmp_path: Path) -> None:
 def test_existing_output_folder_is_kept(tmp_path: Path) -> None:
     video, output = write_video(tmp_path / "a.mp4", gray_frames(2)), tmp_path / "out"
     output.mkdir()
-    assert invoke("extract", "r21d", video, "--output-path", output).exit_code == 1
+    assert invoke("extract", "r21d", video, "--output", output).exit_code == 1
     assert output.is_dir()
 
 
@@ -148,7 +148,7 @@ def test_blocking_proxy_is_not_retried(
     model: str,
 ) -> None:
     use_proxy(monkeypatch, busy)
-    result = invoke("weights", "fetch", feature, "--model-name", model)
+    result = invoke("weights", "fetch", feature, "--model", model)
     assert caplog.messages == []  # the Hub's library logs every try
     (line,) = result.stderr.splitlines()
     assert "503" in line and "on another machine, " in line
@@ -158,7 +158,7 @@ def test_blocking_proxy_is_not_retried(
 def test_hf_hub_offline_makes_no_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(huggingface_hub.constants, "HF_HUB_OFFLINE", True)
     monkeypatch.setattr("video_features.weights.hub_download.check_reachable", None)
-    (line,) = invoke("weights", "fetch", "timm", "--model-name", "resnet18.a1_in1k").stderr.splitlines()
+    (line,) = invoke("weights", "fetch", "timm", "--model", "resnet18.a1_in1k").stderr.splitlines()
     assert "could not be downloaded (HF_HUB_OFFLINE is set)" in line
 
 
@@ -169,7 +169,7 @@ def test_busy_hub_is_retried_a_limited_number_of_times(
     monkeypatch.setattr(huggingface_hub.constants, "ENDPOINT", busy)
     monkeypatch.setattr(huggingface_hub, "hf_hub_url", lambda name, filename, revision: f"{busy}/{name}/{filename}")
     clock = Clock(monkeypatch)
-    (line,) = invoke("weights", "fetch", "timm", "--model-name", "resnet18.a1_in1k").stderr.splitlines()
+    (line,) = invoke("weights", "fetch", "timm", "--model", "resnet18.a1_in1k").stderr.splitlines()
     assert "503" in line and "after 3 tries" in line and 1.5 <= clock.waited <= 2 and not (tmp_path / "hub").exists()
 
 
@@ -186,7 +186,7 @@ def test_hub_retry_after_is_honored(
         set_proxies(monkeypatch)
         monkeypatch.setattr(huggingface_hub.constants, "ENDPOINT", url)
         monkeypatch.setattr(huggingface_hub, "hf_hub_url", lambda repository, filename, revision: f"{url}/{filename}")
-        (line,) = invoke("weights", "fetch", "timm", "--model-name", "resnet18.a1_in1k").stderr.splitlines()
+        (line,) = invoke("weights", "fetch", "timm", "--model", "resnet18.a1_in1k").stderr.splitlines()
     assert waited <= clock.waited <= 1.2 * waited + 0.3
     assert ("after 3 tries; retry in 3600 s" in line) == (waited < 40)
 
@@ -269,7 +269,7 @@ def test_unresponsive_hub_is_probed_once_for_companion_files(
 def test_nothing_is_downloaded_for_videos_that_do_not_exist(tmp_path: Path) -> None:
     extractors = [registry.family("r21d").build(registry.family("r21d").Settings(), predict=False)]
     missing, video = [tmp_path / "a.mp4", "b.mp4"], write_video(tmp_path / "c.mp4", gray_frames(2))
-    run = invoke("extract", "r21d", *missing, "--output-path", tmp_path / "out")
+    run = invoke("extract", "r21d", *missing, "--output", tmp_path / "out")
     assert run.exit_code == 1 and f"{missing[0]}: no such file" in run.stderr and "weights" not in run.stderr
     assert not (tmp_path / "out").exists()
     with pytest.raises(MediaError, match=r"a\.mp4: no such file"):

@@ -54,15 +54,15 @@ def weights_command(*arguments: str) -> str:
 )
 def test_fetched_revision_is_found_without_the_hub(hub: Hub, feature: str, name: str, commit: str) -> None:
     def listed(name: str) -> Any:
-        return json.loads(weights_command("list", feature, "--model-name", name, "--json"))[0]
+        return json.loads(weights_command("list", feature, "--model", name, "--json"))[0]
 
     assert listed(name)["path"] is None
-    assert hashlib.sha256(commit.encode()).hexdigest() in weights_command("fetch", feature, "--model-name", name)
+    assert hashlib.sha256(commit.encode()).hexdigest() in weights_command("fetch", feature, "--model", name)
     hub.asked()
     assert listed(name)["source"] == f"hf-hub:{name.removeprefix('hf-hub:')}"
     assert Path(listed(name)["path"]).with_name("config.json").is_file()
     has_digest = Path(listed(name)["path"]).is_symlink()  # the cache has it only as the name of a link's target
-    assert ("as published" in weights_command("verify", feature, "--model-name", name)) == has_digest
+    assert ("as published" in weights_command("verify", feature, "--model", name)) == has_digest
     repository = name.partition("@")[0]
     assert listed(f"{repository}@{commit}")["path"] == listed(name)["path"]
     assert (listed(repository)["path"] is None) == (commit == OLD)
@@ -70,7 +70,7 @@ def test_fetched_revision_is_found_without_the_hub(hub: Hub, feature: str, name:
 
 
 def test_unknown_revision(hub: Hub) -> None:
-    result = CliRunner().invoke(cli, ["weights", "fetch", "hf_image", "--model-name", "org/net@v2"])
+    result = CliRunner().invoke(cli, ["weights", "fetch", "hf_image", "--model", "org/net@v2"])
     assert result.exit_code and "org/net has no revision v2; after the @, give one of its branches" in result.output
 
 
@@ -100,10 +100,10 @@ def test_at_sign_in_other_names_is_no_revision(tmp_path: Path) -> None:
 def test_videoprism_is_pinned_unless_a_revision_is_given(tmp_path: Path, name: str, commit: str) -> None:
     commits = {commit: {"model.safetensors": b"weights"}, NEW: {"flax.npz": b"weights"}}
     with serving_hub(Hub(commits, repository=name), tmp_path):
-        assert commit in weights_command("fetch", "hf_video", "--model-name", name)
-        result = CliRunner().invoke(cli, ["weights", "fetch", "hf_video", "--model-name", f"{name}@main"])
+        assert commit in weights_command("fetch", "hf_video", "--model", name)
+        result = CliRunner().invoke(cli, ["weights", "fetch", "hf_video", "--model", f"{name}@main"])
     assert result.exit_code and f"{name}@main has no model.safetensors" in result.output
-    assert registry.family("hf_video").published_weights(f"{name}@main").licence == "apache-2.0"
+    assert registry.family("hf_video").published_weights(f"{name}@main").license == "apache-2.0"
 
 
 @pytest.mark.slow

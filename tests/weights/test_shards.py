@@ -222,7 +222,7 @@ def invoke(*arguments: str) -> Result:
 
 def test_commands_list_verify_and_repair_shards(hub: Hub, index: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry.family("resnet"), "published_weights", lambda name: NET)
-    args = ("resnet", "--model-name", "resnet18")
+    args = ("resnet", "--model", "resnet18")
     sha256 = digest_of_lines(index.parent)
     assert f"sha256 {sha256}" in invoke("fetch", *args).stdout
 

@@ -229,7 +229,7 @@ def test_every_published_model_has_a_weights_location() -> None:
             assert weights.path or weights.url.startswith("https://") or (weights.repository and weights.filenames), (
                 name
             )
-            assert weights.licence
+            assert weights.license
 
 
 @pytest.mark.slow

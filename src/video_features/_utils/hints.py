@@ -15,7 +15,7 @@ from typing import Any, TypeVar, cast
 from ..errors import VideoFeaturesError
 from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
 from .log_once import warn_about_unsupported_libraries
-from .option_names import find_spellings
+from .option_names import ALL_ALIASES, find_spellings
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -39,7 +39,7 @@ class CommandOptions:
     def _find_option(self, setting: Setting) -> str | None:
         prefix, dot, name = setting.name.rpartition(".")
         dashes = "--no-" if setting.value is False else "--"
-        name_in_help = ALIASES.get(name, name)
+        name_in_help = ALL_ALIASES.get(name, name)
         for spelling in (self.spellings.get(name, name_in_help), name_in_help, name):
             option = f"{dashes}{prefix}{dot}{spelling.replace('_', '-')}"
             if self.options is None or option in self.options:
@@ -95,7 +95,7 @@ def render(source: str | BaseException, command: Interface | None = None) -> str
     return to_message(source).spell(command.spell)
 
 
-def names_keywords_as_written(function: Function, former_names: Mapping[str, str] | None = None) -> Function:
+def names_keywords_as_written(function: Function) -> Function:
     """Decorate a function so that its errors name each setting as the caller did: `fps` or `extraction_fps`."""
 
     @functools.wraps(function)
@@ -104,7 +104,7 @@ def names_keywords_as_written(function: Function, former_names: Mapping[str, str
             return function(*arguments, **keywords)
         except VideoFeaturesError as error:
             if len(error.args) == 1 and isinstance(error.args[0], Message):
-                error.args = (_respell(error.args[0], find_keyword_spellings(keywords, former_names)),)
+                error.args = (_respell(error.args[0], find_keyword_spellings(keywords)),)
             raise
 
     return cast(Function, call)
@@ -133,15 +133,13 @@ def names_unsupported_libraries(function: Function) -> Function:
     return cast(Function, call)
 
 
-def find_keyword_spellings(
-    keywords: Mapping[str, Any], former_names: Mapping[str, str] | None = None
-) -> dict[str, str]:
+def find_keyword_spellings(keywords: Mapping[str, Any]) -> dict[str, str]:
     """Return {setting: the name to show in messages}, preferring the names that the caller used in `keywords`."""
     written = list(keywords)
     for value in keywords.values():
         if isinstance(value, Mapping):  # the settings of one feature
             written += map(str, value)
-    return ALIASES | find_spellings(written, former_names)
+    return ALIASES | find_spellings(written)
 
 
 def _respell(message: Message, spellings: Mapping[str, str]) -> Message:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from ..messages import ALIASES
 
@@ -22,14 +22,12 @@ def preferred_option(setting: str) -> str:
     return to_option(ALIASES.get(setting, setting))
 
 
-def find_spellings(written: Iterable[str], former_names: Mapping[str, str] | None = None) -> dict[str, str]:
+def find_spellings(written: Iterable[str]) -> dict[str, str]:
     """Return {setting: the name under which the user gave it}, for the settings that have several names.
 
-    Args:
-        written: The user's keywords, config keys or options, such as `fps`, `clip.model_name` or `--save-to`.
-        former_names: {former name: current name}, for the renamed arguments of one function or command.
+    `written` has the user's keywords, config keys or options, such as `fps`, `clip.model_name` or `--from-list`.
     """
-    # `clip.model_name` becomes `model_name`, and `--save-to` becomes `save_to`.
+    # `clip.model_name` becomes `model_name`, and `--from-list` becomes `from_list`.
     names = {word.rpartition(".")[2].lstrip("-").replace("-", "_") for word in written}
     spellings = {}
     for setting, alias in ALL_ALIASES.items():
@@ -37,9 +35,4 @@ def find_spellings(written: Iterable[str], former_names: Mapping[str, str] | Non
             spellings[setting] = setting
         elif alias in names:
             spellings[setting] = alias
-    for former, current in (former_names or {}).items():
-        if former in names:
-            spellings[current] = former
-            # If the current name is itself an alias, the setting behind it gets the same spelling.
-            spellings |= {setting: former for setting, alias in ALIASES.items() if alias == current}
     return spellings

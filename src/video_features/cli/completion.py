@@ -20,7 +20,6 @@ from ..runtimes.devices import may_have_gpu
 from ..settings.parsing import is_model_field
 from ..settings.recipes import list_recipes
 from ..storage.caches.disk_cache import CacheMissError, cached_only
-from .hidden_aliases import AliasedOption
 
 Items = list[CompletionItem]
 Completer = Callable[[Context, Parameter, str], Items]
@@ -113,8 +112,6 @@ def model_option(help: str) -> Callable[[Callable[..., Any]], Any]:
     return click.option(
         "--model",
         "model_name",
-        cls=AliasedOption,
-        aliases=("--model-name",),
         metavar="NAME",
         help=help,
         shell_complete=_complete_model,

@@ -196,18 +196,10 @@ def get_command_options(command: click.Command, args: Sequence[str] = ()) -> Com
         return CommandOptions(None, find_spellings(written))
     commands = [command, *command.commands.values()] if isinstance(command, click.Group) else [command]
     options = {"--help"}
-    former_names = {}
     for subcommand in commands:
         for param in subcommand.params:
             options.update(param.opts, param.secondary_opts)
-            for alias in getattr(param, "aliases", ()):
-                options.add(alias)
-                former_names[_to_name(alias)] = _to_name(param.opts[-1])
-    return CommandOptions(frozenset(options), find_spellings(written, former_names))
-
-
-def _to_name(option: str) -> str:
-    return option.lstrip("-").replace("-", "_")
+    return CommandOptions(frozenset(options), find_spellings(written))
 
 
 def check_not_a_path(word: str) -> None:
@@ -285,7 +277,7 @@ def _explain_unknown_extract_option(option: str, context: click.Context) -> str 
     """Explain an option that belongs to another tool or another feature. Returns None for any other option."""
     feature = str(context.command.name)  # a subcommand of `extract` is named after its features
     param_names = [str(param.name) for param in context.command.params]
-    word = _to_name(option)
+    word = option.lstrip("-").replace("-", "_")
     advice = find_advice(feature, word, param_names, COMMAND_ADVICE)
     if advice is not None:
         return Message("unknown option {!r}: {}", option, advice)

@@ -29,7 +29,6 @@ from .analysis.search import search
 from .analysis.table import table
 from .doctor import doctor
 from .error_handling import RootGroup, add_verbose_option
-from .hidden_aliases import AliasedOption
 from .resources.cache import cache
 from .resources.models import models
 from .resources.weights import weights
@@ -131,8 +130,6 @@ for command in COMMANDS:
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--export",),
     metavar="DIR",
     shell_complete=completion.complete_folder,
     help="Export one video as a static web page in this folder, instead of starting a server.",
@@ -204,8 +201,6 @@ def recipes(name: str | None) -> None:
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--output-path",),
     default="output/demo",
     metavar="DIR",
     shell_complete=completion.complete_folder,

@@ -15,7 +15,6 @@ from typing import Any, Literal
 from av.error import FFmpegError
 
 from .._utils.hints import names_unsupported_libraries
-from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from .._utils.printable import PrintableList
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
@@ -53,7 +52,6 @@ WORKER = "cut"
 REVISION = {"revision": 1}
 
 
-@legacy_keywords({"into": "output"})
 @names_unsupported_libraries
 def cut(
     table: TableInput,

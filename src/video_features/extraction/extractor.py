@@ -16,7 +16,6 @@ from typing import Any, Protocol, SupportsIndex
 import numpy as np
 
 from .._utils.hints import names_unsupported_libraries, naming_unsupported_libraries
-from .._utils.legacy_names import legacy_fields
 from .._utils.log_once import log_once
 from ..errors import MediaError, SettingsError, one_line_message
 from ..inputs.open_video import is_live_source, open_single_video
@@ -108,7 +107,7 @@ class Loader:
 
 @dataclass(frozen=True)
 class _ModelState:
-    """The state that an extractor has after `load_on`. The models are in the `vf_model_slot` of each stream.
+    """The state that an extractor has after `load_on`. The models are in the `model_slot` of each stream.
 
     Attributes:
         placement: Where the models run. None until all of them are loaded.
@@ -120,11 +119,6 @@ class _ModelState:
     loader: Loader | None = None
 
 
-@legacy_fields(
-    {"sound": "audio", "sound_rate": "audio_rate"},
-    defaults={"previews": False, "model_file": ""},
-    adapter="contract:construct_extractor",
-)
 @dataclass(kw_only=True)
 class Extractor:
     """A loaded model with its settings. Get one from `load`, and call `extract` for each video.
@@ -167,12 +161,12 @@ class Extractor:
     # The segment table, if `segments` is a file.
     table: SegmentProvider | None = field(default=None, repr=False)
     # For a model from the user's Python file, the path of the file as the user wrote it.
-    vf_model_file: str = field(default="", repr=False, compare=False)
+    model_file: str = field(default="", repr=False, compare=False)
     # What identifies a user's own model, besides its settings and the weights of its streams.
-    vf_tracked: TrackedModel | None = field(default=None, repr=False, compare=False)
+    tracked: TrackedModel | None = field(default=None, repr=False, compare=False)
     # Warns about ignored color tags. `load` sets this field if `has_default_colors` is true. In a run, `RunNotices`
     # warns instead.
-    vf_color_notice: ColorNotice | None = field(default=None, repr=False, compare=False)
+    color_notice: ColorNotice | None = field(default=None, repr=False, compare=False)
     _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -180,7 +174,7 @@ class Extractor:
         if self.settings.dtype == "float16":
             self.streams = [stream.changed(dtype=np.float16) for stream in self.streams]
         self.streams = apply_pixel_settings(self.feature, self.settings, self.streams)
-        self.__check_settings()
+        self._check_settings()
 
     def __repr__(self) -> str:
         """Show the name, the model, the settings that differ from their defaults, and the device."""
@@ -197,8 +191,8 @@ class Extractor:
             if "…" not in chosen:
                 chosen.append("…")
         items += chosen
-        if self.vf_device is not None:
-            items.append(f"device={str(self.vf_device)!r}")
+        if self.device is not None:
+            items.append(f"device={str(self.device)!r}")
         return f"Extractor({', '.join(items)})"
 
     def __dir__(self) -> list[str]:
@@ -236,7 +230,7 @@ class Extractor:
         extractor = copy_with(self, changes)
         # Drop the loader, because unpickling through it would recreate the extractor without these changes.
         extractor._models = replace(self._models, loader=None)
-        extractor.__check_settings()
+        extractor._check_settings()
         return extractor
 
     def with_loader(self, loader: Loader) -> Extractor:
@@ -244,24 +238,24 @@ class Extractor:
         return copy_with(self, {"_models": replace(self._models, loader=loader)})
 
     @property
-    def vf_loader(self) -> Loader | None:
+    def loader(self) -> Loader | None:
         """How the extractor is recreated, if it comes from `load`."""
         return self._models.loader
 
     @property
-    def vf_device(self) -> Device | None:
+    def device(self) -> Device | None:
         """The device of the models, or None until they are loaded."""
         placement = self._models.placement
         return None if placement is None else placement.device
 
-    def vf_borrow_models(self, loaded: Extractor) -> None:
+    def borrow_models(self, loaded: Extractor) -> None:
         """Make `load_on` reuse the models of an extractor that has the same settings and weights."""
         placement = loaded._models.placement
         assert placement is not None
         for stream, loaded_stream in zip(self.all_streams(), loaded.all_streams(), strict=True):
-            loaded.vf_get_host(loaded_stream).lend(stream, placement)
+            loaded.get_host(loaded_stream).lend(stream, placement)
         if self.segmenter is not None and loaded.segmenter is not None:
-            self.segmenter.vf_borrow_models(loaded.segmenter)
+            self.segmenter.borrow_models(loaded.segmenter)
 
     def ensure_loaded(self) -> None:
         """Load the models of an unpickled extractor, unless they are already loaded."""
@@ -269,7 +263,7 @@ class Extractor:
         if models.placement is None and models.loader is not None:
             models.loader.load(self)
 
-    def __check_settings(self) -> None:
+    def _check_settings(self) -> None:
         has_audio = self.audio is not None or self.audio_rate is not None
         check_input_choices(
             self.feature, self.settings, self.streams, has_frames=self.audio is None, has_audio=has_audio
@@ -284,7 +278,7 @@ class Extractor:
         if device.type != "mps" or not self.all_streams():
             return self._load_models(device)
         # A model that is random, or rejects generated inputs, would fail the comparison on any device.
-        if not device.is_provisional and not self.vf_is_deterministic:
+        if not device.is_provisional and not self.is_deterministic:
             return self._load_models(device)
         self.placement(device)  # raises for invalid settings, before the slow comparison with the CPU
         # The number of threads cannot change once the comparison has run a model, so set it first.
@@ -308,7 +302,7 @@ class Extractor:
 
     def _find_device_fault(self, device: Device) -> str | None:
         key = model_cache_key(self.settings)
-        specs = [(stream, self.vf_get_host(stream).describe_model(key)) for stream in self.all_streams()]
+        specs = [(stream, self.get_host(stream).describe_model(key)) for stream in self.all_streams()]
         return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=count_test_samples(self))
 
     def _load_models(self, device: Device) -> Extractor:
@@ -318,7 +312,7 @@ class Extractor:
             use_all_cores()
         decoding_gpu = _choose_decoding_gpu(self.settings, device)
         for stream in self.all_streams():
-            host = self.vf_get_host(stream)
+            host = self.get_host(stream)
             # The host holds the stream's model. It may still refer to an earlier copy of the stream.
             host.stream = stream
             if self.audio is not None and stream.over is None:  # the input is audio, not another stream's output
@@ -328,21 +322,21 @@ class Extractor:
             _log_fast_choices(self, placement)
         for stream in self.all_streams():
             if not stream.is_frame_sized:  # the input size is fixed, so warm up while the first frames are decoded
-                host = self.vf_get_host(stream)
+                host = self.get_host(stream)
                 batch_size = host.choose_batch_size(stream, self.settings.batch_size)
                 get_thread_pools().warm_up(host.runner.runtime.prepare, batch_size)
         self._models = replace(self._models, placement=placement, decoding_gpu=decoding_gpu)
         return self
 
-    def vf_get_host(self, stream: Stream) -> ModelHost:
+    def get_host(self, stream: Stream) -> ModelHost:
         """Return a stream's `ModelHost`, which holds its weights and, after `load_on`, its loaded model."""
         host = get_model_host(stream)
-        argument = shell_quote(self.vf_model_file or self.feature)
+        argument = shell_quote(self.model_file or self.feature)
         host.fetch_command = fetch_command(argument, get_model_name(self.settings))
-        host.load_options = self.__get_load_options(stream)
+        host.load_options = self._get_load_options(stream)
         return host
 
-    def __get_load_options(self, stream: Stream) -> LoadOptions:
+    def _get_load_options(self, stream: Stream) -> LoadOptions:
         # If the user replaces only some of a feature's checkpoints, the settings apply only to the user's files.
         keeps_published = bool(self.settings.weights) and stream.weights.path is None
         shared = read_shared(self.settings)
@@ -406,7 +400,7 @@ class Extractor:
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
         # With `reads_once`, a generator is streamed. Otherwise, its frames are collected first, to know their number.
-        reads_once = self.vf_find_need_for_length() is None and read_shared(self.settings).every is None
+        reads_once = self.find_need_for_length() is None and read_shared(self.settings).every is None
         video, opened = open_single_video(
             source, source_fps, start_seconds, end_seconds, caller="extractor.extract", reads_once=reads_once
         )
@@ -437,7 +431,7 @@ class Extractor:
         self.ensure_loaded()
         converted = as_source(convert_pipe(source))
         is_live = is_live_source(converted.source if isinstance(converted, Video) else converted)
-        setting_needing_length = self.vf_find_need_for_length()
+        setting_needing_length = self.find_need_for_length()
         if is_live and setting_needing_length is not None:
             raise SettingsError(
                 Message(
@@ -450,34 +444,34 @@ class Extractor:
             converted, source_fps, start_seconds, end_seconds, caller="extractor.iter_extract", reads_once=True
         )
         name = video.named(opened.identity.name)
-        pieces = self.vf_iter_pieces(opened, video.columns, is_live=is_live)
+        pieces = self.iter_pieces(opened, video.columns, is_live=is_live)
         with naming_unsupported_libraries(), closing(pieces):
             for piece in pieces:
                 yield piece.with_name(name, self.name)
 
-    def vf_find_need_for_length(self) -> Setting | str | None:
+    def find_need_for_length(self) -> Setting | str | None:
         """Return the setting or model that needs the video's length in advance, or None if live sources work."""
         return find_setting_that_needs_length(self.settings, needs_middle=_needs_middle(self))
 
-    def vf_iter_pieces(
+    def iter_pieces(
         self, source: MediaSource, cells: Mapping[str, Any] | None, *, is_live: bool
     ) -> Generator[Features, None, None]:
         """Yield the time steps of an open source as they become available, and close the source."""
 
         def create_pipeline() -> FeaturePipeline:
             shots = None if self.segmenter is None else run_or_raise(self.segmenter, source)
-            return self.create_pipeline(source, Staging(), Batcher(), shots)
+            return self.create_feature_pipeline(source, PipelineContext(Staging(), Batcher(), cells), shots)
 
         return iter_pieces(source, create_pipeline, is_live=is_live)
 
     @property
-    def vf_is_deterministic(self) -> bool:
+    def is_deterministic(self) -> bool:
         """Whether a run may copy outputs between identical videos. A user's model may be random on purpose."""
         probes = [get_probe(stream) for stream in self.streams]
         return all(probe.is_repeatable for probe in probes if probe is not None)
 
     @property
-    def vf_output_spec(self) -> OutputSpec:
+    def output_spec(self) -> OutputSpec:
         """What is known about the outputs without running the model."""
         return StreamOutputSpec(
             feature=self.feature,
@@ -491,7 +485,7 @@ class Extractor:
             create_segmentation=self.create_segmentation,
         )
 
-    def vf_create_pipeline(
+    def create_pipeline(
         self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
     ) -> Pipeline:
         """Return the pipeline for one source.
@@ -499,26 +493,25 @@ class Extractor:
         `shots` has the shots or sentences that `segmenter` found, or is a `ShotFollower` that supplies shots as they
         are detected.
         """
-        return self.create_pipeline(source, context.staging, context.batcher, shots)
+        return self.create_feature_pipeline(source, context, shots)
 
-    def create_pipeline(
-        self, source: MediaSource, staging: Staging, batcher: Batcher, shots: Features | ShotFollower | None = None
+    def create_feature_pipeline(
+        self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
     ) -> FeaturePipeline:
-        """Return the pipeline that computes `streams`. To support a `VideoModel` too, call `vf_create_pipeline`."""
         sampler = self.sampler(source)
-        if self.vf_color_notice is not None:  # only tracks of video files have a color matrix
-            self.vf_color_notice.add(source.location, getattr(sampler.track, "ignored_matrix", ""))
+        if self.color_notice is not None:  # only tracks of video files have a color matrix
+            self.color_notice.add(source.location, getattr(sampler.track, "ignored_matrix", ""))
         fps = getattr(sampler.track, "fps", None)  # audio has none
         streams = self.streams if fps is None else [stream.for_frame_rate(fps) for stream in self.streams]
         return FeaturePipeline(
             streams,
             sampler,
             source,
-            Inference(self.vf_get_host, batcher, self.settings.batch_size),
+            Inference(self.get_host, context.batcher, self.settings.batch_size),
             settings=self.settings,
             name=self.name,
             provenance=self.provenance(),
-            staging=staging,
+            staging=context.staging,
             segmentation=self.create_segmentation(source, shots),
         )
 
@@ -533,7 +526,7 @@ class Extractor:
         Raises MediaError if no segment lies in the source's time range. A transcript without sentences is no error.
         """
         if source.segment is not None:
-            self.__warn_if_beyond_end(source, [source.segment])
+            self._warn_if_beyond_end(source, [source.segment])
         _, reduction = get_segmentation_settings(self.settings)  # how each segment is pooled, if at all
         read_frame_times = cache(source.read_frame_times)
         create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
@@ -548,7 +541,7 @@ class Extractor:
             segments = list(map(to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist()))
         elif self.table is not None:
             listed = self.table.get_segments(source)
-            self.__warn_if_beyond_end(source, listed)
+            self._warn_if_beyond_end(source, listed)
             segments = listed
         else:
             return None
@@ -560,7 +553,7 @@ class Extractor:
             read_frame_times(self._read_options)
         return Segmentation(sorted(clipped, key=lambda segment: segment.start), create_sampler, reduction, texts)
 
-    def __warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
+    def _warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
         sampler = self.sampler(source)
         warn_if_beyond_end(source, sampler.track, segments, sampler.end_seconds)
 
@@ -578,20 +571,20 @@ class Extractor:
             get_weights: Called instead of `describe_weights`, for example to avoid downloading the weights.
         """
         weights = (get_weights or Extractor.describe_weights)(self)
-        settings = self.__describe_settings(get_weights)
+        settings = self._describe_settings(get_weights)
         # With `fast`, also record the default values that it has replaced.
         fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
         # Only a user's model has a signature, which identifies the model by its results on test inputs.
-        slots = {stream.key: stream.vf_model_slot for stream in self.streams}
+        slots = {stream.key: stream.model_slot for stream in self.streams}
         signatures = {key: slot.signature for key, slot in slots.items() if slot.signature is not None}
         versions = get_library_versions()
         if self.feature == QUALITY and "cv2" in sys.modules:  # several packages provide cv2, and overwrite each other
             versions = versions | {"opencv": sys.modules["cv2"].__version__}
         provenance = Provenance(self.feature, settings, weights, versions, fast, signatures)
-        # For a user's model, `vf_tracked` adds the version of its code and its checkpoints.
-        return provenance if self.vf_tracked is None else self.vf_tracked.add_to(provenance)
+        # For a user's model, `tracked` adds the version of its code and its checkpoints.
+        return provenance if self.tracked is None else self.tracked.add_to(provenance)
 
-    def __describe_settings(
+    def _describe_settings(
         self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None
     ) -> dict[str, Any]:
         """Return the settings for the metadata, with the actual precision and the settings of the segmenter.
@@ -622,7 +615,7 @@ class Extractor:
 
     def describe_weights(self) -> dict[str, WeightsMetadata]:
         """Return the metadata of each stream's checkpoint, by stream key. Missing checkpoints are downloaded."""
-        local = {stream.key: self.vf_get_host(stream).local_weights for stream in self.all_streams()}
+        local = {stream.key: self.get_host(stream).local_weights for stream in self.all_streams()}
         if self.splitting is not None:
             local |= self.splitting.local_weights
         return {key: WeightsMetadata.from_weights(file) for key, file in local.items()}
@@ -671,7 +664,7 @@ class Extractor:
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint is not a file. Custom models also accept a folder."""
         for stream in self.all_streams():
-            check_weights_path(stream.weights, model=stream.model, allows_folder=stream.vf_model_slot.is_custom)
+            check_weights_path(stream.weights, model=stream.model, allows_folder=stream.model_slot.is_custom)
 
     def all_streams(self) -> list[Stream]:
         """Return every stream once, each after the streams that it depends on."""
@@ -702,12 +695,12 @@ def has_built_in_models(extractor: Extractor) -> bool:
     if extractor.feature in VISION_LANGUAGE_FEATURES:
         return isinstance(extractor.settings, VisionLanguageSettings)
     is_listed = any(entry.feature == extractor.feature for entry in ENTRIES)
-    return is_listed and not any(stream.vf_model_slot.is_custom for stream in extractor.all_streams())
+    return is_listed and not any(stream.model_slot.is_custom for stream in extractor.all_streams())
 
 
 def _log_fast_choices(extractor: Extractor, placement: Placement) -> None:
     if placement.cuda_graphs:  # a runtime uses graphs only if it knows the model's code
-        runtimes = [extractor.vf_get_host(stream).runner.runtime for stream in extractor.all_streams()]
+        runtimes = [extractor.get_host(stream).runner.runtime for stream in extractor.all_streams()]
         placement = replace(placement, cuda_graphs=any(getattr(runtime, "graphs", None) for runtime in runtimes))
     log.info(Message("{}: {}", extractor.name, extractor.fast_choices.describe(placement)))
 
@@ -730,7 +723,7 @@ def create_probe_context(extractor: Extractor) -> ProbeContext:
         has_frames=extractor.audio is None,
         num_samples=count_test_samples(extractor),
         has_several_streams=len(extractor.streams) > 1,
-        get_host=extractor.vf_get_host,
+        get_host=extractor.get_host,
     )
 
 
@@ -775,7 +768,7 @@ def run_extractors(
     pipelines: dict[int, Pipeline] = {}  # by the `id` of the extractor, because names may repeat outside a run
 
     def create_pipeline(extractor: Extractor, shots: Features | ShotFollower | None) -> Pipeline:
-        pipeline = extractor.vf_create_pipeline(source, PipelineContext(Staging(), batcher, cells), shots)
+        pipeline = extractor.create_pipeline(source, PipelineContext(Staging(), batcher, cells), shots)
         pipelines[id(extractor)] = pipeline
         return pipeline
 

@@ -65,7 +65,7 @@ class FillerNotice:
 
     def attach(self, stream: Stream) -> None:
         """Make `warn_if_mostly_filler` check the extractor whose first stream this is."""
-        _notices[stream.vf_model_slot] = self
+        _notices[stream.model_slot] = self
 
     def get_window_seconds(self, grid: StepGrid) -> Fraction:
         choices = self.choices
@@ -78,7 +78,7 @@ class FillerNotice:
         if audio is None or grid is None:
             return None
         is_padded = audio.pads_with_silence and audio.tail != "shift"  # with "shift", the model takes any length
-        if not is_padded and not stream.vf_model_slot.needs_full_audio:
+        if not is_padded and not stream.model_slot.needs_full_audio:
             return None
         seconds = self.get_window_seconds(grid)
         if not seconds or seconds >= (1 - MAX_FILLER_SHARE) * audio.seconds:
@@ -93,7 +93,7 @@ class FillerNotice:
         if size == 1 or stream.is_frame_sized or stream.join is not None or sampler.track.is_picture:
             return None
         clip_length = size - 1 if self.stack_size == size - 1 else size  # flow needs one more frame
-        positions = stream.vf_model_slot.clip_positions or range(clip_length)
+        positions = stream.model_slot.clip_positions or range(clip_length)
         spacing = self._find_spacing(sampler, clip_length)
         last = clip_length - 1  # the position of the frame that fills the rest of the input
         if self.choices.total is not None and stream.window.tail == "pad":
@@ -189,7 +189,7 @@ class FillerNotice:
 
 def is_mostly_padding(stream: Stream) -> bool:
     """Return whether `stack_size` alone causes the warning, whatever the video."""
-    positions = stream.vf_model_slot.clip_positions
+    positions = stream.model_slot.clip_positions
     distinct = {min(position, stream.window.size - 1) for position in positions}
     return len(distinct) < (1 - MAX_FILLER_SHARE) * len(positions)
 
@@ -203,7 +203,7 @@ def lacks_context(settings: FeatureSettings, streams: Sequence[Stream]) -> bool:
 
 def warn_about_short_window(stream: Stream, seconds: Fraction, *, is_saved: bool = False) -> None:
     """Warn once if a speech encoder gets windows of this length alone, and they are too short."""
-    notice = _notices.get(stream.vf_model_slot)
+    notice = _notices.get(stream.model_slot)
     if notice is None or notice.continuous is None or not 0 < seconds < MIN_CONTEXT_SECONDS:
         return
     hints = [Hint("to encode the whole recording and average its states in each window, give {}", notice.continuous)]
@@ -215,7 +215,7 @@ def warn_about_short_window(stream: Stream, seconds: Fraction, *, is_saved: bool
 
 def warn_if_mostly_filler(streams: Sequence[Stream], sampler: Sampler, location: str) -> None:
     """Check the sampler of one video or segment, if the extractor of these streams has a `FillerNotice`."""
-    notice = _notices.get(streams[0].vf_model_slot) if streams else None
+    notice = _notices.get(streams[0].model_slot) if streams else None
     if notice is None:
         return
     if isinstance(sampler, VisualSampler):

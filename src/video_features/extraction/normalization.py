@@ -47,7 +47,7 @@ def _normalize(stream: Stream, features: Array, item_shape: tuple[int, ...]) -> 
     probe = get_probe(stream)
     if probe is not None and probe.has_measured(tuple(item_shape)) and probe.has_layout_per_size:
         stream = probe.fit_to_items(stream, tuple(item_shape))
-    if not stream.vf_parts:
+    if not stream.parts:
         return to_unit_length(embeddings)
     parts = split_outputs(stream, embeddings).values()
     return np.concatenate([part.reshape(*embeddings.shape[:-1], -1) for part in parts], axis=-1)

@@ -1,6 +1,6 @@
 """What is known about an extractor's outputs without running its model.
 
-`Extractor.vf_output_spec` is used by dry runs, recipes and `doctor`, and to check arrays saved without metadata.
+`Extractor.output_spec` is used by dry runs, recipes and `doctor`, and to check arrays saved without metadata.
 """
 
 from __future__ import annotations

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar
 
 import numpy as np
 
-from .._utils.legacy_names import legacy_fields, legacy_keywords
 from ..errors import SettingsError, TooShortError
 from ..media import Frame
 from ..media.timeline.segments import Segment
@@ -44,12 +43,6 @@ PROBE_FRAME_SHAPE = (256, 256, 3)
 LARGE_EMBEDDING_SIZE = 1 << 14
 # A placeholder for `embedding_shape`, until a `ModelProbe` has run the model to find the shape.
 UNKNOWN_SHAPE = (-1,)
-
-# Fields of earlier releases. The removed fields, listed with their defaults, are now methods.
-RENAMED_FIELDS = {"build_network": "build_model", "row_shape": "embedding_shape", "identity": "vf_model_slot"}
-REMOVED_FIELDS = {"margin": 0, "usual_length": None, "generate": None, "collate_at": None}
-# `structure` and `parts` are now `vf_structure` and `vf_parts`, unless a plug-in has its own fields of these names.
-LEGACY_DEFAULTS: dict[str, Any] = {**REMOVED_FIELDS, "structure": ModelStructure(), "parts": {}}
 
 T = TypeVar("T")
 
@@ -136,10 +129,10 @@ class StreamFields(TypedDict, total=False):
     weights_setting: str
     build_model: Callable[[Path], nn.Module]
     configuration: str
-    vf_structure: ModelStructure
+    structure: ModelStructure
     embedding_shape: EmbeddingShape
-    vf_parts: Mapping[str, tuple[int, ...]]
-    vf_integer_dtypes: Mapping[str, str]
+    parts: Mapping[str, tuple[int, ...]]
+    integer_dtypes: Mapping[str, str]
     preprocess: Callable[[Any], Array]
     crops: int
     encodes: bool
@@ -154,12 +147,11 @@ class StreamFields(TypedDict, total=False):
     dtype: type[np.floating[Any]]
     over: Stream | None
     labels: Sequence[str] | None
-    vf_is_multi_label: bool
+    is_multi_label: bool
     prompts: ZeroShotPrompts | None
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None
 
 
-@legacy_fields(RENAMED_FIELDS, defaults=LEGACY_DEFAULTS, adapter="contract:construct_stream")
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Stream:
     """One output of a feature: a model applied to windows of items.
@@ -168,9 +160,9 @@ class Stream:
 
         items → preprocess → window → collate → model → postprocess → embeddings
 
-    The fields never change. Only `vf_model_slot` has state: the weights and the model, once loaded. For what the
+    The fields never change. Only `model_slot` has state: the weights and the model, once loaded. For what the
     fields cannot express, a subclass overrides `for_frame_rate`, `preprocess_frame`, `get_margin`, `get_usual_length`,
-    `generate_embeddings` with `compute_test_outputs`, or `create_chain`. Names that start with `vf_` are reserved.
+    `generate_embeddings` with `compute_test_outputs`, or `create_chain`.
 
     Attributes:
         key: The name of the output array. For a feature with one stream, the feature name.
@@ -180,12 +172,12 @@ class Stream:
         build_model: Builds the model from a checkpoint path. The model maps a batch (B, …) to a pair: features
             (B, …), and logits (B, classes) or None.
         configuration: A digest of anything else that affects the embeddings, such as a configuration file.
-        vf_structure: What the settings `pool`, `layers` and `modules` need to know about the model.
+        structure: What the settings `pool`, `layers` and `modules` need to know about the model.
         embedding_shape: The shape of one embedding, per crop. For frame-sized outputs such as optical flow, a function
             of the video's height and width, which raises MediaError for an unsupported size.
-        vf_parts: If one forward pass computes several arrays, the key and embedding shape of each. The arrays are
+        parts: If one forward pass computes several arrays, the key and embedding shape of each. The arrays are
             flattened and concatenated into one vector until they are stored.
-        vf_integer_dtypes: The dtype of each array that has integers, by key. Until stored, the values are float64.
+        integer_dtypes: The dtype of each array that has integers, by key. Until stored, the values are float64.
         preprocess: Maps one item to an array, whose shape must not change within a video. It gets a frame (uint8
             (H, W, 3) RGB), an audio excerpt (float32 (n,)), a pair of both, or an embedding. Must be thread-safe.
         crops: Crops per frame. With several, `preprocess` returns (crops, …), each crop is a separate model input,
@@ -206,7 +198,7 @@ class Stream:
         dtype: The dtype of the stored embeddings.
         over: The stream whose embeddings are this stream's items, as optical flow is for I3D.
         labels: The class names, if predictions were requested.
-        vf_is_multi_label: Whether each class's probability is the sigmoid of its logit, instead of a softmax.
+        is_multi_label: Whether each class's probability is the sigmoid of its logit, instead of a softmax.
         prompts: One text per label, for zero-shot predictions. In place of logits, the model then returns the
             embedding to compare with the texts.
         load_text_encoder: Loads the text encoder, if there is one, from a checkpoint path. It maps texts to
@@ -222,10 +214,10 @@ class Stream:
     weights_setting: str = "weights"
     build_model: Callable[[Path], nn.Module]
     configuration: str = ""
-    vf_structure: ModelStructure = field(default_factory=ModelStructure)
+    structure: ModelStructure = field(default_factory=ModelStructure)
     embedding_shape: EmbeddingShape
-    vf_parts: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
-    vf_integer_dtypes: Mapping[str, str] = field(default_factory=dict)
+    parts: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    integer_dtypes: Mapping[str, str] = field(default_factory=dict)
     preprocess: Callable[[Any], Array]
     crops: int = 1
     encodes: bool = False
@@ -240,10 +232,10 @@ class Stream:
     dtype: type[np.floating[Any]] = np.float32
     over: Stream | None = None
     labels: Sequence[str] | None = None
-    vf_is_multi_label: bool = False
+    is_multi_label: bool = False
     prompts: ZeroShotPrompts | None = None
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None = None
-    vf_model_slot: ModelSlot = field(default_factory=ModelSlot, init=False, repr=False)
+    model_slot: ModelSlot = field(default_factory=ModelSlot, init=False, repr=False)
 
     def __post_init__(self) -> None:
         self._check_fields()
@@ -259,7 +251,6 @@ class Stream:
                 Message("{crops} cannot be combined with one embedding per time step", crops=self.crops)
             )
 
-    @legacy_keywords(RENAMED_FIELDS, removed=LEGACY_DEFAULTS, adapter="contract:change_stream")
     def changed(self, **fields: Unpack[StreamFields]) -> Stream:
         """Return a copy with some fields replaced. The copy is validated, and shares this stream's loaded model.
 
@@ -431,32 +422,32 @@ def has_own_chain(stream: Stream) -> bool:
 
 
 def list_outputs(streams: Iterable[Stream]) -> list[Stream]:
-    """Return one stream per stored array. A stream with `vf_parts` is split into one stream per part."""
+    """Return one stream per stored array. A stream with `parts` is split into one stream per part."""
     outputs = []
     for stream in streams:
-        parts = [stream.changed(key=key, embedding_shape=shape, vf_parts={}) for key, shape in stream.vf_parts.items()]
+        parts = [stream.changed(key=key, embedding_shape=shape, parts={}) for key, shape in stream.parts.items()]
         for output in parts or [stream]:
-            dtype = stream.vf_integer_dtypes.get(output.key)
+            dtype = stream.integer_dtypes.get(output.key)
             outputs.append(output if dtype is None else output.changed(dtype=np.dtype(dtype).type))
     return outputs
 
 
 def is_unit_length(stream: Stream, key: str) -> bool:
     """Return whether one of a stream's arrays is normalized. Integers and single numbers never are."""
-    return bool(stream.is_normalized) and key not in stream.vf_integer_dtypes and stream.vf_parts.get(key) != ()
+    return bool(stream.is_normalized) and key not in stream.integer_dtypes and stream.parts.get(key) != ()
 
 
 def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
     """Split embeddings (…, *embedding_shape) into the stored arrays, by key.
 
-    A stream with several outputs, as with `modules`, flattens and concatenates them along the last axis. `vf_parts` has
+    A stream with several outputs, as with `modules`, flattens and concatenates them along the last axis. `parts` has
     their original shapes. If the stream is normalized, each array is normalized separately.
     """
-    if not stream.vf_parts:
+    if not stream.parts:
         return {stream.key: values}
     arrays = {}
     start = 0
-    for key, shape in stream.vf_parts.items():
+    for key, shape in stream.parts.items():
         stop = start + math.prod(shape)
         part = values[..., start:stop].reshape((*values.shape[:-1], *shape))
         # Copy the part, because a view would keep the memory of all parts alive.

@@ -14,7 +14,7 @@ _logged_topics: WeakKeyDictionary[ModelSlot, set[str]] = WeakKeyDictionary()
 
 
 def warn_once(stream: Stream, topic: str, message: str) -> None:
-    topics = _logged_topics.setdefault(stream.vf_model_slot, set())
+    topics = _logged_topics.setdefault(stream.model_slot, set())
     if topic not in topics:
         topics.add(topic)
         log.warning(message, extra={LOG_TOPIC: f"{stream.model}: {topic}"})

@@ -6,8 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from .._utils.legacy_names import legacy_fields
-
 
 @dataclass(frozen=True, kw_only=True)
 class Paper:
@@ -37,7 +35,6 @@ class Paper:
         return f"@{entry_type}{{{self.key},\n" + ",\n".join(lines) + "\n}"
 
 
-@legacy_fields({"row": "embedding"})
 @dataclass(frozen=True, kw_only=True)
 class ModelCard:
     """Facts about a model family that the documentation cannot derive from the code.

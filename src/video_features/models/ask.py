@@ -65,8 +65,8 @@ class Ask(VisionLanguageModel):
         super().__init__(settings, predict=predict)
 
     @classmethod
-    def vf_warn_about_defaults(cls, settings: Any, given: Container[str]) -> None:
-        super().vf_warn_about_defaults(settings, given)
+    def check_settings(cls, settings: Any, given: Container[str]) -> None:
+        super().check_settings(settings, given)
         for name, question in (settings.questions or {}).items():
             if OPEN_QUESTION.match(question):
                 cause = Message(

@@ -22,7 +22,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, cast
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
@@ -52,7 +52,6 @@ from ..settings.parsing import get_model_name, get_model_setting
 from ..settings.views import read_shared
 from ..settings.visual_settings import AddedSizes
 from ..weights import Weights, select_weights
-from ._legacy_plugins import add_predict_keyword
 
 if TYPE_CHECKING:
     from torch import nn
@@ -70,17 +69,6 @@ class _Required:
 
 def _required() -> Any:
     return _Required()
-
-
-class _DefaultStructure:
-    """A descriptor that supplies the default of `ModelFamily.structure` without hiding a plug-in's own attribute.
-
-    A plug-in may already use the name `structure` for something else. The plug-in's value takes precedence, even if it
-    comes from a mixin that follows `ModelFamily` in the list of base classes.
-    """
-
-    def __get__(self, instance: Any, owner: Any) -> object:
-        return getattr(super(ModelFamily, owner if instance is None else instance), "structure", ModelStructure())
 
 
 class ModelFamily(ABC):
@@ -124,7 +112,7 @@ class ModelFamily(ABC):
     selects_model: ClassVar[bool] = True
     accepts_unlisted_models: ClassVar[bool] = False
     returns_logits: ClassVar[bool] = False
-    structure: ModelStructure = cast(Any, _DefaultStructure())
+    structure: ModelStructure = ModelStructure()
     stream_class: type[Stream] = Stream
     is_normalized: bool = False
     tolerates_bf16: bool = False
@@ -133,9 +121,9 @@ class ModelFamily(ABC):
     Settings: ClassVar[type[Any]] = FeatureSettings
     predicts: bool = False
     # Whether the model may read a video's other columns, when the videos are listed in a table such as a CSV file.
-    vf_uses_columns: ClassVar[bool] = False
+    uses_columns: ClassVar[bool] = False
     # The value that the family fills in for `pool` if the user gives none.
-    vf_default_pool: str | None = None
+    default_pool: str | None = None
 
     def __init_subclass__(cls) -> None:
         """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
@@ -204,21 +192,20 @@ class ModelFamily(ABC):
             raise SettingsError(unknown_name_message(kind, model_name, cls.list_models(), see=see))
 
     @classmethod  # noqa: B027
-    def vf_warn_about_defaults(cls, settings: Any, given: Container[str]) -> None:
-        """Warn if a default may not suit the user's checkpoint. `given` names the settings that the user has set."""
+    def check_settings(cls, settings: Any, given: Container[str]) -> None:
+        """Warn about doubtful settings, once per run. `given` names the settings that the user has set."""
 
     @classmethod
     def build(cls, settings: Any, *, predict: bool) -> Extractor:
         """Build the extractor for these settings, without loading weights."""
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
-        adapt_legacy_constructor(cls)
         faster = select_replaceable(settings, cls.fast_settings)
         model = _create_model(cls, replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
         extractor = model.create_extractor()
         if _is_built_in(model) and model.name in list_cpu_tuned_features():
             for stream in extractor.streams:
-                stream.vf_model_slot.tunable_builder = stream.build_model
+                stream.model_slot.tunable_builder = stream.build_model
         # The number format depends on the device, so it is applied later, when the model is loaded.
         formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()))
         return extractor.changed(fast_choices=FastChoices(faster, formats))
@@ -250,7 +237,7 @@ class ModelFamily(ABC):
             "model": self.model_name,
             "weights": self.select_checkpoint(),
             "build_model": self._build_with_head,
-            "vf_structure": self.structure if isinstance(self.structure, ModelStructure) else ModelStructure(),
+            "structure": self.structure,
             "embedding_shape": self._get_shape(),
             "postprocess": self._check_shape,
             "is_normalized": self.is_normalized,
@@ -326,15 +313,15 @@ class ClipModel(ModelFamily):
         super().__init__(settings, predict=predict)
         # Fill in the default sizes, because the settings are saved with the outputs. A run that spells out the defaults
         # then matches the outputs of a run that omitted them.
-        stack_size, step_size = self.__get_sizes(settings)
+        stack_size, step_size = self._get_sizes(settings)
         self.settings = replace(settings, stack_size=stack_size, step_size=step_size)
 
-    def __get_sizes(self, settings: ClipSettings) -> tuple[int, int]:
+    def _get_sizes(self, settings: ClipSettings) -> tuple[int, int]:
         return settings.stack_size or self.clip_length, settings.step_size or self.clip_length
 
     def get_stream_fields(self) -> StreamFields:
         settings: ClipSettings = self.settings
-        stack_size, step_size = self.__get_sizes(settings)
+        stack_size, step_size = self._get_sizes(settings)
         window = Window(stack_size, step_size, settings.tail)
         return {**super().get_stream_fields(), "window": window, "collate": as_clip}
 
@@ -376,7 +363,7 @@ class VideoModel(ModelFamily):
 
     Settings: ClassVar[type[Any]] = VideoModelSettings
     weights: ClassVar[Any] = None
-    vf_uses_columns: ClassVar[bool] = True
+    uses_columns: ClassVar[bool] = True
     checkpoint: Path
     read_ahead: bool = False
 
@@ -437,9 +424,9 @@ def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> li
     formats.append("tf32")  # has the range of fp32, so it suits any checkpoint
     is_measured = all(tolerates_fp16(model.name, stream.model) for stream in streams)
     settings: FeatureSettings = model.settings
-    selection = OutputSelection.from_settings(settings, redeclared=streams[0].vf_structure.redeclared)
+    selection = OutputSelection.from_settings(settings, redeclared=streams[0].structure.redeclared)
     is_published = not settings.weights and not read_shared(settings).model_kwargs
-    if is_measured and is_published and selection == OutputSelection(pool=model.vf_default_pool):
+    if is_measured and is_published and selection == OutputSelection(pool=model.default_pool):
         formats.append("fp16")
     return formats
 
@@ -451,17 +438,15 @@ def _create_model(family: type[ModelFamily], settings: Any, *, predict: bool) ->
         "write `def __init__(self, settings)`, and call `super().__init__(settings)` in it",
         "make its other arguments class attributes or fields of `Settings`",
     ]
+    takes_predict = "predict" in inspect.signature(family.__init__).parameters
     try:
-        model = family(settings, predict=predict)
+        model = family(settings, predict=predict) if takes_predict else family(settings)
     except TypeError as error:
         if "__init__()" not in str(error):  # not about a constructor's arguments
             raise
         raise SettingsError(f"{cause} ({error})", hints=hints) from error
     if not hasattr(model, "settings"):
         raise SettingsError(cause, hints=hints)
+    if not takes_predict:
+        model.predicts = predict
     return model
-
-
-def adapt_legacy_constructor(family: type[ModelFamily]) -> None:
-    if "predict" not in inspect.signature(family.__init__).parameters:
-        add_predict_keyword(family)

@@ -61,8 +61,8 @@ class Caption(VisionLanguageModel):
     has_texts = True
 
     @classmethod
-    def vf_warn_about_defaults(cls, settings: Any, given: Container[str]) -> None:
-        super().vf_warn_about_defaults(settings, given)
+    def check_settings(cls, settings: Any, given: Container[str]) -> None:
+        super().check_settings(settings, given)
         path = os.path.expanduser(settings.prompt.strip().removeprefix("@"))  # noqa: PTH111  # never raises
         if os.path.isfile(path):  # noqa: PTH113  # a long prompt is no valid path
             cause = Message("{prompt} is the name of a file, and the model gets only this name", prompt=settings.prompt)

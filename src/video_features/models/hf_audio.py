@@ -244,7 +244,7 @@ class HfAudio(TransformersModel, AudioModel):
     def get_streams(self) -> list[Stream]:
         if self.info["type"] not in WAVEFORM_TYPES:
             streams = super().get_streams()
-            streams[0].vf_model_slot.needs_full_audio = self.info["type"] == "clap"  # Whisper and AST always pad
+            streams[0].model_slot.needs_full_audio = self.info["type"] == "clap"  # Whisper and AST always pad
             return streams
         fields, length = self.get_stream_fields(), self.get_audio_window().size
         if self.info["type"] == "wav2vec2-bert":  # runtimes expect the axis of varying length last

@@ -212,7 +212,7 @@ class HfVideo(TransformersModel, ClipModel):
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
-        self.vf_default_pool = self.traits.default_pool
+        self.default_pool = self.traits.default_pool
         # For an unknown architecture, the default output is a guess, unless the user has selected the output.
         is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])
@@ -262,7 +262,7 @@ class HfVideo(TransformersModel, ClipModel):
 
 def inspect_model(settings: Any) -> dict[str, Any]:
     """Return what the configs of the model in these settings declare, such as its "type" and "frames"."""
-    return open_checkpoint(HfVideo.name, settings, HfVideo.vf_locate_weights(settings)).inspect(_inspect_checkpoint)
+    return open_checkpoint(HfVideo.name, settings, HfVideo.locate_weights(settings)).inspect(_inspect_checkpoint)
 
 
 def _describe_outputs(

@@ -227,10 +227,10 @@ def enable_cpu_batches(extractors: Iterable[Extractor]) -> None:
         size = 1
         if extractor.feature == "vggish":
             size = VGGISH_FRAMES_PER_BATCH
-        elif getattr(settings, "vf_has_few_tokens", False) and _embeds_every_frame(settings):
+        elif getattr(settings, "has_few_tokens", False) and _embeds_every_frame(settings):
             size = FEW_TOKENS_FRAMES_PER_BATCH
         for stream in extractor.all_streams():
-            stream.vf_model_slot.cpu_batch_size = size
+            stream.model_slot.cpu_batch_size = size
 
 
 def _embeds_every_frame(settings: FeatureSettings) -> bool:
@@ -301,7 +301,7 @@ def load_extractor(
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
     # The extractor is pickled as the call `restore`, which rebuilds it from its settings and these `LoadArguments`.
-    reports_colors = extractor.vf_color_notice is not None
+    reports_colors = extractor.color_notice is not None
     recipe = None if run.recipe is None else to_absolute_recipe(run.recipe)
     extras: list[Any] = [reports_colors, recipe, tuple(sorted(given))]
     if run.column_map:
@@ -316,7 +316,7 @@ def get_load_arguments(extractor: Extractor) -> LoadArguments:
 
     Raises SettingsError if the extractor did not come from `load`.
     """
-    loader = extractor.vf_loader
+    loader = extractor.loader
     if loader is None:
         raise SettingsError(
             f"this extractor of {extractor.name} was not returned by load, so its settings may not describe it",
@@ -362,13 +362,13 @@ def obtain_weights(
     for _, stream in pairs:
         stream.check_memory_before_reading()
     # A stream's host is the object that holds its checkpoint and its loaded model.
-    hosts = {(extractor.name, stream.key): extractor.vf_get_host(stream) for extractor, stream in pairs}
+    hosts = {(extractor.name, stream.key): extractor.get_host(stream) for extractor, stream in pairs}
     for key, host in hosts.items():
         try:
             if key not in verified:
                 verified[key] = host.local_weights  # this downloads and verifies the file
         except UnreachableError as error:  # name all that is missing, so that one failed job is enough
-            lacking = [one.vf_get_host(stream) for one, stream in pairs if not has_local_weights(one)]
+            lacking = [one.get_host(stream) for one, stream in pairs if not has_local_weights(one)]
             commands = dict.fromkeys(other.fetch_command for other in lacking)
             hints = [f"the run also needs `{command}`" for command in commands if command != host.fetch_command]
             error.args = (to_message(error, hints=hints),)
@@ -499,7 +499,7 @@ def _rebuild(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
     extractors = build_extractors(
         features, predict=show_pred, column_map=column_map, feature_by_name=feature_by_name, device=device
     )
-    extractor = extractors[0].changed(name=extractor_name, vf_color_notice=color_notice)
+    extractor = extractors[0].changed(name=extractor_name, color_notice=color_notice)
     watch_for_filler([extractor], loaded_with.recipe)
     # `restore` is what the extractor is pickled as, and `load` runs on its first use.
     restore = partial(restore_extractor, feature, pickled_settings, *extras)

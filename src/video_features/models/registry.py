@@ -26,7 +26,6 @@ from .._utils.text_tables import UNLIMITED_WIDTH, fit_paragraphs, format_table, 
 from ..errors import SettingsError, missing_dependency_error, short_repr
 from ..model_info.model_catalog import ENTRIES, TASKS, VISION_LANGUAGE_FEATURES, Entry
 from ..settings import unknown_name_message
-from ._legacy_plugins import ModuleFamily
 from .custom.base import CustomFeature
 
 if TYPE_CHECKING:
@@ -128,8 +127,6 @@ def find_family(module: ModuleType, name: str) -> type[ModelFamily]:
     for member in vars(module).values():
         if isinstance(member, type) and hasattr(member, "build_model") and getattr(member, "name", None) == name:
             return cast("type[ModelFamily]", member)
-    if hasattr(module, "build"):  # a legacy plug-in, with functions in place of a class
-        return cast("type[ModelFamily]", ModuleFamily(module))
     raise SettingsError(
         f"{module.__name__} is registered as the feature {name}, but does not define it; "
         f'add a subclass of FrameModel, ClipModel, AudioModel or VideoModel with name = "{name}"'
@@ -138,7 +135,7 @@ def find_family(module: ModuleType, name: str) -> type[ModelFamily]:
 
 def card(name: str) -> ModelCard | None:
     """Return the model card of a feature, if it has one."""
-    return getattr(family(name), "card", None)
+    return family(name).card
 
 
 def _get_module_name(name: str) -> str:

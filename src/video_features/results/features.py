@@ -93,7 +93,7 @@ class Features(Generic[Array]):
     record: dict[str, Any] = field(default_factory=dict)
     scales: Mapping[str, npt.NDArray[np.float32]] | None = None
     texts: list[str] | None = field(default=None, kw_only=True)
-    output_name: str = field(default="", kw_only=True, compare=False)  # see `name`; old pickles lack it
+    output_name: str = field(default="", kw_only=True, compare=False)  # see `name`
     extractor_name: str = field(default="", kw_only=True, compare=False)
     warnings: tuple[str, ...] = field(default=(), kw_only=True, compare=False)
 

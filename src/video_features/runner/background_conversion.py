@@ -51,7 +51,7 @@ def defer_conversions(extractor: Extractor) -> None:
         return
     runners = {}
     for index, (owner, stream) in enumerate(_list_streams(extractor)):
-        runner = owner.vf_get_host(stream).runner
+        runner = owner.get_host(stream).runner
         if owner.settings.runtime == "auto" and runner.runtime.name.startswith("openvino"):
             runners[index] = runner
     if not runners:
@@ -120,6 +120,6 @@ def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, meth
 
     torch.hub.set_dir(hub_folder)  # our cache is inside this folder
     extractor, stream = _list_streams(pickle.loads(pickled))[stream_index]
-    spec = extractor.vf_get_host(stream).describe_model(model_cache_key(extractor.settings))
+    spec = extractor.get_host(stream).describe_model(model_cache_key(extractor.settings))
     placement = extractor.placement(CPU)
     OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement)).convert(method, batch)

@@ -67,7 +67,7 @@ def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Re
     if needs_hdf5 and importlib.util.find_spec("h5py") is None:
         raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets", library="h5py"))
     needed_keys = [key for _feature, key in _list_needed_outputs(recipe)]
-    recipe.check({extractor.feature: extractor.vf_output_spec.count_crops(needed_keys) for extractor in extractors})
+    recipe.check({extractor.feature: extractor.output_spec.count_crops(needed_keys) for extractor in extractors})
     if isinstance(run.output_path, str):  # a URL; a local folder is a Path
         log.warning(
             Message(

@@ -11,7 +11,6 @@ from pathlib import Path
 from tqdm import tqdm
 
 from .._utils.hints import names_unsupported_libraries
-from .._utils.legacy_names import legacy_keywords
 from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
 from ..messages import Hint, Setting, name_choices
@@ -40,7 +39,6 @@ from .resume.update_decision import Verb, decide_by_name
 log = logging.getLogger(__name__)
 
 
-@legacy_keywords({"output_path": "folder", "to": "format", "into": "output"})
 @names_unsupported_libraries
 def convert(
     folder: str | PathLike[str],

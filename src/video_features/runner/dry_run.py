@@ -434,9 +434,9 @@ def _plan_source(
             track_end = extractor.track(source).end_seconds
             if track_end and (plan.seconds is None or track_end > plan.seconds):
                 plan = replace(plan, seconds=float(track_end))
-            estimate = extractor.vf_output_spec.estimate_sampling(source, segmenting_outputs)
+            estimate = extractor.output_spec.estimate_sampling(source, segmenting_outputs)
             plan = _add_sampling(plan, name, estimate)  # reported even if the video turns out to be too short
-            plan.shapes[name] = extractor.vf_output_spec.predict_shapes(estimate, first_frames)
+            plan.shapes[name] = extractor.output_spec.predict_shapes(estimate, first_frames)
         except NotApplicableError as error:
             plan.not_applicable[name] = failure_reason(error, location)
         except (MediaError, SettingsError) as error:  # a model may reject this frame size

@@ -81,7 +81,7 @@ class LoadedExtractor:
                     either("pass its name and settings in place of the extractor", Hint("use another {output_path}"))
                 ],
             )
-        built.vf_borrow_models(self.extractor)
+        built.borrow_models(self.extractor)
 
 
 def name_extractors(models: Iterable[object]) -> tuple[list[object], dict[str, LoadedExtractor]]:
@@ -137,7 +137,7 @@ def add_run_settings(
         settings["show_pred"] = coerce(Setting("show_pred"), settings["show_pred"], bool)
     # With `devices` or Ray, workers load their own models, so the devices of the loaded extractors do not matter.
     if settings.get("devices") is None and settings.get("engine") != "ray":
-        loaded_values["device"] = {name: str(entry.extractor.vf_device) for name, entry in loaded.items()}
+        loaded_values["device"] = {name: str(entry.extractor.device) for name, entry in loaded.items()}
         if settings.get("device") is not None:
             settings["device"] = str(choose_device(coerce(Setting("device"), settings["device"], str)))
     for setting, values in loaded_values.items():

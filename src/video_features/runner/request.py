@@ -218,7 +218,7 @@ class Request:
     def uses_columns(self) -> bool:
         """Whether any model may read extra columns of the table that lists the videos."""
         families = [family(self.get_feature(name)) for name in self.features]
-        return any(getattr(cls, "vf_uses_columns", False) for cls in families)  # legacy plug-ins lack the attribute
+        return any(cls.uses_columns for cls in families)
 
     def build_extractors(self, *, is_dry_run: bool = False) -> list[Extractor]:
         """Build the extractors, which still need `load_on`. A temporary model may run to find its output shapes."""
@@ -235,13 +235,9 @@ class Request:
             if extractor.name in self.loaded:
                 self.loaded[extractor.name].lend_models(extractor)
             else:
-                self._warn_about_defaults(extractor.name)
+                given = {setting.removeprefix(f"{extractor.name}.") for setting in self.given_settings}
+                family(self.get_feature(extractor.name)).check_settings(self.features[extractor.name], given)
         return extractors
-
-    def _warn_about_defaults(self, name: str) -> None:
-        warn = getattr(family(self.get_feature(name)), "vf_warn_about_defaults", None)  # legacy plug-ins lack it
-        if warn is not None:
-            warn(self.features[name], {setting.removeprefix(f"{name}.") for setting in self.given_settings})
 
     def _check_distinct_models(self) -> None:
         """Raise SettingsError if two of the requested names resolve to the same feature and model."""

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.hints import EXTRACT, make_plain, names_unsupported_libraries, render
-from .._utils.legacy_names import legacy_fields, legacy_keywords
 from .._utils.printable import PrintableList
 from ..errors import (
     LongNameError,
@@ -61,7 +60,6 @@ DETAIL_INDENT = " " * 10
 REASON_INDENT = " " * 19  # after a count
 
 
-@legacy_fields({"otherwise": "conflicting"})
 @dataclass
 class Status:
     """The progress of one feature, over all runs that used the same settings.
@@ -128,7 +126,6 @@ class Status:
         }
 
 
-@legacy_keywords({"output_path": "folder"})
 @names_unsupported_libraries
 def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]:
     """Return the progress of the runs in an output folder, latest run first.

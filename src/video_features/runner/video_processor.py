@@ -12,7 +12,6 @@ from typing import Any
 
 import numpy as np
 
-from .._utils.legacy_names import legacy_keywords
 from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason, iter_causes
 from ..extraction import Extractor
 from ..extraction.inference.batching import Batcher
@@ -73,7 +72,7 @@ class WorkerConfig:
         has_several_videos: Whether the run has several videos. If so, a label file applies only to the video with the
             same file stem.
         feature_by_name: See `Request.feature_by_name`.
-        tracked: The parent process's `Extractor.vf_tracked` for each user-defined model. It tells workers which other
+        tracked: The parent process's `Extractor.tracked` for each user-defined model. It tells workers which other
             versions of the model's code count as the same model.
         has_conversion_failed: Whether a conversion to OpenVINO has killed a worker, so that workers must use PyTorch.
         origins: See `Request.origins`.
@@ -126,10 +125,10 @@ class WorkerConfig:
         extractors = build_run_extractors(settings, self.run, self.feature_by_name, device=device)
         # For a user's model, restore the run's decision on which other versions of its code count as the same model.
         for extractor in extractors:
-            if extractor.vf_tracked is not None and extractor.name in self.tracked:
+            if extractor.tracked is not None and extractor.name in self.tracked:
                 linked = self.tracked[extractor.name]
-                extractor.vf_tracked = replace(
-                    extractor.vf_tracked, counts_as=linked.counts_as, linked_versions=linked.linked_versions
+                extractor.tracked = replace(
+                    extractor.tracked, counts_as=linked.counts_as, linked_versions=linked.linked_versions
                 )
         if self.has_several_videos:
             match_labels_by_stem(extractors)
@@ -158,7 +157,6 @@ class VideoProcessor:
         audio_passes: Keeps the decoded audio of recent files for their other time ranges. Close it after the last task.
     """
 
-    @legacy_keywords({"bookkeeping": "decider"})
     def __init__(self, decider: UpdateDecider, run: RunSettings) -> None:
         self.context = decider.context
         self.decider = decider
@@ -330,7 +328,7 @@ class VideoProcessor:
         video.staging[name] = staging
         context = PipelineContext(staging, self.batches, video.task.video.columns, self._compute_thread)
         try:
-            video.pipelines[name] = extractor.vf_create_pipeline(source, context, shots)
+            video.pipelines[name] = extractor.create_pipeline(source, context, shots)
         except MediaError as error:  # for example, the segment table does not list this video
             video.fail([extractor], error)
             return None

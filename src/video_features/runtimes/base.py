@@ -14,7 +14,6 @@ import numpy as np
 import numpy.typing as npt
 
 from .._utils.garbage_collection import garbage_collection_paused
-from .._utils.legacy_names import legacy_fields
 from .._utils.signals import signals_blocked
 from ..settings.feature_settings import Precision
 from .devices import Device
@@ -71,7 +70,6 @@ class Placement:
     cuda_graphs: bool = False
 
 
-@legacy_fields({"build_network": "build_model"})
 @dataclass(frozen=True)
 class ModelSpec:
     """A model that is not built yet.

@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Literal, NewType, cast, get_args
 
-from .._utils.legacy_names import legacy_keywords
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .conflicts import check_conflicts
@@ -41,7 +40,6 @@ LayerNumbers = NewType("LayerNumbers", tuple[int, ...])
 ModuleNames = NewType("ModuleNames", tuple[str, ...])
 
 
-@legacy_keywords({"changes_network": "changes_model", "names_network": "names_model"})
 def setting(
     default: Any,
     help: str,

@@ -10,7 +10,6 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
-from .._utils.legacy_names import legacy_fields, legacy_keywords
 from .._utils.logs import log_and_ignore
 from ..errors import WeightsError, one_line_message
 from ..messages import Hint, Message, Setting
@@ -158,7 +157,6 @@ def _get_stored_values(tensor: torch.Tensor) -> torch.Tensor:
     return tensor.to_sparse_coo().coalesce().values()  # type: ignore[no-untyped-call]
 
 
-@legacy_fields({"networks": "models"})
 @dataclass(frozen=True)
 class ModelVariants:
     """The variants of a model family, so that a loading error can name the one that a checkpoint belongs to.
@@ -197,7 +195,6 @@ class ModelVariants:
         return Message(", but of {}", names, hints=[Hint("give {}", Setting(self.setting, matches[0]))])
 
 
-@legacy_keywords({"network": "model"})
 def load_state_dict_strict(
     model: torch.nn.Module,
     state: StateDict,

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 
-from .._utils.legacy_names import legacy_fields
 from .._utils.log_once import log_once
 from .._utils.logs import log_and_ignore
 from ..errors import WeightsError, describe_os_error, one_line_message
@@ -71,7 +70,6 @@ class UnreachableError(DownloadError):
     """A download failed because of the network or the server."""
 
 
-@legacy_fields({"licence": "license"}, defaults={"licence": "unknown"})
 @dataclass(frozen=True, kw_only=True)
 class Weights:
     """Where a checkpoint comes from, how to verify it, and its published metadata.

@@ -94,7 +94,7 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
         extractor = load("i3d", weights=weights, flow_type="pwc", stack_size=10, crops=crops, device="cpu")
         num_inputs[crops] = Counter()
         for stream in extractor.all_streams():
-            _count(extractor.vf_get_host(stream), num_inputs[crops], monkeypatch)
+            _count(extractor.get_host(stream), num_inputs[crops], monkeypatch)
         features = extractor.extract(video)
         if crops == 10:
             assert {key: array.shape for key, array in features.values.items()} == dict.fromkeys(

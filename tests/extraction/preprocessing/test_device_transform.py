@@ -233,7 +233,7 @@ def test_embeddings_do_not_depend_on_the_preprocessing_device(
     for devices in ([], ["cpu"]):
         monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", devices)
         extractor = load(feature, device="cpu", **settings)
-        assert (extractor.vf_get_host(extractor.streams[0]).device_transform is not None) == bool(devices)
+        assert (extractor.get_host(extractor.streams[0]).device_transform is not None) == bool(devices)
         results.append(extractor.extract(bikes, end_seconds=0.2).values[feature])
     assert len(results[0]) and results[0].any() and np.array_equal(*results)
 

@@ -46,7 +46,9 @@ def transcribe(folder: Path, words: list[str], name: str = "talk.v2", into: str 
 def test_ffmpeg_reads_the_subtitles_next_to_the_video(format: str, tmp_path: Path) -> None:
     video = transcribe(tmp_path, SPOKEN)
     transcribe(tmp_path, [SILENCE], "silent")
-    result = CliRunner().invoke(cli, ["convert", str(tmp_path / "index"), "--format", format, "--into", str(tmp_path)])
+    result = CliRunner().invoke(
+        cli, ["convert", str(tmp_path / "index"), "--format", format, "--output", str(tmp_path)]
+    )
     assert result.exit_code == 0 and "2 done" in result.output
     assert ffmpeg("-i", video.with_suffix(f".{format}"), "-f srt -").decode() == SRT
     assert (tmp_path / f"silent.{format}").read_text().strip() == {"srt": "", "vtt": "WEBVTT"}[format]

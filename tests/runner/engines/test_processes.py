@@ -178,7 +178,7 @@ def test_signal_reports_remaining_videos_and_leaves_no_files(
     how: list[str],
 ) -> None:
     out, trace = tmp_path / "out", tmp_path / "trace.txt"
-    args = ("extract", "trouble", videos["a"], videos["b"], "--output-path", out, *how)
+    args = ("extract", "trouble", videos["a"], videos["b"], "--output", out, *how)
     process = start(environment, *args, TROUBLE_SECONDS="3", TROUBLE_TRACE=str(trace))
     wait_for(lambda: has_started(trace), process)
     os.killpg(process.pid, sent) if sent == signal.SIGINT else process.send_signal(sent)  # Ctrl-C in a terminal; `kill`
@@ -195,7 +195,7 @@ def test_killed_worker_is_replaced_and_its_video_retried(
     environment: dict[str, str], videos: dict[str, Path], tmp_path: Path
 ) -> None:
     out, trace = tmp_path / "out", tmp_path / "trace.txt"
-    args = ("extract", "trouble", videos["a"], videos["b"], "--output-path", out, "--device", "cpu", "--log-json")
+    args = ("extract", "trouble", videos["a"], videos["b"], "--output", out, "--device", "cpu", "--log-json")
     process = start(environment, *args, TROUBLE_SECONDS="0.5", TROUBLE_TRACE=str(trace))
     wait_for(lambda: has_started(trace), process)
     os.kill(int(trace.read_text().split()[0]), signal.SIGKILL)
@@ -216,7 +216,7 @@ def test_killed_command_leaves_no_worker_and_its_claim_is_taken_over(
     environment: dict[str, str], families: None, videos: dict[str, Path], tmp_path: Path
 ) -> None:
     out, trace = tmp_path / "out", tmp_path / "trace.txt"
-    args = ("extract", "trouble", videos["a"], "--output-path", out, "--device", "cpu")
+    args = ("extract", "trouble", videos["a"], "--output", out, "--device", "cpu")
     process = start(environment, *args, TROUBLE_SECONDS="1", TROUBLE_TRACE=str(trace))
     wait_for(lambda: has_started(trace), process)
     reader = Path("/proc") / trace.read_text().split()[0]
@@ -234,7 +234,7 @@ def test_two_commands_on_one_folder_share_the_videos(environment: dict[str, str]
         for k in range(20)
     ]
     out, trace = tmp_path / "out", tmp_path / "trace.txt"
-    args = ("extract", "trouble", *videos, "--output-path", out, "--devices", "cpu", "--log-json")
+    args = ("extract", "trouble", *videos, "--output", out, "--devices", "cpu", "--log-json")
     both = [start(environment, *args, TROUBLE_SECONDS="0.2", TROUBLE_TRACE=str(trace)) for _ in range(2)]
     for process in both:
         assert process.communicate(timeout=120) and process.returncode == 0

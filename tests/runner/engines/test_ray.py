@@ -389,7 +389,7 @@ def test_through_ray_client(
 @pytest.mark.slow
 def test_command_starts_a_local_cluster(videos: list[Path], environment: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "list.txt").write_text("".join(f"{path}\n" for path in videos[:5]) + f"{tmp_path}/missing.mp4\n")
-    args = ["extract", "trouble", "--file-with-video-paths", tmp_path / "list.txt", "--output-path", tmp_path / "out"]
+    args = ["extract", "trouble", "--from-list", tmp_path / "list.txt", "--output", tmp_path / "out"]
     args += ["--engine", "ray", "--address", "local", "--cpus-per-worker", 1, "--log-json"]
     done = subprocess.run(command(*args), env=os.environ, capture_output=True, text=True)
     assert done.returncode == 1, done.stderr
@@ -420,7 +420,7 @@ def documented(environment: dict[str, str], tmp_path: Path) -> Iterator[dict[str
 @pytest.mark.slow
 def test_documented_cluster_requires_its_token(videos: list[Path], documented: dict[str, str], tmp_path: Path) -> None:
     def run_command(video: Path, *options: str, **changed: str) -> tuple[int, str]:
-        args = ["extract", "trouble", video, "--output-path", tmp_path / "out", "--engine", "ray", *options]
+        args = ["extract", "trouble", video, "--output", tmp_path / "out", "--engine", "ray", *options]
         done = subprocess.run(command(*args), env={**documented, **changed}, stderr=subprocess.PIPE, text=True)
         return done.returncode, done.stderr.splitlines()[-1]
 
@@ -483,7 +483,7 @@ def test_an_interrupted_command_leaves_nothing_half_written(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    args = ["extract", "trouble", *videos, "--output-path", tmp_path / "out", "--engine", "ray"]
+    args = ["extract", "trouble", *videos, "--output", tmp_path / "out", "--engine", "ray"]
     args += ["--address", cluster.address, "--cpus-per-worker", 1, "--workers", 2]
     process = subprocess.Popen(command(*args), env=os.environ, stderr=subprocess.PIPE, text=True)
     output_folder = tmp_path / "out" / "trouble"

@@ -430,7 +430,7 @@ class Archive:
         if gone:  # missing videos still take part in these
             return {**kept, "status": counts}
         pairs = find_duplicates(outputs, threshold=0.99999, with_flat=True).pairs
-        duplicates = len(pairs), {path for pair in pairs for path in (pair.video, pair.twin)}
+        duplicates = len(pairs), {path for pair in pairs for path in (pair.path, pair.match_path)}
         return {**kept, "status": counts, "duplicates": duplicates, "classify": self._count_classes(outputs)}
 
     def _count_classes(self, outputs: Path) -> Any:

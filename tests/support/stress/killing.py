@@ -106,8 +106,8 @@ class Command:
     """`video-features extract` with a child process that reads the videos; `kill` ends one of the two."""
 
     def __init__(self, videos: list[Path], out: Path | str, format: str = "numpy") -> None:
-        how = ("--on-extraction", f"save_{format}")
-        args = command("extract", "trouble", *videos, "--output-path", out, *how, "--device", "cpu")
+        how = ("--format", f"save_{format}")
+        args = command("extract", "trouble", *videos, "--output", out, *how, "--device", "cpu")
         self._process = subprocess.Popen(args, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
     def is_running(self) -> bool:
@@ -270,7 +270,7 @@ def main() -> None:
         os.environ.update(install(folder / "site"))
         sys.path.insert(0, str(folder / "site"))
         videos = make_videos(folder / "videos", arguments.videos)
-        subprocess.run(command("extract", "trouble", *videos, "--output-path", folder / "undisturbed"), check=True)
+        subprocess.run(command("extract", "trouble", *videos, "--output", folder / "undisturbed"), check=True)
         trace = folder / "trace.txt"
         os.environ.update(TROUBLE_SECONDS=str(1.0), TROUBLE_TRACE=str(trace))
         killed = run_with_kills(

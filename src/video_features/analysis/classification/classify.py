@@ -14,7 +14,6 @@ from typing import Literal, get_args
 import numpy as np
 
 from ..._utils.hints import names_unsupported_libraries
-from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.comparability import check_same_embedding_space
@@ -76,7 +75,6 @@ class _EvaluatedClassifier:
     warnings: list[str] = field(default_factory=list)
 
 
-@legacy_keywords({"output_path": "folder"})
 @names_unsupported_libraries
 def classify(
     folder: str | os.PathLike[str],

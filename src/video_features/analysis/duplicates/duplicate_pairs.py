@@ -8,7 +8,6 @@ from pathlib import PurePath
 from typing import Any
 
 from ..._utils.hints import make_plain, render
-from ..._utils.legacy_names import legacy_fields
 from ..._utils.text_tables import format_full_table
 from ...errors import escape_unprintable, pluralize
 from ...media.video_spec import Video
@@ -25,17 +24,6 @@ KEEP_FILE = "keep.csv"
 KEEP_COLUMNS = ("id",)
 
 
-@legacy_fields(
-    {
-        "video": "path",
-        "start": "start_seconds",
-        "end": "end_seconds",
-        "twin": "match_path",
-        "twin_start": "match_start_seconds",
-        "twin_end": "match_end_seconds",
-    },
-    lists_released_names=True,
-)
 @dataclass(frozen=True)
 class Pair:
     """A duplicate, and the kept video that contains the same content.

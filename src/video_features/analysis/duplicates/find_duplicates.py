@@ -15,7 +15,6 @@ import numpy as np
 
 from ..._utils.data_frames import COLUMN_HINT, reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
-from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
 from ...messages import Message, Setting
@@ -43,7 +42,6 @@ PAIRS_PER_SAMPLE = 3
 DEFAULT_SHARE = 0.8
 
 
-@legacy_keywords({"output_path": "folder", "save_to": "output"})
 @names_unsupported_libraries
 def find_duplicates(
     folder: str | PathLike[str],

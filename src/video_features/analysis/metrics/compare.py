@@ -13,7 +13,6 @@ import numpy as np
 
 from ..._utils.data_frames import reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
-from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message
 from ...outputs.legacy_revisions import PWC_WARP_REVISION, has_legacy_i3d_padding, has_legacy_pwc_warp
@@ -52,7 +51,6 @@ MIN_SAMPLES_PER_DIM = 10  # below this, the Fréchet distance is strongly biased
 MAX_LENGTH_RATIO = 1.5  # warn if one set has over this many times as many embeddings per video as the other
 
 
-@legacy_keywords({"scores": "metrics", "save_summary": "output"})
 @names_unsupported_libraries
 def compare(
     reference: str | PathLike[str],

@@ -79,7 +79,7 @@ def _load_classifier_head(context: MetricContext) -> Callable[[Matrix], Matrix]:
 
         from ...extraction.predictions.heads import WithHead
     (stream,) = (stream for stream in extractor.streams if stream.key == context.key)
-    model = extractor.vf_get_host(stream).build_model()
+    model = extractor.get_host(stream).build_model()
     # A zero-shot head, which is built from text `prompts`, does not count as a classifier.
     if not isinstance(model, WithHead) or model.head is None or stream.prompts is not None:
         raise unsupported

@@ -267,7 +267,7 @@ def supports_text_search(saved: FeatureItem, model: QueryModel | None = None) ->
             extractor = _build_extractor(feature, settings)
     except (VideoFeaturesError, ImportError, CacheMissError):  # a plug-in or an extra may not be installed
         return model is not None  # the search then reports why the user's model fails
-    return extractor.vf_output_spec.has_text_encoder or uses_embed_texts(extractor)
+    return extractor.output_spec.has_text_encoder or uses_embed_texts(extractor)
 
 
 def _uses_embed_texts(saved: FeatureItem) -> bool:
@@ -548,8 +548,8 @@ def _get_loaded_extractor(key: _ModelKey) -> Extractor:
     extractor = _build_extractor(key.feature, json.loads(key.settings))
     if key.loaded is None:
         return load_extractor(extractor)
-    extractor.vf_borrow_models(key.loaded)
-    return load_extractor(extractor, RunSettings(device=str(key.loaded.vf_device)))
+    extractor.borrow_models(key.loaded)
+    return load_extractor(extractor, RunSettings(device=str(key.loaded.device)))
 
 
 def _read_query_image(image: str | bytes | Image.Image, options: ReadOptions) -> tuple[RGB, list[str]]:

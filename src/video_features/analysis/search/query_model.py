@@ -125,7 +125,7 @@ class QueryModel:
         hint = f"extract again, or {_suggest_saved_settings()}"
         if names == ["code"]:
             hint = "if the edit keeps the features, as adding embed_texts does, rerun `extract --assume-unchanged`"
-        model = extractor.vf_model_file or extractor.name
+        model = extractor.model_file or extractor.name
         cause = f"{model} differs from the saved model (in {', '.join(names)}), so scores may be wrong"
         log.warning(to_message(cause, hints=[hint]))
 

@@ -13,7 +13,6 @@ from os import PathLike, fspath
 from typing import Literal, TypeVar
 
 from ..._utils.hints import names_unsupported_libraries
-from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable
 from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs
@@ -80,7 +79,6 @@ class _Options:
     boxes: BoxSteps  # filled with the box of each hit
 
 
-@legacy_keywords({"output_path": "folder", "save_to": "output"})
 @names_unsupported_libraries
 def search(
     folder: str | PathLike[str],

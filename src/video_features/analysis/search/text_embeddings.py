@@ -146,7 +146,7 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
 
 def checkpoint_inputs(extractor: Extractor) -> LazyInputs:
     """Return a model's checkpoints and its Python file, for a `WriteGuard` to protect."""
-    argument = FILE_ARGUMENT.fullmatch(extractor.vf_model_file)
+    argument = FILE_ARGUMENT.fullmatch(extractor.model_file)
     code = [] if argument is None else [argument["path"]]
     return LazyInputs(lambda: code + [weights.file for weights in extractor.provenance().weights.values()])
 
@@ -220,24 +220,24 @@ def _load_text_encoder(extractor: Extractor, device: str | None) -> Any:
         embed_texts = find_embed_texts(extractor.functions)
         if embed_texts is None:
             raise SettingsError(f"{extractor.name} has no text encoder", hints=[EMBED_TEXTS_HINTS])
-        if extractor.vf_device is None:
+        if extractor.device is None:
             extractor.load_on(choose_device(device))
-        return OwnTextEncoder(embed_texts, extractor.model, extractor.vf_device or CPU)
+        return OwnTextEncoder(embed_texts, extractor.model, extractor.device or CPU)
     stream = extractor.streams[0]
     if stream.load_text_encoder is None:
         requested = extractor.requested_settings or extractor.settings
-        selection = OutputSelection.from_settings(requested, redeclared=stream.vf_structure.redeclared)
+        selection = OutputSelection.from_settings(requested, redeclared=stream.structure.redeclared)
         selects_intermediate_output = selection.has_layers or selection.modules or selection.pool == "tokens"
         if selects_intermediate_output:
             cause = Message("{} has no text encoder for {}", stream.model, selection.setting)
             hints = either("extract the default embedding of a model such as clip", "search by an image or a moment")
             raise SettingsError(cause, hints=[hints])
-        if stream.vf_model_slot.is_custom and not selection.pool:
+        if stream.model_slot.is_custom and not selection.pool:
             raise SettingsError(f"{extractor.name} has no text encoder", hints=[EMBED_TEXTS_HINTS])
         raise SettingsError(
             Message("{} has no text encoder, or none for this {pool}", stream.model),
             hints=["use clip, siglip, xclip, clap, embeddinggemma or pe_av"],
         )
-    host = extractor.vf_get_host(stream)
+    host = extractor.get_host(stream)
     with host.load_options.apply() if uses_embed_texts(extractor) else nullcontext():
         return host.text_encoder

@@ -9,7 +9,6 @@ from typing import Literal, NamedTuple, get_args
 
 from ..._utils.data_frames import COLUMN_HINT, is_data_frame, reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
-from ..._utils.legacy_names import legacy_keywords
 from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import build_segment_table
 from ...inputs.tables.data_frame_rows import TableSource
@@ -52,8 +51,6 @@ class OpenTable(NamedTuple):
     guard: WriteGuard
 
 
-@legacy_keywords({"output_path": "folder"})
-@legacy_keywords({"save_to": "output"}, adapter="analysis:save_table")
 @names_unsupported_libraries
 def table(
     folder: PathLike,

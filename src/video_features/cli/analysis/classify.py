@@ -12,7 +12,6 @@ from ..._utils.strict_json import dump_json
 from ...errors import escape_unprintable
 from ...storage.paths.locations import display_location
 from .. import completion
-from ..hidden_aliases import AliasedOption
 from ..runs.option_groups import PRECUT_HELP, column_map_option, drop_defaults
 
 log = logging.getLogger(__name__)
@@ -84,8 +83,6 @@ class _ClassifyCommand(click.Command):
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--save",),
     metavar="FILE",
     shell_complete=completion.complete_file,
     help="Save the predicted time ranges as .csv, .json or .parquet.",
@@ -138,8 +135,6 @@ class _ClassifyCommand(click.Command):
 )
 @click.option(
     "--smooth-seconds",
-    cls=AliasedOption,
-    aliases=("--smooth",),
     type=float,
     metavar="SECONDS",
     help="Width of the moving average over the predicted probabilities.  [default: the 10th percentile of the labeled "

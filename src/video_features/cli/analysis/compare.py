@@ -10,7 +10,6 @@ import click
 from ..._utils.strict_json import dump_json
 from ...analysis.metrics.comparison import format_comparison
 from .. import completion
-from ..hidden_aliases import AliasedOption
 from ..runs.option_groups import drop_defaults
 
 log = logging.getLogger(__name__)
@@ -21,8 +20,6 @@ log = logging.getLogger(__name__)
 @click.argument("generated", required=False, shell_complete=completion.complete_folder)
 @click.option(
     "--metrics",
-    cls=AliasedOption,
-    aliases=("--scores",),
     metavar="NAME,…",
     multiple=True,
     help="Comma-separated metrics to compute, from the lists above.  [default: fd,kd; for audio, fd,kad]",
@@ -33,8 +30,6 @@ log = logging.getLogger(__name__)
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--save-summary",),
     metavar="FILE.npz",
     help="Save the statistics of REFERENCE as a summary file, which can be passed as REFERENCE later.",
 )

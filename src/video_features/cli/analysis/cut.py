@@ -17,7 +17,6 @@ from ...runner.run_counter import format_duration
 from ...storage.paths.locations import display_location
 from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, handle_errors
-from ..hidden_aliases import AliasedOption
 from ..repeated_failures import RepeatedFailures
 from ..runs.option_groups import PRECUT_HELP, column_map_option
 from ..runs.terminal_display import is_brief
@@ -32,8 +31,6 @@ if TYPE_CHECKING:
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--into",),
     required=True,
     metavar="DIR",
     shell_complete=completion.complete_folder,

@@ -12,7 +12,6 @@ from ..._utils.strict_json import dump_json
 from ...messages import shell_quote
 from ...storage.paths.locations import display_location, join_location, parse_location
 from .. import completion
-from ..hidden_aliases import AliasedOption
 
 if TYPE_CHECKING:
     from ...analysis.duplicates.duplicate_pairs import Duplicates
@@ -60,8 +59,6 @@ if TYPE_CHECKING:
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--save-to",),
     metavar="DIR",
     help="Folder or URL for the results.  [default: FOLDER/duplicates]",
 )

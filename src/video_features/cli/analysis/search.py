@@ -15,7 +15,6 @@ from ...errors import escape_unprintable, pluralize
 from ...messages import shell_quote
 from ...storage.paths.locations import display_location
 from .. import completion
-from ..hidden_aliases import AliasedOption
 
 CUT_SUFFIXES = (".csv", ".json", ".parquet", ".edl")  # the tables that `cut` reads back
 MAX_PRINTED_QUERIES = 3  # in a terminal, if the hits of --queries are saved
@@ -54,8 +53,6 @@ MAX_PRINTED_QUERIES = 3  # in a terminal, if the hits of --queries are saved
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--save",),
     metavar="FILE",
     help="Save the hits as .csv, .json, .parquet, .edl or .otio.",
 )
@@ -63,8 +60,6 @@ MAX_PRINTED_QUERIES = 3  # in a terminal, if the hits of --queries are saved
 @click.option("--json", "as_json", is_flag=True, help="Print the hits as JSON instead of a table.")
 @click.option(
     "--pad-seconds",
-    cls=AliasedOption,
-    aliases=("--pad",),
     default=0.0,
     metavar="SECONDS",
     help="Extend each hit by this many seconds on both sides.",

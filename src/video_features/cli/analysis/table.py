@@ -12,7 +12,6 @@ from ..._utils.text_tables import format_full_table
 from ...errors import escape_unprintable, pluralize
 from ...storage.paths.locations import display_location
 from .. import completion
-from ..hidden_aliases import AliasedOption
 from ..runs.option_groups import PRECUT_HELP, column_map_option
 
 if TYPE_CHECKING:
@@ -44,8 +43,6 @@ MAX_TEXT_LENGTH = 30
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--save",),
     metavar="FILE",
     help="Write the rows to a file or URL: .csv, .json, .parquet, .edl or .otio.",
 )

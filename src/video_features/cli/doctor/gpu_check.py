@@ -54,7 +54,7 @@ def capture_graphs(extractor: Extractor, clip: Path) -> None:
 
     graph_runners = []
     for stream in extractor.all_streams():
-        host = extractor.vf_get_host(stream)
+        host = extractor.get_host(stream)
         runtime = host.runner.runtime
         if isinstance(runtime, TorchRuntime) and _explain_missing_graphs(extractor, host) is None:
             runtime.graphs = CudaGraphRunner()
@@ -71,7 +71,7 @@ def with_gpu_decoding(extractor: Extractor, device: Device) -> Extractor:
     if not isinstance(extractor.settings, VisualSettings):
         return extractor
     copy = extractor.changed(settings=copy_with(extractor.settings, {"decoder": "nvdec"}))
-    copy.vf_borrow_models(extractor)
+    copy.borrow_models(extractor)
     return copy.load_on(device)
 
 
@@ -94,7 +94,7 @@ def compare_runs(
 
 def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
     """Return report lines that say whether the run used GPU decoding, GPU preprocessing and CUDA graphs."""
-    hosts = [extractor.vf_get_host(stream) for stream in extractor.all_streams()]
+    hosts = [extractor.get_host(stream) for stream in extractor.all_streams()]
     return [
         f"GPU decoding: {_describe_decoding(extractor, run)}",
         *(f"GPU preprocessing for {host.stream.model}: {_describe_preprocessing(host)}" for host in hosts),

@@ -55,9 +55,9 @@ def check_model(feature: str, options: dict[str, str]) -> ModelReport:
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
         extractor = load(feature, device=str(device), **settings)
         clip = Path(folder, "clip.mp4")
-        _write_clip(clip, extractor.vf_output_spec.choose_test_seconds(FPS))
+        _write_clip(clip, extractor.output_spec.choose_test_seconds(FPS))
         # The allowed differences from the CPU, by stream. Empty for a model whose results need not agree.
-        tolerances = {} if device == CPU else extractor.vf_output_spec.get_device_tolerances()
+        tolerances = {} if device == CPU else extractor.output_spec.get_device_tolerances()
         if tolerances:
             reference = load(feature, device="cpu", runtime="torch", **settings)
             report = _check_gpu(extractor, reference, device, clip, tolerances)
@@ -76,7 +76,7 @@ def _check_gpu(
     if device.type == "cuda":
         # Capture the graphs on a different clip, so that a graph that just repeats its old result fails the check.
         warm_up_clip = clip.with_name("warm_up.mp4")
-        _write_clip(warm_up_clip, extractor.vf_output_spec.choose_test_seconds(FPS), speed=3)
+        _write_clip(warm_up_clip, extractor.output_spec.choose_test_seconds(FPS), speed=3)
         capture_graphs(extractor, warm_up_clip)
         extractor = with_gpu_decoding(extractor, device)  # NVDEC must not run during a capture
     run = observe_run(extractor, clip)
@@ -94,7 +94,7 @@ def _check_gpu(
 
 
 def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
-    if not extractor.vf_output_spec.has_text_encoder:
+    if not extractor.output_spec.has_text_encoder:
         return
     try:
         encode = TextEmbedder(extractor)
@@ -113,7 +113,7 @@ def _describe_run(extractor: Extractor, run: ObservedRun) -> str:
     shapes = ", ".join(f"{key} {shape}" for key, shape in run.features.shapes.items())
     if not streams:
         return shapes
-    description = f"{models} → {shapes} with {extractor.vf_get_host(streams[0]).runner.runtime.name}"
+    description = f"{models} → {shapes} with {extractor.get_host(streams[0]).runner.runtime.name}"
     # Whisper finds no words in a tone, so its output's shape does not show that it ran.
     methods = dict.fromkeys(call.method for calls in run.calls.values() for call in calls)
     return f"{description}; ran {' and '.join(methods)}" if methods else description

@@ -90,9 +90,7 @@ def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _Re
     Yields each model's stream with the recorder that temporarily replaces the model's runtime.
     """
     extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
-    stream_by_runner = {
-        owner.vf_get_host(stream).runner: stream for owner in extractors for stream in owner.all_streams()
-    }
+    stream_by_runner = {owner.get_host(stream).runner: stream for owner in extractors for stream in owner.all_streams()}
     for runner in stream_by_runner:
         runner.defer_conversions(None)  # check OpenVINO itself, not PyTorch in its place
     recorders = {runner: _RecordingRuntime(runner.runtime) for runner in stream_by_runner}

@@ -147,7 +147,7 @@ def _download(case: PublishedCase, device: Device) -> Sample:
 def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) -> Measurement:
     """Extract the sample's features, on a GPU several times. Every run is compared, and the last is timed."""
     extractor = load(case.feature, device=str(device), runtime=mode.runtime, fast=mode.is_fast, **case.settings)
-    runners = [extractor.vf_get_host(stream).runner for stream in extractor.all_streams()]
+    runners = [extractor.get_host(stream).runner for stream in extractor.all_streams()]
     for runner in runners:
         runner.defer_conversions(None)  # check OpenVINO itself, not PyTorch in its place
 

@@ -15,7 +15,6 @@ from ...settings.parsing import check_not_empty
 from ...storage.paths.locations import absolute_path, is_remote
 from ..completion import complete_folder, folder_argument
 from ..error_handling import EXIT_FAILED, EXIT_OK, sanitize_message
-from ..hidden_aliases import AliasedOption
 from ..repeated_failures import RepeatedFailures
 from .terminal_display import is_brief
 
@@ -34,7 +33,7 @@ class _FormatChoice(click.Choice):  # type: ignore[type-arg]  # generic only sin
         return list_convert_formats()
 
 
-class _FormatOption(AliasedOption):
+class _FormatOption(click.Option):
     """Lists the formats in the option's description, which is wrapped, unlike a list of choices."""
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
@@ -47,7 +46,6 @@ class _FormatOption(AliasedOption):
 @click.option(
     "--format",
     cls=_FormatOption,
-    aliases=("--to",),
     required=True,
     type=_FormatChoice(),
     metavar="FORMAT",
@@ -55,8 +53,6 @@ class _FormatOption(AliasedOption):
 @click.option(
     "-o",
     "--output",
-    cls=AliasedOption,
-    aliases=("--into",),
     metavar="DIR",
     shell_complete=complete_folder,
     help="Target folder or URL.  [default: FOLDER-FORMAT]",

@@ -19,7 +19,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from ..._utils.hints import EXTRACT, ConfigKeys, render
-from ..._utils.option_names import find_spellings, preferred_option, to_option
+from ..._utils.option_names import ALL_ALIASES, find_spellings, preferred_option, to_option
 from ...errors import SettingsError
 from ...messages import ALIASES, to_message
 from ...models import lookup, registry
@@ -45,7 +45,6 @@ from ...settings.visual_settings import has_small_footprint
 from ...storage.paths.member_paths import is_archive
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
-from ..hidden_aliases import AliasedOption
 from .config import CLI_DEFAULTS, CONFIG_OPTION, VIDEO_LIST_KEY, ParsedConfig, load_config_file, prepend_features
 from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption, NamedPartsOption
 from .run_job import report_dry_run, run_and_report
@@ -166,7 +165,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
             *_feature_options(features),
             _make_option(
                 "file_with_video_paths",
-                *_option_names("file_with_video_paths", taken),
+                _option_names("file_with_video_paths", taken),
                 metavar="FILE",
                 multiple=True,
                 shell_complete=completion.complete_file,
@@ -278,7 +277,7 @@ def _setting_options(
             flag += f"/--no-{flag.removeprefix('--')}"
             help = f"{help}  [default: on]"
         short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
-        yield _make_option(field.name, [*short, flag], [], prefix, is_flag=True, default=None, help=help, hidden=hidden)
+        yield _make_option(field.name, [*short, flag], prefix, is_flag=True, default=None, help=help, hidden=hidden)
         return
     choices = list_choices(cls, field.name)
     if choices and metavar == DEFAULT_METAVAR:
@@ -288,52 +287,53 @@ def _setting_options(
         help = f"{help}  [default: {default_text}]"
     complete = completion.get_setting_completer(field, choices, features)
     make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)
-    names, aliases = _option_names(field.name, taken, is_model=is_model_field(field))
+    names = _option_names(field.name, taken, is_model=is_model_field(field))
     if field.metadata.get("example_part"):
         listed = [f"{to_option(field.name)}.{ANY_PART}"]
-        yield make_option(field.name, listed, names, option_class=NamedPartsOption, help=help, hidden=hidden)
+        yield make_option(field.name, listed, option_class=NamedPartsOption, help=help, hidden=hidden)
+        yield make_option(field.name, names, hidden=True)  # parsed, so that the error can show how to name a part
         return
     takes_pairs = ModelKwargs in union_members(get_type_hints(cls)[field.name])
-    option_class = KeyValueOption if takes_pairs else AliasedOption
+    option_class = KeyValueOption if takes_pairs else click.Option
     parts = field.metadata["parts"]
     lists_parts = bool(parts) and not field.metadata["main_part"]  # the plain option then rarely applies
-    yield make_option(field.name, names, aliases, option_class=option_class, help=help, hidden=hidden or lists_parts)
+    yield make_option(field.name, names, option_class=option_class, help=help, hidden=hidden or lists_parts)
     for part in parts:
         part_setting = f"{field.name}.{part}"
         part_help = help if part == parts[0] else f"See {to_option(f'{field.name}.{parts[0]}')}."
-        yield make_option(part_setting, [to_option(part_setting)], [], help=part_help, hidden=hidden or not lists_parts)
+        yield make_option(part_setting, [to_option(part_setting)], help=part_help, hidden=hidden or not lists_parts)
 
 
 def _make_option(
     setting: str,
     names: list[str],
-    aliases: list[str],
     prefix: str = "",
-    option_class: type[AliasedOption] = AliasedOption,
+    option_class: type[click.Option] = click.Option,
     **attributes: Any,
 ) -> click.Option:
     """Return a setting's option. With the prefix `clip.`, `--fps` becomes `--clip.fps`."""
     # The prefix is added afterward, because click would split a declaration at the slash in a model's name.
-    aliases = [alias.replace("--", to_option(prefix), 1) for alias in aliases]
-    option = option_class([*names, "value"], aliases=aliases, **attributes)
+    option = option_class([*names, "value"], **attributes)
     option.name = prefix + setting
     option.opts = [name.replace("--", to_option(prefix), 1) for name in option.opts]
     option.secondary_opts = [flag.replace("--no-", to_option(f"no-{prefix}"), 1) for flag in option.secondary_opts]
     return option
 
 
-def _option_names(setting: str, taken: Container[str], *, is_model: bool = False) -> tuple[list[str], list[str]]:
-    """Return the spellings that help lists, and the hidden aliases: `["-o", "--output"], ["--output-path"]`.
+def _option_names(setting: str, taken: Container[str], *, is_model: bool = False) -> list[str]:
+    """Return the spellings of a setting's option, such as `["-o", "--output"]` for `output_path`.
 
     `taken` holds the names of the features' settings. A short name that clashes with such a name is not used.
     """
     letters = SHORT_OPTIONS.get(setting, [])
+    if is_model and "model_name" not in taken and "model" not in taken:  # such as RAFT's `finetuned_on`
+        # Messages know only our own aliases, so a user's setting keeps its own option too.
+        own = [] if setting in ALL_ALIASES else [to_option(setting)]
+        return [preferred_option("model_name"), *own]
     short_name = ALIASES.get(setting)
-    if is_model and "model_name" not in taken:  # such as RAFT's `finetuned_on`
-        short_name = ALIASES["model_name"]
     if short_name is None or short_name in taken:
-        return [*letters, to_option(setting)], []
-    return [*letters, to_option(short_name)], [to_option(setting)]
+        return [*letters, to_option(setting)]
+    return [*letters, to_option(short_name)]
 
 
 def _setting_names(features: Iterable[str]) -> set[str]:
@@ -392,7 +392,7 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_files: list[str
     # Detect `fps=1` in place of `--fps 1`.
     options: set[str] = set()
     for param in click.get_current_context().command.params:
-        options.update(param.opts, getattr(param, "aliases", ()))
+        options.update(param.opts)
     for path in suspects:
         key, equals, value = path.partition("=")
         if equals and to_option(key) in options:

@@ -12,7 +12,6 @@ from click.core import ParameterSource
 from ...settings.column_map import COLUMN_MAP_HELP
 from ...settings.model_kwargs import ENTRY_START
 from ...settings.shared import Group, list_settings
-from ..hidden_aliases import AliasedOption
 from ..repeated_options import warn_about_repeated_options
 
 COMMON_GROUP = "Common options"
@@ -64,15 +63,16 @@ def drop_defaults(options: dict[str, Any], *names: str) -> dict[str, Any]:
     return {name: value for name, value in options.items() if name not in omitted}
 
 
-class KeyValueOption(AliasedOption):
+class KeyValueOption(click.Option):
     """An option of a `KeyValueCommand` that may be repeated. Its value is all of its words, joined by spaces."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, multiple=True, **kwargs)
+        kwargs["multiple"] = True
+        super().__init__(*args, **kwargs)
         self.callback = lambda context, option, words: " ".join(words) if words else None
 
 
-class NamedPartsOption(AliasedOption):
+class NamedPartsOption(click.Option):
     """An option such as `--questions.NAME`. A `GroupedCommand` adds an option for each name in its arguments."""
 
     def create_named_options(self, args: list[str]) -> list[click.Option]:

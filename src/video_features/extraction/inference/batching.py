@@ -368,7 +368,7 @@ def compute_embeddings(
     if stream.is_autoregressive:
         pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
         return model.generate(stream.generate_embeddings, pairs, size)
-    probe = stream.vf_model_slot.probe
+    probe = stream.model_slot.probe
     forward = partial(model.run_or_tile, shape)
     if probe is not None:
         forward = partial(probe.run_batch, model.select_for(shape), tuple(shape))
@@ -409,7 +409,7 @@ def _score_classes(
     if stream.crops > 1:
         window_logits = logits.reshape(num_windows, stream.crops, -1).mean(axis=1)
     has_sigmoid_head = isinstance(model.head, ZeroShotHead) and model.head.bias is not None
-    uses_sigmoid = has_sigmoid_head or stream.vf_is_multi_label
+    uses_sigmoid = has_sigmoid_head or stream.is_multi_label
     return [ClassScores.from_logits(row, stream.labels, sigmoid=uses_sigmoid) for row in window_logits]
 
 

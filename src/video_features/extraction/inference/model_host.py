@@ -86,7 +86,7 @@ class ModelHost:
             model=stream.model,
             setting=stream.weights_setting,
             command=self.fetch_command,
-            allows_folder=stream.vf_model_slot.is_custom,
+            allows_folder=stream.model_slot.is_custom,
         )
 
     @cached_property
@@ -100,22 +100,22 @@ class ModelHost:
         borrowed = copy.copy(self)
         borrowed.stream = stream
         borrowed._borrowed_placement = placement
-        stream.vf_model_slot.host = borrowed
+        stream.model_slot.host = borrowed
 
     def describe_model(self, cache_key: str) -> ModelSpec:
         """Describe the model without building it. `cache_key` becomes part of its key in the OpenVINO cache."""
         stream = self.stream
         classes = "zero-shot" if stream.prompts else stream.labels
         key = f"{stream.key} {stream.model} {self.local_weights.sha256}{stream.configuration} {classes} {cache_key}"
-        if stream.vf_model_slot.signature is not None:
-            key += stream.vf_model_slot.signature.cache_key
+        if stream.model_slot.signature is not None:
+            key += stream.model_slot.signature.cache_key
         has_windows = stream.window != Window()  # the default window is a single frame or excerpt
         passes_are_long = has_windows or stream.steps is not None or stream.is_autoregressive
         return ModelSpec(stream.model, self.build_model, key, passes_are_long, stream.get_usual_length())
 
     @property
     def needs_plain_pytorch(self) -> bool:
-        probe = self.stream.vf_model_slot.probe
+        probe = self.stream.model_slot.probe
         return probe is not None and probe.needs_plain_pytorch
 
     def load(self, placement: Placement, cache_key: str) -> None:
@@ -136,7 +136,7 @@ class ModelHost:
             keeps_runtime = placement.device.type == "cuda" and placement.runtime == "auto"
             placement = replace(placement, runtime="auto" if keeps_runtime else "torch", cuda_graphs=False)
         if placement.runtime in ("auto", "torch"):
-            spec = replace(spec, estimate_untiled_bytes=stream.vf_model_slot.estimate_untiled_bytes)
+            spec = replace(spec, estimate_untiled_bytes=stream.model_slot.estimate_untiled_bytes)
         if self._is_tuned_for_cpu(placement):
             spec = replace(spec, build_model=self._build_tuned_model)
         with gpu_work(), cache_load_warnings(self.local_weights.path, spec.key):
@@ -146,7 +146,7 @@ class ModelHost:
                 self._choose_preprocessing(device)
 
     def _is_tuned_for_cpu(self, placement: Placement) -> bool:
-        if self.stream.build_model is not self.stream.vf_model_slot.tunable_builder:
+        if self.stream.build_model is not self.stream.model_slot.tunable_builder:
             return False
         is_x86 = placement.device.type == "cpu" and get_architecture() == "x86_64"  # ARM has other kernels
         return is_x86 and placement.precision == "fp32" and placement.runtime != "compile"
@@ -205,7 +205,7 @@ class ModelHost:
             runtime_limit = self.runner.runtime.max_rows
             size = requested
             if runtime_limit:
-                size = min(requested, max(runtime_limit, stream.vf_model_slot.cpu_batch_size))
+                size = min(requested, max(runtime_limit, stream.model_slot.cpu_batch_size))
             reason = "as requested" if size == requested else "the largest that is faster in its runtime"
         if item is None:  # the memory limit cannot be applied without an item's size
             return size
@@ -243,7 +243,7 @@ class ModelHost:
         is_openvino = self.runner.runtime.max_rows is not None
         # A borrowed model is compiled for single frames, and a second batch size would double its memory.
         if is_openvino and self._borrowed_placement is None:
-            return stream.vf_model_slot.cpu_batch_size
+            return stream.model_slot.cpu_batch_size
         return 1
 
     def build_model(self) -> nn.Module:
@@ -265,7 +265,7 @@ def is_small_frame(item: object) -> bool:
 
 def get_model_host(stream: Stream) -> ModelHost:
     """Return the `ModelHost` of a stream and its `changed` copies. It is created on first use."""
-    slot = stream.vf_model_slot
+    slot = stream.model_slot
     if not isinstance(slot.host, ModelHost):
         slot.host = ModelHost(stream)
     return slot.host

@@ -33,7 +33,7 @@ def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
         SettingsError: The model has no such output.
         WeightsError: Its checkpoint cannot be loaded.
     """
-    structure = extractor.streams[0].vf_structure
+    structure = extractor.streams[0].structure
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
     # Nothing changes if the default output is wanted, or if the model implements `pool` and `layers` itself.
     if selection.is_default or (structure.selects_layers and not selection.modules):
@@ -61,7 +61,7 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
         is_normalized=stream.postprocess is normalize_embeddings,
         load_text_encoder=None,
     )
-    extractor.vf_get_host(stream).stream = selected  # the probe has created the host with the original stream
+    extractor.get_host(stream).stream = selected  # the probe has created the host with the original stream
     return selected
 
 
@@ -73,7 +73,7 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         self._selection = selection
         self._key_prefix = f"{stream.key}_" if context.has_several_streams else ""
         has_built_in_settings = type(context.settings).__module__.startswith(f"{PACKAGE}.models.")
-        self._is_built_in = has_built_in_settings and not stream.vf_model_slot.is_custom
+        self._is_built_in = has_built_in_settings and not stream.model_slot.is_custom
         self._is_attached = False
         self._reported_topics: set[str] = set()
 
@@ -86,7 +86,7 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         from .token_pooling import SubmoduleReader
         from .tracing import ModelTrace
 
-        trace = ModelTrace(model, make_batch, self.stream.model, self.stream.vf_structure).select(self._selection)
+        trace = ModelTrace(model, make_batch, self.stream.model, self.stream.structure).select(self._selection)
         self._with_shapes(self.stream, trace)  # called only to raise SettingsError if the tensors cannot be pooled
         return SubmoduleReader(model, [trace], self._selection, predicts=False), trace
 
@@ -131,7 +131,7 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         if self.stream.postprocess is not normalize_embeddings:
             return features
         stream = self.fit_to_items(self.stream, item_shape)
-        if not stream.vf_parts:
+        if not stream.parts:
             return to_unit_length(features)
         parts = [part.reshape(*features.shape[:-1], -1) for part in split_outputs(stream, features).values()]
         return np.concatenate(parts, axis=-1)
@@ -150,4 +150,4 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
                 raise SettingsError(cause, hints=["choose the last submodule inside it"])
             shapes_by_key[key] = selection.get_shape([layout], name)
         flat_size = sum(map(math.prod, shapes_by_key.values()))
-        return stream.changed(embedding_shape=(flat_size,), vf_parts=shapes_by_key)
+        return stream.changed(embedding_shape=(flat_size,), parts=shapes_by_key)

@@ -201,7 +201,7 @@ class OutputSelection:
         return Setting("pool", self.pool)
 
     def saves_by_name(self, num_tensors: int) -> bool:
-        """Return whether each tensor gets an array of its own: see `Stream.vf_parts`."""
+        """Return whether each tensor gets an array of its own: see `Stream.parts`."""
         return bool(self.modules) or (num_tensors > 1 and not self.has_layers)
 
     def for_time_steps(self, name: str) -> OutputSelection:

@@ -332,7 +332,7 @@ class FeaturePipeline(Pipeline):
         Raises MediaError if the embedding does not have the expected shape.
         """
         stream = self._streams_by_key[key]
-        probe = stream.vf_model_slot.probe  # measures the model's output shape for each input size
+        probe = stream.model_slot.probe  # measures the model's output shape for each input size
         if probe is None:  # the model's shapes are declared, not measured
             return
         is_first_embedding = not self._spans[key] and not self._num_taken
@@ -355,8 +355,8 @@ class FeaturePipeline(Pipeline):
         arrays = split_outputs(stream, embedding.value)
         checked = embedding
         # Check only the float outputs for overflow. Integer outputs are stored in their own dtype.
-        if stream.vf_integer_dtypes:
-            floats = [array.ravel() for name, array in arrays.items() if name not in stream.vf_integer_dtypes]
+        if stream.integer_dtypes:
+            floats = [array.ravel() for name, array in arrays.items() if name not in stream.integer_dtypes]
             checked = replace(embedding, value=np.concatenate([np.empty(0), *floats]))
         if self._provenance.measures:  # NaN is a question without an answer
             checked = replace(embedding, value=embedding.value[~np.isnan(embedding.value)])
@@ -550,13 +550,13 @@ def _list_languages(spans: Sequence[EmbeddingSpan]) -> list[str]:
 
 def _awaits_real_inputs(stream: Stream) -> bool:
     """Whether the keys and dtypes of a stream's outputs are unknown until its first embedding."""
-    probe = stream.vf_model_slot.probe
+    probe = stream.model_slot.probe
     return probe is not None and probe.is_deferred
 
 
 def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBuffer:
     """Return the buffer for a stream's embeddings: on disk if they may be large, or else in memory."""
-    quantize = quantize and stream.key not in stream.vf_integer_dtypes
+    quantize = quantize and stream.key not in stream.integer_dtypes
     dtype = np.int8 if quantize else stream.dtype
     buffer = staging.rows(stream.key, dtype) if stream.has_large_output else MemoryBuffer(dtype)
     return QuantizingBuffer(buffer) if quantize else buffer

@@ -35,7 +35,7 @@ def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool =
     """
     streams = []
     for stream in extractor.streams:
-        model_slot = stream.vf_model_slot
+        model_slot = stream.model_slot
         if model_slot.probe is not None:  # `select_outputs` has already probed this stream
             streams.append(stream)
         elif stream.embedding_shape == UNKNOWN_SHAPE:
@@ -112,8 +112,8 @@ class _OutputProbe(ModelProbe[PackedLayout]):
         parts = {self._to_key(name): tuple(shape) for name, shape in layout.part_shapes.items()}
         if layout.integer_dtypes and not self._takes_means():
             dtypes = {self._to_key(name): dtype for name, dtype in layout.integer_dtypes.items()}
-            stream = stream.changed(vf_integer_dtypes=dtypes)
-        return super().fit_to_items(stream, item_shape).changed(vf_parts=parts or stream.vf_parts)
+            stream = stream.changed(integer_dtypes=dtypes)
+        return super().fit_to_items(stream, item_shape).changed(parts=parts or stream.parts)
 
     def _build_packed(self, checkpoint: Path) -> nn.Module:
         from .packed_outputs import PackedOutputs

@@ -147,7 +147,7 @@ class SamplerFactory:
                 audio = SilentTrack(*time_range, window.rate)
         grid = StepGrid(choices, segment or Segment(), time_range, timeline)
         if is_continuous:
-            knows_silence = all(stream.vf_model_slot.silence_embedding is not None for stream in self.streams)
+            knows_silence = all(stream.model_slot.silence_embedding is not None for stream in self.streams)
             return ContinuousSampler(grid, window, audio, segment, self.settings, knows_silence=knows_silence)
         return AudioStepSampler(grid, window, audio, segment, self.settings)
 

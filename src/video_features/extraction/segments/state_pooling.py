@@ -68,7 +68,7 @@ class StatePooler:
         self._stream = stream
         self._sampler = sampler
         self._grid = sampler.step_grid
-        self._silence = stream.vf_model_slot.silence_embedding
+        self._silence = stream.model_slot.silence_embedding
         self._joiner = OverlapJoiner()
         self._waiting: deque[_States] = deque()  # until it is known which windows cover them
         self._latest: _States | None = None
@@ -95,7 +95,7 @@ class StatePooler:
     def _keep_silence(self, output: TimedEmbedding) -> None:
         self._silence = output.value[: len(output.steps)].mean(axis=0, dtype=np.float64)
         if np.isfinite(self._silence).all():  # a fault of the device must not reach other videos
-            self._stream.vf_model_slot.silence_embedding = self._silence
+            self._stream.model_slot.silence_embedding = self._silence
 
     def _queue(self, embeddings: Iterable[TimedEmbedding]) -> None:
         states = list(embeddings)
@@ -130,7 +130,7 @@ class StatePooler:
             assert self._latest is not None
             mean = self._latest.values[0 if window.start < self._latest.start else -1]
         value = mean.astype(np.float32)
-        if self._stream.is_normalized and not self._stream.vf_parts:  # `split_outputs` normalizes each part by itself
+        if self._stream.is_normalized and not self._stream.parts:  # `split_outputs` normalizes each part by itself
             value = to_unit_length(value)
         span = EmbeddingSpan(self._grid.get_start(window.step), self._grid.get_start(window.step + 1))
         return TimedEmbedding(span, value)

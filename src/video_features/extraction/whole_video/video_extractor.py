@@ -83,9 +83,9 @@ class VideoExtractor(Extractor):
     def has_texts(self) -> bool:
         return self.segmenter is not None and self.segmenter.has_texts
 
-    def vf_borrow_models(self, loaded: Extractor) -> None:
+    def borrow_models(self, loaded: Extractor) -> None:
         assert isinstance(loaded, VideoExtractor)
-        super().vf_borrow_models(loaded)
+        super().borrow_models(loaded)
         self.functions = loaded.functions  # `load_model` may have set attributes on this object
         self.model = loaded.model
         self._device = loaded._device
@@ -131,25 +131,25 @@ class VideoExtractor(Extractor):
         return sampler
 
     @property
-    def vf_is_deterministic(self) -> bool:
+    def is_deterministic(self) -> bool:
         # The user's code may be random on purpose, as when a list repeats a video to get several augmentations.
         return False
 
     @property
-    def vf_output_spec(self) -> OutputSpec:
+    def output_spec(self) -> OutputSpec:
         return UndeclaredOutputSpec(self.sampler)
 
-    def vf_create_pipeline(
+    def create_pipeline(
         self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
     ) -> Pipeline:
         segmentation = self.create_segmentation(source, shots)
         columns = RowColumns(context.cells, has_segment_table=self.table is not None)
         return VideoPipeline(self, source, self.track(source), columns, segmentation, context.compute_thread)
 
-    def vf_find_need_for_length(self) -> str:
+    def find_need_for_length(self) -> str:
         return self.name  # `read` may ask for any frame
 
-    def vf_iter_pieces(
+    def iter_pieces(
         self, source: MediaSource, cells: Mapping[str, Any] | None, *, is_live: bool
     ) -> Generator[Features, None, None]:
         with source:

@@ -74,16 +74,16 @@ class TransformersModel(ModelFamily):
     returns_logits = True
     has_text_encoder = False
     # The modules of sentence-transformers that the family's own code replaces.
-    vf_sentence_modules: ClassVar[tuple[str, ...]] = ()
+    sentence_modules: ClassVar[tuple[str, ...]] = ()
     settings: FeatureSettings
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
-        self.checkpoint = open_checkpoint(self.name, settings, self.vf_locate_weights(settings))
+        self.checkpoint = open_checkpoint(self.name, settings, self.locate_weights(settings))
         settings = self.configure(settings)
         super().__init__(replace(settings, model_name=self.checkpoint.display_name), predict=predict)
-        self.__warn_about_unused_configs()
+        self._warn_about_unused_configs()
 
-    def __warn_about_unused_configs(self) -> None:
+    def _warn_about_unused_configs(self) -> None:
         checkpoint, weights = self.checkpoint, self.settings.weights
         folders = [checkpoint.folder.resolve()]
         if weights is not None and weights.parent.resolve() not in folders:
@@ -101,14 +101,14 @@ class TransformersModel(ModelFamily):
                         folder=folder,
                         predicts=self.predicts,
                     )
-        applied = list(self.vf_sentence_modules)
+        applied = list(self.sentence_modules)
         if self.is_normalized or read_raw(self.settings).normalize:
             applied.append("Normalize")
         for folder in folders:
             warn_about_sentence_modules(folder, applied)
 
     @classmethod
-    def vf_locate_weights(cls, settings: Any) -> Weights:
+    def locate_weights(cls, settings: Any) -> Weights:
         """Like `published_weights`, but a folder needs no checkpoint of its own if the user gives `weights`."""
         if settings.weights is not None and _has_only_configs(Path(settings.model_name).expanduser()):
             return Weights(path=settings.weights)
@@ -152,7 +152,7 @@ class TransformersModel(ModelFamily):
             texts = raw.pred_texts
             self._check_classes(texts)
             problem_type = None if texts else self.checkpoint.inspect(_read_problem_type)
-            fields["vf_is_multi_label"] = problem_type == "multi_label_classification"
+            fields["is_multi_label"] = problem_type == "multi_label_classification"
             if problem_type == "regression":
                 log_once(f"{self.checkpoint.name} is a regression model: read its logits, and not the probabilities")
             if texts:
@@ -168,11 +168,11 @@ class TransformersModel(ModelFamily):
         model = modeling.load(path, self.checkpoint.folder, selection=options["selection"])
         if not self.predicts and CLASSIFIER_CLASSES.search(type(model).__name__):
             for name in get_load_options().modules:
-                self.__report_head_module(path, name, *modeling.find_submodules(model, name))
+                self._report_head_module(path, name, *modeling.find_submodules(model, name))
         zero_shot = self.predicts and bool(read_raw(self.settings).pred_texts)
         return getattr(modeling, kind)(model, predict=self.predicts, zero_shot=zero_shot, **options)
 
-    def __report_head_module(self, path: Path, name: str, in_head: list[str], in_encoder: list[str]) -> None:
+    def _report_head_module(self, path: Path, name: str, in_head: list[str], in_encoder: list[str]) -> None:
         """Report a name in `modules` that fits a part of the classification head, which runs only for predictions."""
         if not in_head:
             return
@@ -203,13 +203,13 @@ class TransformersModel(ModelFamily):
                 hints=[Hint("give {pred_texts}", pred_texts="[rain, applause]")],
             )
         if not self.has_text_encoder and not self.get_labels():
-            raise SettingsError(self.__explain_missing_labels())
+            raise SettingsError(self._explain_missing_labels())
         if not self.has_text_encoder and texts is not None:
             raise SettingsError(
                 Message("{pred_texts}: {} has a fixed set of classes", name), hints=[Hint("leave {pred_texts} out")]
             )
 
-    def __explain_missing_labels(self) -> Message:
+    def _explain_missing_labels(self) -> Message:
         from .modeling_transformers import get_model_class
 
         name, config = self.checkpoint.name, self.checkpoint.load_config()

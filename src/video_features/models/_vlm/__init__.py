@@ -129,7 +129,7 @@ class VisionLanguageExtractor(Extractor):
         build_model: Callable[..., nn.Module] = stream.build_model
         stream = replace(stream, build_model=partial(build_model, precision=placement.precision))
         self.streams = [stream]
-        host = self.vf_get_host(stream)
+        host = self.get_host(stream)
         key = (host.local_weights.sha256, stream.configuration, host.load_options, placement)
         loaded = _loaded_hosts.get(key)
         if loaded is not None:
@@ -140,7 +140,7 @@ class VisionLanguageExtractor(Extractor):
             if is_allocation_failure(error):
                 suggest_half_precision(error, placement.precision)
             raise
-        _loaded_hosts[key] = self.vf_get_host(stream)
+        _loaded_hosts[key] = self.get_host(stream)
         return self
 
 
@@ -193,7 +193,7 @@ class VisionLanguageModel(TransformersModel):
         return replace(weights, companions=(*weights.companions, *CHAT_FILES))
 
     @classmethod
-    def vf_warn_about_defaults(cls, settings: VisionLanguageSettings, given: Container[str]) -> None:
+    def check_settings(cls, settings: VisionLanguageSettings, given: Container[str]) -> None:
         if settings.server is not None:
             for name in LOCAL_SETTINGS:
                 if getattr(settings, name) != getattr(VisionLanguageSettings, name):
@@ -222,7 +222,7 @@ class VisionLanguageModel(TransformersModel):
         fields: dict[str, Any] = {
             "key": self.name,
             "model": self.model_name,
-            "build_model": self.__build_in_precision,
+            "build_model": self._build_in_precision,
             "embedding_shape": (len(measures),),
             "preprocess": partial(shrink, max_side=self.settings.max_side),
             "window": Window(self.settings.stack_size, self.settings.stack_size),
@@ -238,7 +238,7 @@ class VisionLanguageModel(TransformersModel):
             stream = ServedStream(
                 **fields, weights=Weights(), configuration=SERVED, client=self.client, max_requests=size
             )
-            stream.vf_model_slot.max_pending_steps = STEPS_PER_REQUEST * size
+            stream.model_slot.max_pending_steps = STEPS_PER_REQUEST * size
         return VisionLanguageExtractor(feature=self.name, settings=self.settings, streams=[stream], measures=measures)
 
     def build_model(self, checkpoint: Path) -> nn.Module:
@@ -246,7 +246,7 @@ class VisionLanguageModel(TransformersModel):
 
         return ChatModel(checkpoint, self.checkpoint.folder, self.settings.precision)
 
-    def __build_in_precision(self, checkpoint: Path, precision: Precision | None = None) -> nn.Module:
+    def _build_in_precision(self, checkpoint: Path, precision: Precision | None = None) -> nn.Module:
         """Call `build_model`, which a subclass may override, with the precision that the device has chosen."""
         family = copy.copy(self)
         family.settings = replace(self.settings, precision=precision or self.settings.precision)

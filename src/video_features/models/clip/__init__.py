@@ -153,7 +153,7 @@ class Settings(CropRoundingSettings, PatchSettings, LibrarySettings):
         return self.model_name.startswith("ViT-B") and not read_shared(self).model_kwargs
 
     @property
-    def vf_has_few_tokens(self) -> bool:
+    def has_few_tokens(self) -> bool:
         """Whether the model is a ViT with patches of 32 pixels, at its own input size."""
         has_own_size = not self.crop_size and not read_shared(self).model_kwargs
         return has_own_size and re.search(r"ViT-[SMB][-/]32", self.model_name) is not None
@@ -171,43 +171,43 @@ class Clip(FrameModel):
     Settings = Settings
     settings: _Settings
     info: ClipInfo
-    vf_folder: LibraryFolder | None = None
+    folder: LibraryFolder | None = None
 
     def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
         folder = find_library_folder("clip", settings.model_name, lambda: [CUSTOM, *self.list_models()])
         if folder is not None:
-            self.vf_folder = folder
+            self.folder = folder
             settings = replace(settings, model_name=folder.get_recorded_name(settings.weights))
         super().__init__(settings, predict=predict)
         self.model_name = settings.model_name
-        name = self.__library_name
+        name = self._library_name
         self.is_custom = settings.weights is not None  # the user's own checkpoint, under any model name
         weights = self.select_checkpoint()
         if name == CUSTOM:  # the architecture is inferred from the tensor shapes
             self.info = _inspect_openai_checkpoint(resolve_weights(weights, model=name), settings.weights_key)
-        elif name in OPENAI_MODELS and not self.__kwargs:
+        elif name in OPENAI_MODELS and not self._kwargs:
             self.info = describe_openai_model(name)
         else:
-            self.info = _inspect_model(name, self.__kwargs, self.__config_sha256)
+            self.info = _inspect_model(name, self._kwargs, self.__config_sha256)
             check_text_library(self.model_name, self.info, predict=False)
         self.dimension = self.info["embedding_size"]
         if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
             patch_info = _inspect_patches(name, self.__config_sha256, settings, weights)
             self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, self.model_name)
-        is_published = not self.is_custom and not self.__kwargs
+        is_published = not self.is_custom and not self._kwargs
         self.tolerates_bf16 = name in BF16_MODELS and is_published and settings.pool is None
 
     @property
-    def __library_name(self) -> str:
+    def _library_name(self) -> str:
         """The model's name or, for a folder, `local-dir:PATH`."""
-        return self.model_name if self.vf_folder is None else self.vf_folder.library_name
+        return self.model_name if self.folder is None else self.folder.library_name
 
     @property
     def __config_sha256(self) -> str:
-        return "" if self.vf_folder is None else self.vf_folder.hash_config()
+        return "" if self.folder is None else self.folder.hash_config()
 
     @property
-    def __kwargs(self) -> Mapping[str, Any]:
+    def _kwargs(self) -> Mapping[str, Any]:
         return read_shared(self.settings).model_kwargs or ModelKwargs()
 
     @staticmethod
@@ -243,7 +243,7 @@ class Clip(FrameModel):
         return replace(weights, filenames=OPEN_CLIP_WEIGHT_FILES)
 
     @classmethod
-    def vf_warn_about_defaults(cls, settings: _Settings, given: Container[str]) -> None:
+    def check_settings(cls, settings: _Settings, given: Container[str]) -> None:
         name, kwargs = settings.model_name, read_shared(settings).model_kwargs or ModelKwargs()
         if settings.weights is None or name == CUSTOM:
             return
@@ -267,7 +267,7 @@ class Clip(FrameModel):
                 )
 
     def select_checkpoint(self) -> Weights:
-        return Weights(path=self.settings.weights) if self.is_custom else self.published_weights(self.__library_name)
+        return Weights(path=self.settings.weights) if self.is_custom else self.published_weights(self._library_name)
 
     def get_transform(self) -> Callable[[Any], Any]:
         transform, preprocessing = self.info["transform"], self.info["preprocessing"]
@@ -279,7 +279,7 @@ class Clip(FrameModel):
 
     def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
-        if self.vf_folder is not None:
+        if self.folder is not None:
             fields["configuration"] = self.__config_sha256
         if self.settings.normalize:
             fields["postprocess"] = normalize_embeddings
@@ -310,7 +310,7 @@ class Clip(FrameModel):
     def load_text_encoder(self, path: Path) -> TextEncoder:
         self._check_tokenizer()
         load_tower = partial(self._load_text_tower, path)
-        variant = f"{self.model_name} {self.is_custom} {self.__kwargs} {self.__config_sha256}"
+        variant = f"{self.model_name} {self.is_custom} {self._kwargs} {self.__config_sha256}"
         return TextEncoder(
             self.model_name,
             load_tower,
@@ -322,27 +322,27 @@ class Clip(FrameModel):
         )
 
     def _check_tokenizer(self) -> None:
-        if self.__library_name != CUSTOM:
+        if self._library_name != CUSTOM:
             check_text_library(self.model_name, self.info, predict=True)
 
     def _load_text_tower(self, path: Path) -> TextTower:
         from .modeling_clip import ClipTextTower
 
-        tokenizer_folder = None if self.__library_name == CUSTOM else fetch_tokenizer(self.__library_name)
-        return ClipTextTower(*self._load_clip(path), tokenizer_folder, self.__kwargs.get("force_context_length"))
+        tokenizer_folder = None if self._library_name == CUSTOM else fetch_tokenizer(self._library_name)
+        return ClipTextTower(*self._load_clip(path), tokenizer_folder, self._kwargs.get("force_context_length"))
 
     def _load_clip(self, path: Path) -> tuple[Any, str]:
         """Return the open_clip model, and the name of the architecture whose tokenizer it uses."""
         from .modeling_clip import load_open_clip, load_openai
 
-        name = self.__library_name
+        name = self._library_name
         if name == CUSTOM:
             return load_openai(path), OPENAI_ARCHITECTURES["ViT-B/32"]
         architecture, _ = split_model_name(name)
         others = list_alternative_models(name) if self.is_custom else {}
         # open_clip's own loader would ignore `weights_key`.
-        is_custom = self.is_custom or (self.vf_folder is not None and self.settings.weights_key is not None)
-        return load_open_clip(name, path, is_custom=is_custom, kwargs=self.__kwargs, others=others), architecture
+        is_custom = self.is_custom or (self.folder is not None and self.settings.weights_key is not None)
+        return load_open_clip(name, path, is_custom=is_custom, kwargs=self._kwargs, others=others), architecture
 
 
 def _inspect_model(name: str, kwargs: Mapping[str, Any], config_sha256: str) -> ClipInfo:

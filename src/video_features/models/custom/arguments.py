@@ -100,7 +100,7 @@ def _open_module(module: Any, keywords: Mapping[str, Any]) -> str:
 
 def _open_class(cls: type) -> str:
     """Return the feature of a `ModelFamily` subclass: its plain name if it is registered, or else a `CustomFeature`."""
-    from ..base import ModelFamily, adapt_legacy_constructor  # keeps --help fast
+    from ..base import ModelFamily  # keeps --help fast
     from .object_digest import identify_model
 
     if not issubclass(cls, ModelFamily):
@@ -112,7 +112,6 @@ def _open_class(cls: type) -> str:
     if name in registry.names() and registry.family(name) is cls:
         return name
     _check_name(name, cls.__name__)
-    adapt_legacy_constructor(cls)  # this modifies the class, so it must happen before the class is hashed
     public_attributes = {key: item for key, item in vars(cls).items() if not key.startswith("_")}
     digest, identity = identify_model(cls, public_attributes)
     return CustomFeature(name, lambda: cls, digest, identity=identity)

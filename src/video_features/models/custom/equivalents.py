@@ -26,7 +26,7 @@ def to_meaning(value: object, feature: str) -> object:
 
     `feature` is the name of the model that holds the object.
     """
-    if isinstance(value, Extractor) and value.vf_loader is not None:
+    if isinstance(value, Extractor) and value.loader is not None:
         return _describe_extractor(value)
     if isinstance(value, Outcome):
         return [value.location, value.features]

@@ -40,7 +40,7 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     identity = feature.identity
     # `identity.parts` has a hash for each tensor, attribute or source file. To avoid saving these hashes twice, leave
     # them out here if a stream's signature (the model's results on test inputs) already includes them.
-    signatures_have_parts = any(stream.vf_model_slot.signature is not None for stream in extractor.streams)
+    signatures_have_parts = any(stream.model_slot.signature is not None for stream in extractor.streams)
     # If a module's results cannot be compared, a changed path is the only sign that it reads a different file.
     must_compare_paths = any(map(_is_unchecked_module, extractor.streams))
     file_settings = _hash_file_settings(extractor)
@@ -60,7 +60,7 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
         covers_weights=bool(identity.covers_weights or identity.checkpoints or file_settings),
     )
     tracked = TrackedModel(code, _describe_other_checkpoints(extractor, feature), file_settings)
-    return extractor.changed(vf_tracked=tracked, vf_model_file=feature.file)
+    return extractor.changed(tracked=tracked, model_file=feature.file)
 
 
 def _is_unchecked_module(stream: Stream) -> bool:
@@ -68,7 +68,7 @@ def _is_unchecked_module(stream: Stream) -> bool:
 
     For such a module, a changed path is the only sign that it now reads a different file.
     """
-    signature = stream.vf_model_slot.signature
+    signature = stream.model_slot.signature
     return isinstance(stream.weights, WeightsInMemory) and (signature is None or not signature.samples)
 
 
@@ -135,10 +135,10 @@ def tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
     @cache  # several streams may read from the same input stream (`over`), which must remain one object
     def tie(stream: Stream) -> Stream:
         over = None if stream.over is None else tie(stream.over)
-        stream.vf_model_slot.is_custom = True
+        stream.model_slot.is_custom = True
         return stream.changed(configuration=stream.configuration + feature.digest, over=over)
 
-    return extractor.changed(streams=[tie(stream) for stream in extractor.streams], vf_model_file=feature.file)
+    return extractor.changed(streams=[tie(stream) for stream in extractor.streams], model_file=feature.file)
 
 
 def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
@@ -149,7 +149,7 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
     """
     identity = feature.identity
     for stream in extractor.streams:
-        slot = stream.vf_model_slot
+        slot = stream.model_slot
         probe = get_probe(stream)
         if probe is None or probe.is_deferred:  # the model has no results on test inputs
             continue

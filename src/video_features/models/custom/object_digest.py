@@ -187,8 +187,8 @@ class _ObjectHasher:
         checkpoints = [weights for extractor in extractors for weights in extractor.describe_weights().values()]
         digests = {weights.requested_sha256 for weights in checkpoints if not weights.file.endswith(".py")}
         for extractor in extractors:
-            if extractor.vf_tracked is not None:  # a user's class may hold weights, or another extractor
-                code = extractor.vf_tracked.code
+            if extractor.tracked is not None:  # a user's class may hold weights, or another extractor
+                code = extractor.tracked.code
                 digests.update(filter(None, [code.tensors, code.checkpoints]))
         return hash_object(digests)[:16] if digests else ""
 

@@ -145,7 +145,7 @@ class EmbeddingGemma2(TransformersModel):
     settings: _Settings
     has_text_encoder = True
     is_normalized = True
-    vf_sentence_modules = ("Pooling",)
+    sentence_modules = ("Pooling",)
 
     def configure(self, settings: _Settings) -> _Settings:
         info = self.checkpoint.inspect(_inspect_checkpoint, settings.modality)

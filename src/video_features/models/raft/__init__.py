@@ -128,7 +128,7 @@ class Raft(FlowModel):
     def get_streams(self) -> list[Stream]:
         streams = super().get_streams()
         if type(self).build_model is Raft.build_model:  # the model of a plug-in's subclass may not support tiles
-            streams[0].vf_model_slot.estimate_untiled_bytes = estimate_volume_bytes
+            streams[0].model_slot.estimate_untiled_bytes = estimate_volume_bytes
         return streams
 
     def get_stream_fields(self) -> StreamFields:

@@ -226,7 +226,7 @@ class SlowFastFamily(ClipModel):
 
     def get_streams(self) -> list[Stream]:
         streams = super().get_streams()
-        streams[0].vf_model_slot.clip_positions = _choose_positions(self.frames, self.sampling_rate)
+        streams[0].model_slot.clip_positions = _choose_positions(self.frames, self.sampling_rate)
         return streams
 
     def get_labels(self) -> list[str]:

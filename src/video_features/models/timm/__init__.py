@@ -103,7 +103,7 @@ class Timm(FrameModel):
     structure = PATCH_STRUCTURE
     Settings = Settings
     settings: _Settings
-    vf_folder: LibraryFolder | None = None
+    folder: LibraryFolder | None = None
 
     def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
         folder = find_library_folder("timm", settings.model_name, self.list_models)
@@ -113,22 +113,22 @@ class Timm(FrameModel):
         name = settings.model_name
         self.timm_name, self.configuration = name, ""  # `configuration` is the hash of the model's config file
         if folder is not None:
-            self.vf_folder = folder
+            self.folder = folder
             self.timm_name, self.configuration = folder.library_name, folder.hash_config()
         elif name.startswith(HUB_PREFIX):  # timm reads the downloaded config, and never contacts the Hub itself
             config = _fetch_hub_config(name)
             self.timm_name, self.configuration = f"{FOLDER_PREFIX}{config.path.parent}", config.sha256
         elif self.published_weights(name).path and settings.weights is None:
             log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
-        self.info = _inspect_model(self.__architecture)
+        self.info = _inspect_model(self._architecture)
         self.dimension = tuple(self.info["shape"])
         if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
             size = get_input_size(self.get_transform(), self.info["data"]["input_size"][1:])
-            patch_info = _inspect_patches(self.__architecture, settings.selection.has_layers, list(size))
+            patch_info = _inspect_patches(self._architecture, settings.selection.has_layers, list(size))
             self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, name)
 
     @property
-    def __architecture(self) -> _Architecture:
+    def _architecture(self) -> _Architecture:
         return _Architecture(self.timm_name, read_shared(self.settings).model_kwargs or {}, self.configuration)
 
     @staticmethod
@@ -159,7 +159,7 @@ class Timm(FrameModel):
         return replace(weights, url=info["url"], has_unique_name=not _is_user_registered(model_name))
 
     @classmethod
-    def vf_warn_about_defaults(cls, settings: _Settings, given: Container[str]) -> None:
+    def check_settings(cls, settings: _Settings, given: Container[str]) -> None:
         """Warn if the checkpoint lies beside a config with other preprocessing or pooling than the named model."""
         folder = None if settings.weights is None else find_library_folder("timm", str(settings.weights.parent))
         if folder is None or "mean" in given or settings.model_name not in cls.list_models():
@@ -173,9 +173,9 @@ class Timm(FrameModel):
                 folder.warn_about_unused_config(settings.model_name, "pooling")
 
     def select_checkpoint(self) -> Weights:
-        if self.vf_folder is None:
+        if self.folder is None:
             return super().select_checkpoint()
-        return self.vf_folder.locate_weights() if self.settings.weights is None else Weights(path=self.settings.weights)
+        return self.folder.locate_weights() if self.settings.weights is None else Weights(path=self.settings.weights)
 
     def get_transform(self) -> Callable[[Any], Any]:
         info = self.info
@@ -186,7 +186,7 @@ class Timm(FrameModel):
             raise SettingsError(
                 Message("{show_pred}: {} has no classifier, so there is nothing to predict", self.model_name)
             )
-        return _get_labels(self.__architecture)
+        return _get_labels(self._architecture)
 
     def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "configuration": self.configuration}
@@ -201,7 +201,7 @@ class Timm(FrameModel):
         is_custom = self.settings.weights is not None
         model = load(
             self.timm_name,
-            self.__architecture.kwargs,
+            self._architecture.kwargs,
             checkpoint,
             is_custom=is_custom,
             packaged_name=lite0.to_package_name,

@@ -12,7 +12,6 @@ from pathlib import Path, PurePosixPath
 import yaml
 
 from ..._utils.hints import names_unsupported_libraries
-from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
 from ...storage.atomic_write import short_hash
@@ -31,7 +30,6 @@ log = logging.getLogger(__name__)
 HUB_TARGET_PATTERN = re.compile(r"hf://datasets/([\w.-]+/[\w.-]+)/?")
 
 
-@legacy_keywords({"output_path": "folder"})
 @names_unsupported_libraries
 def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> tuple[str, list[str]]:
     """Upload the finished outputs in a folder as a dataset on the Hugging Face Hub.

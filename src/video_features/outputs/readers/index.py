@@ -15,7 +15,6 @@ from pathlib import Path
 
 from ..._utils.data_frames import COLUMN_HINT, reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
-from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
@@ -43,7 +42,6 @@ NO_OUTPUTS_HINT = "if it holds videos, first run `extract` on them, and pass its
 MAX_SINGLE_LOOKUPS = 100  # for more names than this, indexing all videos is faster than looking up each name
 
 
-@legacy_keywords({"path": "folder"})
 @names_unsupported_libraries
 def open_index(folder: str | PathLike[str], *, strict: bool = False) -> OutputIndex:
     """List the videos and features in an output folder, as every command sees them. No arrays are read.

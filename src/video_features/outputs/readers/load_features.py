@@ -13,7 +13,6 @@ from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Literal, get_args, overload
 
 from ..._utils.hints import names_unsupported_libraries
-from ..._utils.legacy_names import legacy_keywords
 from ...errors import OutputError, SettingsError, short_repr
 from ...messages import Message, Setting
 from ...model_info.model_catalog import WELL_KNOWN
@@ -65,7 +64,6 @@ def load_features(
     feature: str | None = ...,
     to: Literal["torch"],
 ) -> Features[torch.Tensor]: ...
-@legacy_keywords({"path": "folder"})
 @names_unsupported_libraries
 def load_features(
     folder: str | PathLike[str],

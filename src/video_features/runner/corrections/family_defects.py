@@ -144,7 +144,7 @@ def dropped_last_frames(probe: VideoProbe, features: Features) -> bool:
 
 
 def measures_quality(extractor: Extractor) -> bool:
-    return extractor.feature == QUALITY and extractor.vf_tracked is None
+    return extractor.feature == QUALITY and extractor.tracked is None
 
 
 def has_gray_bars(probe: VideoProbe, features: Features) -> bool:

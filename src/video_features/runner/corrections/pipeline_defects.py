@@ -40,7 +40,7 @@ LEGACY_CLASS_FAMILIES = ("i3d_resnet50", "r21d", "s3d", "slowfast", "sscd", "syn
 
 
 def returns_integers(extractor: Extractor) -> bool:
-    return any(stream.vf_integer_dtypes for stream in extractor.streams)
+    return any(stream.integer_dtypes for stream in extractor.streams)
 
 
 def has_rounded_integers(probe: VideoProbe, features: Features) -> bool:
@@ -49,7 +49,7 @@ def has_rounded_integers(probe: VideoProbe, features: Features) -> bool:
     if dtype == "int8":
         return True
     largest_exact = 2 ** (np.finfo(dtype).nmant + 1)
-    keys = [key for stream in probe.extractor.streams for key in stream.vf_integer_dtypes]
+    keys = [key for stream in probe.extractor.streams for key in stream.integer_dtypes]
     return any(np.abs(features.read_float32(key)).max() >= largest_exact for key in keys)
 
 
@@ -133,7 +133,7 @@ def pools_numbers_with_unit_vectors(extractor: Extractor) -> bool:
     """Whether a model's dictionary has normalized vectors and single numbers, which are averaged over time."""
     takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
     is_pooled = takes_mean or SamplingChoices.from_settings(extractor.settings).has_steps
-    return is_pooled and any(stream.is_normalized and () in stream.vf_parts.values() for stream in extractor.streams)
+    return is_pooled and any(stream.is_normalized and () in stream.parts.values() for stream in extractor.streams)
 
 
 def pools_predictions(extractor: Extractor) -> bool:

@@ -10,6 +10,7 @@ from ...extraction import Extractor, Stream
 from ...extraction.extractor import run_extractors
 from ...extraction.inference.batching import Batcher
 from ...extraction.layers.selection import OutputSelection
+from ...extraction.pipelines.base import PipelineContext
 from ...extraction.probing.device_check import measure_difference
 from ...extraction.probing.probe import get_probe
 from ...extraction.stream import copy_with
@@ -42,7 +43,7 @@ def _list_deciding_streams(extractor: Extractor) -> Sequence[Stream]:
 
 def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
     """Whether an older release had to guess this model's output tensor or axes, or may have mixed up its batches."""
-    structure, probe = stream.vf_structure, get_probe(stream)
+    structure, probe = stream.structure, get_probe(stream)
     selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
     if probe is not None:  # the model's output is found by running it on test inputs
         # Recomputing proves something only if the model has accepted the test inputs, and its results are not random.
@@ -57,7 +58,7 @@ def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
 
 
 def is_repeatable_custom_model(extractor: Extractor) -> bool:
-    signatures = [stream.vf_model_slot.signature for stream in _list_deciding_streams(extractor)]
+    signatures = [stream.model_slot.signature for stream in _list_deciding_streams(extractor)]
     return any(signature is not None and signature.samples for signature in signatures)
 
 
@@ -121,15 +122,15 @@ def _load_copy(extractor: Extractor) -> Extractor:
 
 
 def _without_loaded_model(stream: Stream) -> Stream:
-    slot = copy_with(stream.vf_model_slot, {"host": None})
+    slot = copy_with(stream.model_slot, {"host": None})
     over = None if stream.over is None else _without_loaded_model(stream.over)
-    return copy_with(stream, {"vf_model_slot": slot, "over": over})
+    return copy_with(stream, {"model_slot": slot, "over": over})
 
 
 def _extract_first_steps(source: MediaSource, extractor: Extractor) -> Features | Exception:
     if extractor.segmenter is not None:
         return run_extractors(source, [extractor])[0]
-    pipeline = extractor.create_pipeline(source, Staging(), Batcher())
+    pipeline = extractor.create_feature_pipeline(source, PipelineContext(Staging(), Batcher()))
 
     def stop_if_enough(seconds: float) -> None:
         if pipeline.num_steps >= NUM_COMPARED_STEPS:

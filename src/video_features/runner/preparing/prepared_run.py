@@ -134,7 +134,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         obtain_weights(extractors, run, config.weights)
         # For users' own models, find which versions of their code count as the same model, and pass that to workers.
         link_code_versions(extractors, sink, run)
-        tracked = {extractor.name: extractor.vf_tracked for extractor in extractors if extractor.vf_tracked is not None}
+        tracked = {extractor.name: extractor.tracked for extractor in extractors if extractor.tracked is not None}
         config = replace(config, tracked=tracked)
         known_videos = None if sink.root is None else KnownVideos(run, list_model_folders(extractors))
         context = RunContext.from_extractors(extractors, sink, run, request.origins, known_videos)

@@ -30,11 +30,11 @@ REFERENCE_CHOICES = {"flow_type": FLOW_FEATURES, "finetuned_on": ("sintel", "kit
 
 def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
     """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
-    return probe.extractor.vf_output_spec.find_mismatch(stored, partial(probe.task.open, probe.source_fps))
+    return probe.extractor.output_spec.find_mismatch(stored, partial(probe.task.open, probe.source_fps))
 
 
 def find_other_flow_size(stored: Features, probe: VideoProbe) -> str | None:
-    spec, feature = probe.extractor.vf_output_spec, probe.extractor.feature
+    spec, feature = probe.extractor.output_spec, probe.extractor.feature
     if feature not in FLOW_FEATURES or len(stored) == 0:
         return None
     with probe.task.open(probe.source_fps) as source:
@@ -98,7 +98,7 @@ def find_foreign_setting(extractor: Extractor) -> str | None:
         possible = {*MODEL_DEFAULTS[extractor.feature], *MATCHING_SETTINGS}
     else:
         possible = set()
-        reason = extractor.vf_output_spec.explain_need_for_metadata()
+        reason = extractor.output_spec.explain_need_for_metadata()
         if reason is not None:
             return reason
     for setting in iter_unverifiable_settings(extractor):

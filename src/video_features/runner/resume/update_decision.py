@@ -212,7 +212,7 @@ class UpdateDecider:
         """Whether a video may get the outputs of an identical video."""
         if self.context.sink.root is None:
             return False
-        return any(extractor.vf_is_deterministic for extractor in self.context.extractors)
+        return any(extractor.is_deterministic for extractor in self.context.extractors)
 
     def decide(self, task: Task) -> Decision:
         decision = self.avoid_taken_name(self.look_up(task))
@@ -289,7 +289,7 @@ class UpdateDecider:
             # With a segment table, identical files may have different segments, so their outputs are not reused.
             if action.verb is Verb.EXTRACT and extractor.table is None:
                 model_label = self.context.provenance[extractor.name].model_label
-                if extractor.vf_is_deterministic:
+                if extractor.is_deterministic:
                     names = self.context.known.list_names(task, model_label)
                 else:  # results may differ between calls: a renamed video keeps its outputs, but a copy is computed
                     names = self.context.known.list_former_names(task, origin, model_label)

@@ -41,7 +41,7 @@ def link_code_versions(
     *,
     is_dry_run: bool = False,
 ) -> None:
-    """Store in each user-defined model's `vf_tracked` which other versions of its code count as the same model.
+    """Store in each user-defined model's `tracked` which other versions of its code count as the same model.
 
     A new link between versions is also saved in the output folder, except in a dry run.
     """
@@ -49,7 +49,7 @@ def link_code_versions(
         return
     versions = CodeVersions(sink.storage)
     for extractor in extractors:
-        if extractor.vf_tracked is None:  # a built-in model
+        if extractor.tracked is None:  # a built-in model
             continue
         provenance = extractor.provenance(get_weights)
         link = None
@@ -64,9 +64,7 @@ def link_code_versions(
         linked = versions.apply(provenance)
         # `counts_as` overrides values when outputs are compared. None excludes a checkpoint that legacy outputs lack.
         counts_as = linked.counts_as | dict.fromkeys(_list_legacy_untracked(provenance, sink.root))
-        extractor.vf_tracked = replace(
-            extractor.vf_tracked, linked_versions=linked.linked_versions, counts_as=counts_as
-        )
+        extractor.tracked = replace(extractor.tracked, linked_versions=linked.linked_versions, counts_as=counts_as)
 
 
 def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink | None:

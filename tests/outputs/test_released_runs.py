@@ -7,12 +7,12 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-import released_runs
-from video_features.outputs.datasets.shard_files import SHARD_NAME_PATTERN
 
+from support.outputs import released_runs
 from support.outputs.legacy_outputs import read_without_location
 from support.platforms import filter_formats
 from video_features import extract, iter_features, status
+from video_features.outputs.datasets.dataset import SHARD_NAME_PATTERN
 
 # The mean of red and green is 8 + 7.5, and blue is 100 + 10 k in frame k. A frame lasts 40 ms.
 ROWS = np.array([[15.5, 15.5, 100 + 10 * k] for k in range(3)])

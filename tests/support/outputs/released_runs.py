@@ -13,17 +13,17 @@ from click.testing import CliRunner, Result
 from support.outputs import legacy_outputs
 from video_features.cli.main import cli
 
-GOLDEN = Path(__file__).parents[1] / "golden"
+GOLDEN = Path(__file__).parents[2] / "golden"
 FOLDERS = {"4e76200": GOLDEN / "earlier_runs", "99bda59": GOLDEN / "earlier_runs_99bda59"}
 GIVEN = "--source-fps 25 --weights weights.bin --device cpu"
 COMMANDS = {  # {output folder: the rest of the command}
     "int8": "trouble frames --dtype int8",
-    "int8-hdf5": "trouble frames --dtype int8 --on-extraction save_hdf5",
-    "int8-webdataset": "trouble frames --dtype int8 --on-extraction save_webdataset",
+    "int8-hdf5": "trouble frames --dtype int8 --format save_hdf5",
+    "int8-webdataset": "trouble frames --dtype int8 --format save_webdataset",
     "float16": "trouble frames --dtype float16",
-    "float16-parquet": "trouble frames --dtype float16 --on-extraction save_parquet",
+    "float16-parquet": "trouble frames --dtype float16 --format save_parquet",
     "mirror": "trouble frames other/frames --layout mirror --input-root .",
-    "parts": "trouble --file-with-video-paths parts.csv",
+    "parts": "trouble --from-list parts.csv",
     "recipe": "--recipe mine.yaml frames",
     "failed": "trouble frames missing.mp4",
 }
@@ -43,4 +43,4 @@ def prepare(folder: Path) -> None:
 
 def run_saved_command(name: str) -> Result:
     """Run the command of an output folder, in the current folder."""
-    return CliRunner().invoke(cli, ["extract", *shlex.split(f"{COMMANDS[name]} {GIVEN} --output-path {name}")])
+    return CliRunner().invoke(cli, ["extract", *shlex.split(f"{COMMANDS[name]} {GIVEN} --output {name}")])

@@ -1,6 +1,5 @@
-"""A model's own setting keeps its option if a shared setting has the same name by now. Pickled settings still load."""
+"""A model's own setting keeps its option if a shared setting has the same name."""
 
-import pickle
 from pathlib import Path
 
 import numpy as np
@@ -10,8 +9,6 @@ from support.media.media_files import write_video
 from support.running import check_line
 from support.warning_lists import get_warnings
 from video_features import load_features
-from video_features.models.registry import family
-from video_features.settings.feature_settings import AddedNormalize
 
 MODEL = """
 from pathlib import Path
@@ -54,16 +51,3 @@ def test_own_setting_defines_the_option(features, declaration, option, value, tm
     assert load_features("out", feature="mine").record["settings"][declaration.partition(":")[0]] == value
     assert load_features("out", feature="colour").embeddings[0, :3].tolist() == [30, 40, 0]
     assert get_warnings(caplog) == []
-
-
-def unpickle_class(module, name):
-    return pickle.loads(f"cvideo_features.{module}\n{name}\n.".encode())
-
-
-@pytest.mark.parametrize("module", ["families.timm", "families.resnet", "families.i3d", "models.r21d", "models.s3d"])
-def test_settings_class_of_a_family_is_found(module):
-    assert unpickle_class(module, "Settings") is family(module.partition(".")[2]).Settings
-
-
-def test_base_of_a_users_settings_is_found():
-    assert unpickle_class("models.custom.added_settings", "_Normalize") is AddedNormalize

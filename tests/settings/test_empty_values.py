@@ -25,7 +25,7 @@ def video(tmp_path: Path) -> Path:
 
 
 def test_on_the_command_line(video: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    given = "--extraction-fps", "", "--colour.weights", " ", "--device", "", "--file-with-video-paths", ""
+    given = "--fps", "", "--colour.weights", " ", "--device", "", "--from-list", ""
     found = CliRunner().invoke(cli, ["extract", "colour", str(video), *given, "--dry-run"])
     assert found.exit_code == 0 and "10 frames → 10 time steps" in found.stdout
     for name in ("fps", "colour.weights", "device", "from_list"):
@@ -35,7 +35,7 @@ def test_on_the_command_line(video: Path, tmp_path: Path, caplog: pytest.LogCapt
     config = tmp_path / "run.yaml"
     config.write_text("extraction_fps: 5\ndevice: ''\n")
     found = CliRunner().invoke(
-        cli, ["extract", "colour", str(video), "--config", str(config), "--extraction-fps", "", "--dry-run"]
+        cli, ["extract", "colour", str(video), "--config", str(config), "--fps", "", "--dry-run"]
     )
     assert found.exit_code == 0 and "2 frames → 2 time steps" in found.stdout, "the value of the file remains"
     assert "device is empty and counts as not set" in caplog.text
