@@ -57,9 +57,21 @@ def test_help_texts_name_options_and_config_templates_name_keys() -> None:
 
 
 def test_settings_may_be_written_with_dashes_or_underscores(video: Path, tmp_path: Path) -> None:
-    for k, options in enumerate((["--model", "--fps"], ["--model_name", "--extraction_fps"])):
-        name, fps = options
-        result = invoke("extract", "timm", video, name, "tf_efficientnet_lite0", fps, 5, "--output", tmp_path / str(k))
+    for k, options in enumerate((["--batch-size", "--frame-step"], ["--batch_size", "--frame_step"])):
+        size, step = options
+        result = invoke(
+            "extract",
+            "timm",
+            video,
+            "--model",
+            "tf_efficientnet_lite0",
+            size,
+            2,
+            step,
+            5,
+            "--output",
+            tmp_path / str(k),
+        )
         assert result.exit_code == 0, result.output
     first, second = (saved(tmp_path / str(k)) for k in range(2))
     assert len(first["grey_timm.npy"]) == 2

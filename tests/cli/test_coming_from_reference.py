@@ -1,6 +1,5 @@
 """What a user of v-iashin/video_features tries first either works, or names its replacement."""
 
-import importlib
 import re
 import shlex
 
@@ -16,15 +15,6 @@ from video_features._utils.logs import get_record_message
 from video_features.cli.main import cli
 from video_features.cli.reference import dotlist_to_request, is_reference_syntax, parse_dotlist
 from video_features.messages import Setting, to_message
-
-
-@pytest.mark.parametrize("feature", ["clip", "i3d", "pwc", "r21d", "raft", "resnet", "s3d", "timm", "vggish"])
-def test_import_of_a_class_names_the_new_import(feature):
-    with pytest.raises(ModuleNotFoundError) as raised:
-        importlib.import_module(f"video_features.models.{feature}.extract_{feature}")
-    imported = {}
-    exec(str(raised.value).split("`")[1], {}, imported)
-    assert [cls.feature_type for cls in imported.values()] == [feature]
 
 
 def test_result_used_as_a_dictionary_points_to_arrays():

@@ -24,9 +24,9 @@ RESNET = ["feature_type=resnet", "video_paths=a.mp4"]
     ("words", "corrected"),
     [
         ("feature_type=resnet --on_extraction save_numpy", "feature_type=resnet on_extraction=save_numpy"),
-        ("--format save_numpy feature_type=resnet", "on_extraction=save_numpy feature_type=resnet"),
-        ("--format=save_numpy", "on_extraction=save_numpy"),
-        ("--show_pred --fps 5", "show_pred=true extraction_fps=5"),
+        ("--on-extraction save_numpy feature_type=resnet", "on_extraction=save_numpy feature_type=resnet"),
+        ("--on-extraction=save_numpy", "on_extraction=save_numpy"),
+        ("--show_pred --extraction-fps 5", "show_pred=true extraction_fps=5"),
         ("--show_pred feature_type=resnet", "show_pred=true feature_type=resnet"),
         ("--feature_type s3d --video_paths a.mp4 b.mp4", "feature_type=s3d 'video_paths=[a.mp4, b.mp4]'"),
     ],

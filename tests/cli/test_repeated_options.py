@@ -31,7 +31,6 @@ def get_advice(caplog):
     ("options", "warnings"),
     [
         ("--fps 1 --fps 2 --fps=5", ["fps=5 is used"]),
-        ("--fps 1 --extraction_fps 5", ["fps=5 is used"]),
         ("--resnet.fps 5 --fps 1", ['resnet={"fps": 5} is used']),
         ("--fps 5 -o x --output y", ['output="y" is used']),
         ("--config one.yaml --config two.yaml", ["merge the files"]),

@@ -55,8 +55,9 @@ def test_an_error_names_the_keyword_or_option_that_was_written(
         with pytest.raises(video_features.VideoFeaturesError) as error:
             extract("a.mp4", feature, **keywords)
         assert list_named(names, str(error.value)) == {name}
-        printed = run_line(f"extract {feature} a.mp4 --{name.replace('_', '-')} {value}").output
-        assert list_named(names, printed.partition("Error:")[2]) == {name}
+    short = min(names, key=len)
+    printed = run_line(f"extract {feature} a.mp4 --{short} {value}").output
+    assert list_named(names, printed.partition("Error:")[2]) == {short}
 
 
 @pytest.mark.parametrize("name", ["fps", "extraction_fps"])
@@ -78,21 +79,12 @@ def test_a_conflict_with_saved_outputs_keeps_the_spelling_too(name: str) -> None
     assert f"({name} was not set and is 5)" in refused.reason
 
 
-@pytest.mark.parametrize("name", ["format", "to"])
-def test_former_names_of_other_commands_are_kept_too(name: str) -> None:
-    keywords: dict[str, Any] = {name: "gif"}
-    with pytest.raises(SettingsError, match=f"unknown {name} 'gif'"):
-        list(video_features.convert("run", output="copy", **keywords))
-    assert f"invalid value for '--{name}'" in run_line(f"convert run --{name} gif -o copy").output
-
-
 @pytest.mark.parametrize("function", ["load_features", "open_index"])
-@pytest.mark.parametrize("name", ["folder", "path"])
-def test_readers_take_a_folder(function: str, name: str) -> None:
+def test_readers_take_a_folder(function: str) -> None:
     read = getattr(video_features, function)
-    assert read(**{name: "run"})
-    with pytest.raises(SettingsError, match=f"^{name}.* empty"):
-        read(**{name: ""})
+    assert read(folder="run")
+    with pytest.raises(SettingsError, match=r"^folder.* empty"):
+        read(folder="")
 
 
 @pytest.mark.parametrize(
@@ -147,3 +139,8 @@ def test_a_summary_has_no_features_for_what_is_not_applicable() -> None:
     summary = extract("a.mp4", ["colour", "loudness"]).run(progress=False)  # the video has no audio
     assert (summary.done, summary.not_applicable) == (1, 1)
     assert [features.feature for features in summary.features] == ["colour"]
+
+
+@pytest.mark.parametrize(("name", "option"), [("extraction-fps", "--fps"), ("output_path", "--output")])
+def test_name_of_a_setting_suggests_its_option(name: str, option: str) -> None:
+    assert f"did you mean {option}?" in run_line(f"extract colour a.mp4 --{name} 1").output

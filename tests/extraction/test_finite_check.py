@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
 
@@ -19,6 +17,7 @@ from video_features import MediaError, extract, load
 from video_features.errors import failure_category
 from video_features.extraction import Extractor, Stream
 from video_features.models import registry
+from video_features.models.base import FrameModel
 from video_features.settings import FrameSettings
 from video_features.weights import Weights
 
@@ -61,20 +60,25 @@ class Wrong:
         return Extractor(feature="wrong", settings=settings, streams=[stream])
 
 
-@dataclass(frozen=True, kw_only=True)
-class Settings(FrameSettings):
-    pass
-
-
 @pytest.fixture
-def wrong(monkeypatch: pytest.MonkeyPatch) -> Iterator[Wrong]:
-    family, module = Wrong(), ModuleType("wrong_family")
-    Settings.__module__ = "wrong_family"
-    module.__dict__.update(Settings=Settings, build=family.build, __file__=__file__)
+def wrong(monkeypatch: pytest.MonkeyPatch) -> Wrong:
+    faults = Wrong()
+
+    class Family(FrameModel):
+        name = "wrong"
+        weights = Weights(path=Path(__file__))
+
+        def build_model(self, checkpoint):
+            raise NotImplementedError
+
+        def create_extractor(self):
+            return faults.build(self.settings, predict=self.predicts)
+
+    module = ModuleType("wrong_family")
+    module.__dict__.update(Family=Family, __file__=__file__)
     monkeypatch.setitem(sys.modules, "wrong_family", module)
     monkeypatch.setitem(registry._modules(), "wrong", "wrong_family")
-    yield family
-    Settings.__module__ = __name__
+    return faults
 
 
 @pytest.fixture

@@ -31,6 +31,7 @@ from video_features import Extractor, MediaError, OutputError, SettingsError, We
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
 from video_features.extraction import WithHead
+from video_features.extraction.inference.model_host import get_model_host
 from video_features.models import i3d, pwc, raft
 from video_features.models.i3d import modeling_i3d
 from video_features.models.pwc import modeling_pwc
@@ -196,7 +197,7 @@ def count_calls(extractor: Extractor) -> dict[str, int]:
 
         return hook
 
-    model = extractor.streams[-1].chain()[0].run.runtime.model
+    model = get_model_host(extractor.streams[-1].chain()[0]).runner.runtime.model
     if isinstance(model, modeling_raft.Raft):
         model.model.feature_encoder.register_forward_hook(count("encoded"))
         model.model.update_block.flow_head.register_forward_hook(count("flows"))
@@ -293,7 +294,7 @@ def test_flow_in_gaps_between_clips_is_not_computed(synthetic_checkpoint: Checkp
 def test_raft_keeps_no_state_between_pairs(quick_raft: Callable[..., Extractor]) -> None:
     extractor = quick_raft()
     extractor.extract(moving_pattern(2), source_fps=25)
-    kept = extractor.streams[0].run.runtime.model.model.corr_block.corr_pyramid
+    kept = get_model_host(extractor.streams[0]).runner.runtime.model.model.corr_block.corr_pyramid
     assert sum(volume.numel() for volume in kept) <= 1
     frames, others = moving_pattern(4), moving_pattern(4)[::-1].copy()
     alone = [extract_flow(*some, extractor=extractor) for some in (frames, others)]
@@ -323,7 +324,7 @@ def test_i3d_with_pwc(synthetic_checkpoint: CheckpointFactory, monkeypatch: pyte
     fields = load("pwc", weights=weights["pwc"], device="cpu").extract(frames, source_fps=25).values["pwc"]
     middle = np.clip(fields[:, :, 16:240, 23:247], -20, 20)
     clip = np.round(128 + 255 / 40 * middle).astype(np.float32) * 2 / 255 - 1
-    alone, _ = extractor.streams[0].run(clip.swapaxes(0, 1)[None])
+    alone, _ = get_model_host(extractor.streams[0]).runner(clip.swapaxes(0, 1)[None])
     assert np.abs(actual - alone).max() <= 1e-3 * np.abs(alone).max()
     assert set(extractor.provenance().weights) == {"flow", "pwc"}
 

@@ -22,6 +22,7 @@ from support.models.random_checkpoints import SMALL, WAVEFORM, save_random, save
 from support.models.tiny_hf_audio import IGNORE_EMPTY_MEL_FILTER, MODELS, checkpoint, clap
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import SettingsError, WeightsError, embed_text, extract, load, plan
+from video_features.extraction.inference.model_host import get_model_host
 from video_features.media.containers.media_file import MediaFile
 from video_features.models._transformers.processors import build_audio_transform, describe_audio_processor
 
@@ -118,7 +119,7 @@ def test_features_match_library(name: str, checkpoint: Callable[[str], Path], tm
     if len(actual) > 1:
         assert len(actual) == (165 if name == "whisper" else 1000) and features.fps == 50
         assert np.allclose(features.start_seconds, np.arange(len(actual)) / 50)
-    assert extractor.streams[0].run.runtime.name.startswith(runtime)
+    assert get_model_host(extractor.streams[0]).runner.runtime.name.startswith(runtime)
 
 
 @pytest.mark.sample(ci=1)

@@ -22,6 +22,7 @@ from support.models.random_checkpoints import save_random, save_tokenizer
 from support.models.tiny_hf_image import MODELS, SIZE, TEXT, VISION, checkpoint, pixels
 from support.warning_lists import get_warnings
 from video_features import SettingsError, WeightsError, embed_text, extract, load
+from video_features.extraction.inference.model_host import get_model_host
 
 __all__ = ["checkpoint"]
 
@@ -63,7 +64,7 @@ def test_features_match_library(
     for pool, values in expected.items():
         extractor = load("hf_image", model=str(folder), pool=pool, device="cpu")
         assert largest_error(extractor.extract(frames, source_fps=25).values["hf_image"], values) <= 1e-5
-        assert extractor.streams[0].run.runtime.name.startswith(runtime)
+        assert get_model_host(extractor.streams[0]).runner.runtime.name.startswith(runtime)
 
 
 @pytest.mark.slow

@@ -23,6 +23,7 @@ from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from support.models.tiny_hf_video import CROP, IMAGENET, MODELS, MODELS_WITH_TEXT, checkpoint
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.extraction import ImageTransform
+from video_features.extraction.inference.model_host import get_model_host
 from video_features.model_info import model_catalog
 from video_features.models import hf_video
 from video_features.models._transformers.processors import apply_image_processor, describe_image_processor
@@ -86,7 +87,7 @@ def test_features_match_library(
         extractor = load("hf_video", model=str(folder), pool=pool, fps=25, device="cpu")
         features = extractor.extract(frames, source_fps=25)
         actual = features.values["hf_video"]
-        assert extractor.streams[0].run.runtime.name.startswith(runtime)
+        assert get_model_host(extractor.streams[0]).runner.runtime.name.startswith(runtime)
         assert actual.shape == values.shape
         assert np.abs(actual - values).max() <= 1e-5 * np.abs(values).max()
         seconds = per_step / 25 if pool == "step" else 8 / 25

@@ -22,7 +22,6 @@ from support.warning_lists import get_warnings
 from video_features import (
     OutputError,
     SettingsError,
-    VideoFeaturesError,
     WeightsError,
     classify,
     compare,
@@ -548,17 +547,14 @@ def test_class_of_an_older_release_is_adopted_once():
 @pytest.mark.parametrize(
     ("create", "weight", "is_comparable"), [(define_toy, 1, True), (define_toy, 2, False), (write_toy, 2, False)]
 )
-def test_features_of_an_older_release_are_comparable_unless_the_model_differs(create, weight, is_comparable):
+def test_features_of_an_older_release_are_comparable_unless_the_model_differs(create, weight, is_comparable, caplog):
     result = "np.arange(4) * frames * WEIGHT"
     run(create(result, top="WEIGHT = np.full(4, 1.0)"), "abc")
     save_with_the_first_scheme()
     Path("out").rename("old")
     run(create(result, top=f"WEIGHT = np.full(4, {weight}.0)"), "abc")
-    if is_comparable:
-        assert len(find_duplicates("out", against="old", threshold=0.99, with_flat=True).pairs) == 3
-    else:
-        with pytest.raises(VideoFeaturesError, match="configuration"):
-            find_duplicates("out", against="old", threshold=0.99, with_flat=True)
+    find_duplicates("out", against="old", threshold=0.99, with_flat=True)
+    assert ("were extracted differently" not in caplog.text) == is_comparable
 
 
 def test_new_field_of_ours_counts_only_with_a_value():

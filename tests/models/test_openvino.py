@@ -9,6 +9,8 @@ import pytest
 import torch
 
 from support.models import family_extractors, synthetic_weights, tiny_embeddinggemma, tiny_pe_av
+from video_features.extraction.inference.batching import collate_crop
+from video_features.extraction.inference.model_host import get_model_host
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
@@ -52,12 +54,12 @@ def test_conversion(extractor, runtime, request, caplog):
     rng = np.random.default_rng(0)
     items = [noise_like(family_extractors.make_input(extractor), rng) for _ in range(2)]
     for stream in extractor.all_streams():
-        model = with_synthetic_weights(stream.run.runtime.model)
+        model = with_synthetic_weights(get_model_host(stream).runner.runtime.model)
         spec = ModelSpec(stream.model, lambda model=model: model, f"{request.node.name} {stream.key}")
         run = ModelRunner(spec, Placement(CPU, "openvino"))
         prepared = [np.asarray(stream.preprocess(item)) for item in items]
         encoded = run.encode(prepared)[0] if stream.encodes else prepared
-        features, _ = run([stream.input([encoded[k % 2] for k in range(stream.window.size)], crop=0)])
+        features, _ = run([collate_crop(stream, [encoded[k % 2] for k in range(stream.window.size)], crop=0)])
         assert run.runtime.name.startswith("openvino"), caplog.text
         assert np.isfinite(features).all() and features.any()
         items = [stream.postprocess(features, prepared[0].shape)[0]]

@@ -14,6 +14,7 @@ from support.media.media_files import gray_frames, write_video
 from video_features import extract, list_models, load, plan
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
+from video_features.extraction.inference.model_host import get_model_host
 from video_features.models import registry
 
 FAMILY = '''
@@ -26,7 +27,8 @@ from torch import nn
 from torchvision.transforms.functional import to_tensor
 
 from video_features.extraction import Extractor, Stream, Window, WithHead, as_clip
-from video_features.settings import ClipSettings, SettingsError, setting, unknown
+from video_features.models.base import ClipModel
+from video_features.settings import ClipSettings, setting
 from video_features.weights import Weights
 
 
@@ -47,22 +49,24 @@ class Settings(ClipSettings):
     step_size: int = setting(3, "frames from row to row")
 
 
-def list_models():
-    return ["grey/one", "grey/two"]
+class Motion(ClipModel):
+    name = "motion"
+    weights = dict.fromkeys(["grey/one", "grey/two"], Weights(path=Path(__file__)))
+    Settings = Settings
+
+    def build_model(self, checkpoint):
+        raise NotImplementedError
+
+    def create_extractor(self):
+        return build(self.settings)
 
 
-def published_weights(model_name):
-    if model_name not in list_models():
-        raise SettingsError(unknown("motion model_name", model_name, list_models()))
-    return Weights(path=Path(__file__))
-
-
-def build(settings, *, predict):
-    def stream(key, network, embedding_shape, **options):
-        weights = published_weights(settings.model_name)
+def build(settings):
+    def stream(key, network, shape, **options):
+        weights = Motion.weights[settings.model_name]
         network = WithHead(network, None)
         return Stream(
-            key=key, model="grey", weights=weights, build_model=lambda path: network, embedding_shape=embedding_shape, **options,
+            key=key, model="grey", weights=weights, build_model=lambda path: network, embedding_shape=shape, **options
         )
 
     size, step = settings.stack_size, settings.step_size
@@ -173,7 +177,7 @@ def test_frame_stream_and_chained_stream_stay_aligned(
 ) -> None:
     extractor = load("motion", stack_size=size, step_size=step, tail=tail)
     calls = [0]
-    extractor.streams[1].chain()[0].run.runtime.model.register_forward_hook(
+    get_model_host(extractor.streams[1].chain()[0]).runner.runtime.model.register_forward_hook(
         lambda *_: calls.__setitem__(0, calls[0] + 1)
     )
     features = extractor.extract(video)

@@ -25,6 +25,7 @@ from support.models import synthetic_weights
 from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, SettingsError, WeightsError, load
 from video_features.extraction import WithHead
+from video_features.extraction.inference.model_host import get_model_host
 from video_features.media import iter_frames, open_source
 from video_features.models import i3d_resnet50, slowfast
 from video_features.models.i3d_resnet50 import modeling_i3d_resnet50
@@ -56,7 +57,9 @@ def caffe2(synthetic_checkpoint: CheckpointFactory) -> Caffe2:
 def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: CheckpointFactory) -> None:
     weights, frames = synthetic_checkpoint("slowfast", name), slowfast.ARCHITECTURES[name].get("frames", 32)
     (stream,) = load("slowfast", model=name, weights=weights, device="cpu", show_pred=True).streams
-    features, logits = stream.run(synthetic_weights.network_input(name, (1, 3, frames, 224, 224), -2, 2))
+    features, logits = get_model_host(stream).runner(
+        synthetic_weights.network_input(name, (1, 3, frames, 224, 224), -2, 2)
+    )
     assert logits is not None and features.shape[1:] == stream.output_shape
     assert error(features, GOLDEN[f"{name}_224/features"]) < 1e-4
     assert error(logits, GOLDEN[f"{name}_224/logits"]) < 1e-4
@@ -129,7 +132,9 @@ def test_slowfast_preprocessing_matches_pytorchvideo(shape: tuple[int, int]) -> 
 def test_i3d_resnet50_matches_pytorch_conversion(caffe2: Caffe2) -> None:
     weights = caffe2("i3d_nonlocal")
     (stream,) = load("i3d_resnet50", model="nonlocal", weights=weights, device="cpu", show_pred=True).streams
-    features, logits = stream.run(synthetic_weights.network_input("i3d_nonlocal", (1, 3, 16, 224, 224), -1, 1))
+    features, logits = get_model_host(stream).runner(
+        synthetic_weights.network_input("i3d_nonlocal", (1, 3, 16, 224, 224), -1, 1)
+    )
     assert logits is not None and features.shape[1:] == stream.output_shape
     # Synthetic weights lead to values around a million, where oneDNN's AVX-512 convolutions are off by 2e-4.
     assert error(logits, GOLDEN["i3d_nonlocal/logits"]) < 1e-3

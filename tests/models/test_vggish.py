@@ -25,6 +25,7 @@ from video_features import MediaError, SettingsError, WeightsError, extract, loa
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
 from video_features.extraction import Extractor, WithHead
+from video_features.extraction.inference.model_host import get_model_host
 from video_features.extraction.sampling.audio_sampler import AudioSampler
 from video_features.media import AudioChunk
 from video_features.models.vggish import modeling_vggish
@@ -66,8 +67,8 @@ def golden_wave(rate: int, length: int) -> Array:
 
 def examples(extractor: Extractor, signal: Array, rate: int) -> Array:
     """Return the log-mel spectrograms of a signal, computed as for a file, but without rounding samples to 16 bits."""
-    assert extractor.sound is not None
-    sampler = AudioSampler(extractor.sound, SimpleNamespace(in_16_bits=False))  # type: ignore[arg-type]
+    assert extractor.audio is not None
+    sampler = AudioSampler(extractor.audio, SimpleNamespace(in_16_bits=False))  # type: ignore[arg-type]
     pieces = np.array_split(signal[:, None].astype(np.float32) * 32768, 50)
     chunks = (AudioChunk(Fraction(0), Fraction(0), rate, piece) for piece in pieces)
     excerpts = [excerpt for chunk in chunks for excerpt in sampler.push(chunk)] + list(sampler.finish())
@@ -80,7 +81,9 @@ def relative_error(actual: Array, expected: Array) -> float:
 
 
 def test_model_matches_reference(extractor: Extractor) -> None:
-    features, logits = extractor.streams[0].run(synthetic_weights.network_input("vggish", (3, 1, 96, 64), -4, 2))
+    features, logits = get_model_host(extractor.streams[0]).runner(
+        synthetic_weights.network_input("vggish", (3, 1, 96, 64), -4, 2)
+    )
     assert logits is None
     assert relative_error(features, GOLDEN["vggish/features"]) <= 1e-4
 
@@ -111,7 +114,7 @@ def test_surround_audio_at_48_khz(extractor: Extractor, bigbuckbunny: Path) -> N
 def test_quantization_matches_audioset(load_with_pca: Load, pca: Path) -> None:
     (stream,) = load_with_pca(pca).streams
     embeddings, expected = GOLDEN["vggish/features"], GOLDEN["vggish_pca/quantized"]
-    actual = stream.run(embeddings)[0]
+    actual = get_model_host(stream).runner(embeddings)[0]
     arrays = pca_arrays()
     whitened = (embeddings.astype(np.float64) - arrays["pca_means"]) @ arrays["pca_eigen_vectors"].T.astype(np.float64)
     levels = (np.clip(whitened, -2, 2) + 2) * 255 / 4
@@ -152,7 +155,9 @@ def test_pca_file_formats_give_equal_values(
 ) -> None:
     as_saved(pca_arrays(), tmp_path / "pca.pth")
     embeddings = GOLDEN["vggish/features"]
-    outputs = [load_with_pca(file).streams[0].run(embeddings)[0] for file in (pca, tmp_path / "pca.pth")]
+    outputs = [
+        get_model_host(load_with_pca(file).streams[0]).runner(embeddings)[0] for file in (pca, tmp_path / "pca.pth")
+    ]
     assert np.array_equal(*outputs)
 
 
@@ -244,10 +249,10 @@ def test_a_padded_tail_is_silence(tmp_path: Path, small_vggish: Load) -> None:
 
 @pytest.mark.slow
 def test_audio_buffer_is_bounded(extractor: Extractor) -> None:
-    assert extractor.sound is not None
+    assert extractor.audio is not None
     piece = np.zeros((4800, 2), np.int16)
     for step in (Fraction(96, 100), Fraction(10_000)):
-        sampler = AudioSampler(replace(extractor.sound, step_seconds=step), SimpleNamespace())  # type: ignore[arg-type]
+        sampler = AudioSampler(replace(extractor.audio, step_seconds=step), SimpleNamespace())  # type: ignore[arg-type]
         tracemalloc.start()
         for k in range(1200):
             for _ in sampler.push(AudioChunk(Fraction(k, 10), Fraction(k + 1, 10), 48_000, piece)):

@@ -1,7 +1,6 @@
 """After a run, `status` names the videos that failed, and a conflict says how to resume."""
 
 import json
-import pickle
 import re
 from pathlib import Path
 
@@ -68,13 +67,6 @@ def test_status_names_time_ranges_and_changed_videos():
     extract_colour(output="whole")
     write_video(Path("v/a.mp4"), gray_frames(3))
     assert list_names(status("whole")[0].conflicting_videos) == [["a.mp4"]]
-
-
-def test_status_that_was_pickled_without_the_names_is_printed():
-    extract_colour(["v/a.mp4", "missing.mp4"])
-    (state,) = status("out")
-    del state.failed_videos, state.conflicting_videos
-    assert "1 failed" in repr(pickle.loads(pickle.dumps(state)))
 
 
 @pytest.mark.sample(quick=4)

@@ -278,6 +278,8 @@ def _explain_unknown_extract_option(option: str, context: click.Context) -> str 
     feature = str(context.command.name)  # a subcommand of `extract` is named after its features
     param_names = [str(param.name) for param in context.command.params]
     word = option.lstrip("-").replace("-", "_")
+    if word in param_names:  # the setting's option has another name, such as --fps
+        return None
     advice = find_advice(feature, word, param_names, COMMAND_ADVICE)
     if advice is not None:
         return Message("unknown option {!r}: {}", option, advice)

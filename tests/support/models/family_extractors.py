@@ -20,6 +20,7 @@ from support.models import (
 )
 from support.models.family_cases import FAMILIES
 from video_features import Extractor, load
+from video_features.extraction.inference.model_host import get_model_host
 
 FRAME = np.zeros((180, 240, 3), np.uint8)
 PUBLISHED = [(name, *variant) for name, family in FAMILIES.items() for variant in family.variants]
@@ -92,14 +93,14 @@ def extractor(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
         settings = {**settings, "model_name": str(request.getfixturevalue(feature))}
     loaded = load(feature, device="cpu", runtime="torch", **settings)
     if checkpoints:
-        drop_repeated_blocks(loaded.streams[0].run.runtime.model)
+        drop_repeated_blocks(get_model_host(loaded.streams[0]).runner.runtime.model)
     return loaded
 
 
 def make_input(extractor: Extractor) -> Any:
     """Return the family's input for a black, silent video: a frame, audio, or both."""
-    if extractor.sound is not None:
-        return np.zeros(extractor.sound.size, np.float32)
-    if extractor.sound_rate is not None:
-        return FRAME, np.zeros(int(extractor.sound_rate / extractor.settings.extraction_fps), np.float32)
+    if extractor.audio is not None:
+        return np.zeros(extractor.audio.size, np.float32)
+    if extractor.audio_rate is not None:
+        return FRAME, np.zeros(int(extractor.audio_rate / extractor.settings.extraction_fps), np.float32)
     return FRAME

@@ -29,7 +29,7 @@ class Unchanged(nn.Module):
 
 
 def extractor(
-    folder: Path, settings: FeatureSettings, *, window: Window = ONE, sound: AudioWindow | None = None
+    folder: Path, settings: FeatureSettings, *, window: Window = ONE, audio: AudioWindow | None = None
 ) -> Extractor:
     """Return an extractor whose embeddings are its input: pixels (window · H · W · 3), 0 … 255, or audio samples."""
     weights = folder / "none.pth"
@@ -44,7 +44,7 @@ def extractor(
         window=window,
         collate=np.stack,
     )
-    made = Extractor(feature="given", settings=settings, streams=[stream], sound=sound)
+    made = Extractor(feature="given", settings=settings, streams=[stream], audio=audio)
     return made.load_on(Device("cpu"))
 
 
@@ -55,7 +55,7 @@ def frames(folder: Path, **settings: Any) -> Extractor:
 def samples(folder: Path, *, hop: Fraction = TENTH, tail: str = "drop") -> Extractor:
     """Return an extractor whose embeddings are 1600 samples, 0.1 s at 16 kHz."""
     window = AudioWindow(rate=16_000, frame=Window(1, 1), frames=1600, step_seconds=hop, tail=tail)
-    return extractor(folder, FeatureSettings(batch_size=8), sound=window)
+    return extractor(folder, FeatureSettings(batch_size=8), audio=window)
 
 
 def extracted(source: Any, segment: Segment | None, *extractors: Extractor, fps: float | None = None) -> list[Features]:

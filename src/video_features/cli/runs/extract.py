@@ -395,7 +395,7 @@ def _check_inputs(names: list[str], paths: tuple[str, ...], list_files: list[str
         options.update(param.opts)
     for path in suspects:
         key, equals, value = path.partition("=")
-        if equals and to_option(key) in options:
+        if equals and preferred_option(key) in options:
             raise SettingsError(f"{key}={value}: no such file; to set {key}, use the option {preferred_option(key)}")
     for file in list_files:
         if os.path.isdir(file) and not is_dataset(file):  # noqa: PTH112
