@@ -20,7 +20,7 @@ from plugins import install
 from support.media.media_files import gray_frames, write_video
 from support.mocks.s3_server import delete, objects, put, s3
 from support.running import extract_colour
-from video_features import Features, OutputError, SettingsError, extract, status
+from video_features import Features, OutputError, SettingsError, extract, plan, status
 from video_features.cli.main import cli
 from video_features.outputs.file_names import ExtraFiles
 from video_features.outputs.file_sink import FileSink
@@ -221,6 +221,44 @@ def test_videos_are_read_from_a_bucket(videos: list[Path], out: str) -> None:
         np.testing.assert_array_equal(stored.features.values["colour"], expected.features.values["colour"])
     with pytest.raises(SettingsError, match=r"in/\*\.mkv: no file matches this pattern"):
         extract_colour(f"{out}/in/*.mkv", f"{out}/features")
+
+
+@pytest.mark.parametrize(
+    ("location", "pattern", "expected"),
+    [
+        ("cards", "*.mp4", ["cards/B.MP4", "cards/a.mp4", "cards/day2/c.mp4"]),
+        ("cards/*.mp4", None, ["cards/B.MP4", "cards/a.mp4"]),
+        ("cards/day*/?.mp4", None, ["cards/day2/c.mp4"]),
+        ("take[1]/", None, ["take[1]/d.mp4"]),
+        ("take[1]/*.mp4", None, ["take[1]/d.mp4"]),
+        ("take[12]/*.mp4", None, ["take1/e.mp4"]),
+        ("ucf101.v2", None, ["ucf101.v2/f.mp4"]),
+        ("camera.xyz", None, ["camera.xyz"]),
+    ],
+)
+def test_bucket_is_scanned_like_a_folder(s3: str, location: str, pattern: str | None, expected: list[str]) -> None:
+    out = f"{s3}/scanned"  # the fixture `out` has the test's name, with its wildcards
+    names = "cards/a.mp4 cards/B.MP4 cards/day2/c.mp4 take[1]/d.mp4 take1/e.mp4 ucf101.v2/f.mp4 camera.xyz"
+    for name in names.split():
+        put(f"{out}/{name}", b"video")
+    planned = plan(f"{out}/{location}", "colour", recursive=True, pattern=pattern)
+    assert [video.location for video in planned] == [f"{out}/{name}" for name in expected]
+
+
+def test_glob_lists_only_the_names_that_can_match(out: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("2024_a.mp4", "2025_b.mp4", "other/2024_c.mp4"):
+        put(f"{out}/{name}", b"video")
+    prefixes = []
+    call = AioBaseClient._make_api_call
+
+    async def record(client: AioBaseClient, operation: str, parameters: dict[str, Any]) -> Any:
+        if operation == "ListObjectsV2":
+            prefixes.append(parameters["Prefix"].rpartition("/")[2])
+        return await call(client, operation, parameters)
+
+    monkeypatch.setattr(AioBaseClient, "_make_api_call", record)
+    assert [video.location for video in plan(f"{out}/2024*.mp4", "colour")] == [f"{out}/2024_a.mp4"]
+    assert prefixes == ["2024"]
 
 
 def test_glob_works_in_a_folder_with_glob_characters(videos: list[Path], out: str) -> None:

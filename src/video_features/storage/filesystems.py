@@ -1,13 +1,18 @@
-"""Opening and globbing URLs with fsspec."""
+"""Opening and listing URLs with fsspec."""
 
 from __future__ import annotations
 
+import inspect
+import logging
 import re
 from typing import Any
 
 from .._installation import suggest_extra
+from .._utils.logs import log_and_ignore
 from ..errors import VideoFeaturesError, format_exception, missing_extra_message, one_line_message
-from .paths.locations import display_location, is_http_url, is_remote, is_system_file
+from .paths.locations import display_location, is_http_url, is_remote
+
+log = logging.getLogger(__name__)
 
 CONNECT_TIMEOUT_SECONDS, READ_TIMEOUT_SECONDS = 15.0, 60.0
 OBJECT_STORAGE_CONCURRENCY, HTTP_CONCURRENCY = 16, 4
@@ -98,22 +103,43 @@ def _http_options() -> dict[str, Any]:
     return {"timeout": aiohttp.ClientTimeout(total=None, **limits), "client_kwargs": {"request_class": Request}}
 
 
-def glob_urls(url: str, *, error: type[VideoFeaturesError]) -> list[str]:
-    """Return the sorted URLs that match a pattern. Raises `error` if there are none or listing fails."""
-    filesystem, path = open_filesystem(url, error=error)
+def find_files(
+    folder: str, *, error: type[VideoFeaturesError], max_depth: int | None = None, name_start: str = ""
+) -> dict[str, str]:
+    """Return {relative path: URL} for the files below a URL, sorted. Raises `error` if listing fails.
 
-    def matching(pattern: str) -> list[str]:
-        listed = filesystem.glob(pattern, detail=True).items()
-        return sorted(name for name, info in listed if info["type"] != "directory" and not is_system_file(name))
-
+    Args:
+        max_depth: 1 lists no subfolder.
+        name_start: How the wanted paths start. Services that can filter by it leave out the others.
+    """
+    filesystem, root = open_filesystem(folder, error=error)
     try:
         filesystem.invalidate_cache()
-        names = matching(path)
-        if not names and "[" in path:  # retry with literal brackets, for a folder such as `Title [id]`
-            names = matching(path.replace("[", "[[]"))
+        listed = _find(filesystem, root, max_depth, name_start)
+    except FileNotFoundError:
+        return {}
     except Exception as cause:
-        raise error(f"{display_location(url)}: cannot be listed ({describe_url_error(cause, url)})") from None
-    if not names:
-        raise error(f"{display_location(url)}: no file matches this pattern")
-    scheme = url.partition("://")[0]  # keep the user's spelling: a backend may have several schemes
-    return [f"{scheme}://{filesystem.unstrip_protocol(name).partition('://')[2]}" for name in names]
+        raise error(f"{display_location(folder)}: cannot be listed ({describe_url_error(cause, folder)})") from None
+    scheme = folder.partition("://")[0]  # keep the user's spelling: a backend may have several schemes
+    prefix = f"{root.rstrip('/')}/" if root else ""
+    # Consoles create an empty object `folder/` for a folder.
+    names = sorted(name for name in listed if name.startswith(prefix) and not name.endswith("/"))
+    return {
+        name.removeprefix(prefix): f"{scheme}://{filesystem.unstrip_protocol(name).partition('://')[2]}"
+        for name in names
+    }
+
+
+def _find(filesystem: Any, root: str, max_depth: int | None, name_start: str) -> list[str]:
+    if name_start and "prefix" in inspect.signature(filesystem.find).parameters:  # S3, Google Cloud and Azure
+        with log_and_ignore(ValueError, log, "Listing all of %s", root):  # older s3fs takes a prefix or a depth
+            return list(filesystem.find(root, maxdepth=max_depth, prefix=name_start))
+    return list(filesystem.find(root, maxdepth=max_depth))
+
+
+def has_files_below(url: str) -> bool:
+    """Return whether a URL is a folder in object storage. False if that cannot be determined."""
+    with log_and_ignore(Exception, log, "Taking %s for a file", display_location(url)):  # each backend has its own
+        filesystem, path = open_filesystem(url, error=VideoFeaturesError)
+        return bool(filesystem.isdir(path))
+    return False
