@@ -49,7 +49,7 @@ PACKED_FILES = (
 # The requirements that PyTorch, torchvision and transformers do not install, plus the videos and NVML.
 PACKED_REQUIREMENTS = (
     *("av", "certifi", "charset-normalizer", "ftfy", "nvidia-ml-py", "open_clip_torch", "requests", "scikit-video"),
-    *("budoux", "soxr", "tiktoken", "timm", "urllib3", "wcwidth"),
+    *("budoux", "psutil", "soxr", "tiktoken", "timm", "urllib3", "wcwidth"),
 )
 PLATFORMS = ("manylinux_2_28_x86_64", "manylinux_2_27_x86_64", "manylinux2014_x86_64")
 CPU_SLOWDOWN = 10  # the factor on the time limits for a CPU

@@ -17,7 +17,7 @@ from itertools import islice
 from pathlib import Path
 
 import av
-import psutil  # a dependency of ipykernel, in the extra `dev`
+import psutil
 import torch
 from harness import print_table
 from saved_runs import read_memory_mb

@@ -97,7 +97,7 @@ LIGHT = (
     "media, outputs.sink_factory, outputs.readers.load_features, runtimes.devices, runtimes.memory_budget, "
     "runtimes.thread_pools, settings, weights"
 )
-RARE = {"yaml", "tqdm", "fsspec", "aiohttp", "soxr", "safetensors", "asyncio", "ssl"}
+RARE = {"yaml", "tqdm", "fsspec", "aiohttp", "soxr", "safetensors", "asyncio", "ssl", "psutil", "wcwidth"}
 
 
 def test_lower_layers_import_libraries_lazily() -> None:

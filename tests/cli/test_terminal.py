@@ -17,6 +17,7 @@ import pytest
 from support.media.media_files import gray_frames, write_video
 from support.mocks.terminal import Terminal
 from support.running import check_line, run_in_terminal
+from video_features._utils import text_tables
 from video_features._utils.text_tables import format_full_table
 from video_features.cli.main import cli
 from video_features.cli.runs.terminal_display import STEP_MODULES
@@ -161,3 +162,11 @@ def test_columns_that_do_not_fit_continue_below(monkeypatch: pytest.MonkeyPatch)
     first, second = format_full_table(["class", *"abcdefghijkl"], [["dog", *numbers]]).split("\n\n")
     assert first.splitlines()[1].split() == ["dog", *numbers[:8]]
     assert second.splitlines()[1].split() == ["dog", *numbers[8:]]
+
+
+def test_columns_are_aligned_by_the_width_of_their_letters() -> None:
+    rows = [["日本語", "1"], ["cafe\u0301", "2"]]
+    expected = ["name    n", "日本語  1", "cafe\u0301    2"]
+    assert text_tables.format_table(["name", "n"], rows, 80) == expected
+    assert text_tables.format_full_table(["name", "n"], rows).splitlines() == expected
+    assert text_tables.format_table(["n", "name"], [["1", "日本語の動画です"]], 11)[1] == "1  日本語…"

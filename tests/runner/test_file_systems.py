@@ -6,6 +6,7 @@ import errno
 import os
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import av
 import pytest
@@ -61,22 +62,25 @@ def test_claims_of_a_killed_release_are_taken_over_without_optional_calls(root, 
         claim = claim_path(out, out / "colour" / name)
         claim.parent.mkdir(parents=True, exist_ok=True)
         claim.write_text("3f9a.lease")
-    lease = claim.with_name("3f9a.lease")  # as filelock 4.7 writes it
-    lease.write_text("filelock/2\npid=9742\nhost=node7\nmode=lease\ntoken=41b9\nduration=60.0\nstart=24468\n")
+    lease = claim.with_name("3f9a.lease")
+    lease.write_text("lease\npid=9742\nhost=node7\nduration=60.0\n")
     os.utime(lease, (1e9, 1e9))
     file_systems.refuse_optional_calls(monkeypatch)
     assert [outcome.status for outcome in extract_colour(format="parquet")] == ["done", "done"]
     assert len(list(out.glob("colour/*.parquet"))) == 1 and not list(lease.parent.iterdir())
 
 
-@skip_on_windows("Only Linux has a table of mounts")
+@skip_on_windows("Windows has no table of mounts")
 @pytest.mark.parametrize(
     ("mount", "shard", "count"), [("fuse.rclone", None, 1), ("fuse.rclone", "1/2", 0), ("nfs4", None, 0)]
 )
 def test_mounted_bucket_is_warned_about_once(mount, shard, count, root, monkeypatch, caplog):
     write("v/a.avi", "v/b.avi")
-    Path("mounts").write_text(f"/dev/vda / ext4 rw 0 0\nremote:my\\040bucket {root}/out {mount} rw,nosuid 0 0\n")
-    monkeypatch.setattr("video_features.storage.mounts.MOUNT_TABLE", root / "mounts")
+    mounts = [
+        SimpleNamespace(device="/dev/vda", mountpoint="/", fstype="ext4"),
+        SimpleNamespace(device="remote:my bucket", mountpoint=f"{root}/out", fstype=mount),
+    ]
+    monkeypatch.setattr("psutil.disk_partitions", lambda all: mounts)
     extract_colour(shard=shard)
     assert caplog.text.count('shard="1/2"') == count
 

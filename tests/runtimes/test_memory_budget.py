@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import ctypes
-import struct
 import sys
 import threading
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
+import psutil
 import pytest
 
 from video_features._utils.process import available_cpus, cpu_quota
@@ -60,22 +58,11 @@ def test_cgroup_limit_applies(tmp_path: Path, entry: str, limits: dict[str, str]
     assert machine_memory(group(tmp_path, entry, limits)) == (expected or machine)
 
 
-def test_physical_memory_on_windows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fill_status(pointer: Any) -> int:
-        """GlobalMemoryStatusEx: two DWORDs (dwLength, dwMemoryLoad), then ullTotalPhys, ullAvailPhys and five more."""
-        if struct.unpack("<I", ctypes.string_at(pointer, 4)) != (struct.calcsize("<2I7Q"),):
-            return 0
-        ctypes.memmove(pointer, struct.pack("<2I7Q", 64, 25, 64 << 30, 48 << 30, 0, 0, 0, 0, 0), 64)
-        return 1
-
-    libraries = SimpleNamespace(kernel32=SimpleNamespace(GlobalMemoryStatusEx=fill_status))
-    monkeypatch.setattr(ctypes, "windll", libraries, raising=False)
+def test_physical_memory_is_the_same_by_the_rule_for_windows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    expected = pytest.approx(psutil.virtual_memory().total, rel=0.05)
+    assert machine_memory(tmp_path) == expected
     monkeypatch.setattr(module, "sys", SimpleNamespace(platform="win32"))
-    assert machine_memory(tmp_path) == 64 << 30
-
-
-def test_physical_memory_of_this_machine(tmp_path: Path) -> None:
-    assert machine_memory(tmp_path) == pytest.approx(pytest.importorskip("psutil").virtual_memory().total, rel=0.05)
+    assert machine_memory(tmp_path) == expected
 
 
 def test_processes_share_the_default_limit(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -43,14 +43,23 @@ def get_terminal_columns(stream: TextIO | None) -> int | None:
         return DEFAULT_COLUMNS
 
 
+def measure_width(text: str) -> int:
+    """Return the number of terminal cells that a text takes. A Japanese letter takes two, and an accent none."""
+    if text.isascii():
+        return len(text)
+    import wcwidth  # takes 30 ms
+
+    return wcwidth.width(text)
+
+
 def format_table(headers: Sequence[str], rows: Sequence[Sequence[str]], columns: int | None = None) -> list[str]:
     """Return the lines of a table, truncating or dropping columns from the right, but never the first one.
 
-    `columns` is the available width in characters. It defaults to the terminal's, and is unlimited for a file or pipe.
+    `columns` is the available width in cells. It defaults to the terminal's, and is unlimited for a file or pipe.
     """
     if columns is None and not is_terminal(sys.stdout) and "COLUMNS" not in os.environ:
         columns = UNLIMITED_WIDTH
-    full_widths = [max(map(len, column)) for column in zip(headers, *rows, strict=True)]
+    full_widths = [max(map(measure_width, column)) for column in zip(headers, *rows, strict=True)]
     remaining = (columns or shutil.get_terminal_size().columns) - full_widths[0]
     widths = full_widths[:1]
     for width in full_widths[1:]:
@@ -70,7 +79,7 @@ def format_full_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> 
     """
     table = [list(map(escape_unprintable, row)) for row in (headers, *rows)]
     available = get_terminal_columns(sys.stdout) or UNLIMITED_WIDTH
-    full_widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    full_widths = [max(map(measure_width, column)) for column in zip(*table, strict=True)]
     blocks = []
     for indices in _split_columns(full_widths, available):
         widths = _shrink_widest([full_widths[index] for index in indices], available)
@@ -102,11 +111,19 @@ def _shrink_widest(widths: list[int], available: int) -> list[int]:
 
 def _wrap_row(cells: Sequence[str], widths: Sequence[int]) -> list[str]:
     lines = zip_longest(*map(_wrap_cell, cells, widths), fillvalue="")
-    return [COLUMN_GAP.join(map(str.ljust, line, widths)).rstrip() for line in lines]
+    return [COLUMN_GAP.join(map(_pad, line, widths)).rstrip() for line in lines]
 
 
 def _wrap_cell(text: str, width: int) -> list[str]:
-    return [text] if len(text) <= width else textwrap.wrap(text, width, break_on_hyphens=False)
+    if measure_width(text) <= width:
+        return [text]
+    import wcwidth
+
+    return wcwidth.wrap(text, width, break_on_hyphens=False)
+
+
+def _pad(text: str, width: int) -> str:
+    return text + " " * (width - measure_width(text))
 
 
 def fit_paragraphs(text: str, *, hanging: int = 0, max_width: int = UNLIMITED_WIDTH) -> str:
@@ -150,4 +167,9 @@ def shorten_rows(items: Sequence[T], format_row: Callable[[T], list[str]]) -> li
 
 
 def _fit_cell(text: str, width: int) -> str:
-    return text.ljust(width) if len(text) <= width else f"{text[: width - 1]}…"
+    if measure_width(text) <= width:
+        return _pad(text, width)
+    start = text[: width - 1]
+    while measure_width(start) >= width:
+        start = start[:-1]
+    return _pad(start + ELLIPSIS, width)

@@ -18,6 +18,7 @@ from functools import cache, partial
 from itertools import accumulate, pairwise
 from typing import Any
 
+from .._utils.text_tables import measure_width
 from ..errors import SettingsError
 from .vectors import FeaturesLike
 
@@ -251,13 +252,13 @@ def _split_at_pauses(speech: FeaturesLike, words: range) -> Iterator[range]:
 def _fits_in_cue(words: Sequence[str], cue: Phrase) -> bool:
     if cue.end_seconds - cue.start_seconds > MAX_CUE_SECONDS:
         return False
-    return max(map(_measure_width, _break_lines(words, cue.words))) <= MAX_LINE_WIDTH
+    return max(map(measure_width, _break_lines(words, cue.words))) <= MAX_LINE_WIDTH
 
 
 def _break_lines(words: Sequence[str], indices: range) -> list[str]:
     """Join the words at `indices` into one subtitle line, or into two lines of similar width if one is too wide."""
     line = join_words(words[indices.start : indices.stop])
-    if len(indices) == 1 or _measure_width(line) <= MAX_LINE_WIDTH:
+    if len(indices) == 1 or measure_width(line) <= MAX_LINE_WIDTH:
         return [line]
     scores = _score_breaks(list(restore_spacing(words[indices.start : indices.stop])))
 
@@ -267,19 +268,11 @@ def _break_lines(words: Sequence[str], indices: range) -> list[str]:
     def rank(index: int) -> tuple[bool, bool, float]:
         """Prefer breaks that keep words whole, then breaks whose lines fit, then natural and balanced breaks."""
         score = scores[index - indices.start]  # negative for a break within a word or before punctuation
-        top, bottom = map(_measure_width, break_before(index))
+        top, bottom = map(measure_width, break_before(index))
         imbalance = abs(top - bottom) / MAX_LINE_WIDTH
         return score >= 0, max(top, bottom) <= MAX_LINE_WIDTH, score - imbalance
 
     return break_before(max(indices[1:], key=rank))
-
-
-def _measure_width(text: str) -> int:
-    """Return the width of a text in columns. Wide East Asian characters count as 2, and combining accents as 0."""
-    if text.isascii():
-        return len(text)
-    spacing = (character for character in text if unicodedata.category(character) != "Mn")  # not accents
-    return sum(2 if unicodedata.east_asian_width(character) in "WF" else 1 for character in spacing)
 
 
 def _ends_sentence(text: str, next_word: str, pause_seconds: float) -> bool:

@@ -6,7 +6,6 @@ videos never reach the limit; it matters for images of many megapixels.
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import logging
 import os
@@ -159,7 +158,7 @@ def default_memory_limit(processes: int) -> int:
 
 def machine_memory(root: Path = Path("/")) -> int:
     """Return the machine's memory in bytes, or the cgroup's limit if lower. cgroups are read under `root`."""
-    sizes = _cgroup_limits(root)
+    sizes = _cgroup_limits(root)  # inside a container, the physical memory is the host's
     with log_and_ignore((ValueError, OSError), log, "The physical memory is unknown"):
         sizes.append(_physical_memory())
     return min((size for size in sizes if size > 0), default=FALLBACK_BYTES)
@@ -176,12 +175,11 @@ def get_peak_host_bytes() -> int:
 
 
 def _physical_memory() -> int:
-    if sys.platform != "win32":
+    if sys.platform != "win32":  # every run asks, even with nothing to extract, and importing psutil takes 10 ms
         return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    # MEMORYSTATUSEX: two 32-bit fields (its length, the load), then seven 64-bit sizes, starting with ullTotalPhys.
-    status = (ctypes.c_uint64 * 8)(64)
-    ctypes.windll.kernel32.GlobalMemoryStatusEx(status)
-    return status[1]
+    import psutil
+
+    return int(psutil.virtual_memory().total)
 
 
 def _cgroup_limits(root: Path) -> list[int]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import logging
 import os
-import re
 import sys
 import time
 from functools import lru_cache
@@ -18,7 +17,6 @@ log = logging.getLogger(__name__)
 
 CLOCK_READING_SECONDS = 10  # how long a reading of the file system's clock is reused
 MAX_SAMPLED_FILES = 1000
-MOUNT_TABLE = Path("/proc/self/mounts")
 BUCKET_MOUNTS = ("blobfuse", "blobfuse2", "gcsfuse", "geesefs", "goofys", "mountpoint-s3", "rclone", "s3fs")
 LOCAL_MOUNTS = ("btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "squashfs", "tmpfs", "xfs", "zfs")
 NETWORK_MOUNTS = ("9p", "beegfs", "ceph", "cifs", "glusterfs", "gpfs", "lustre", "nfs", "nfs4", "smb3", "sshfs")
@@ -89,19 +87,20 @@ def is_on_local_disk(path: Path) -> bool:
 
 
 def get_mount_type(path: Path) -> str:
-    """Return the type of a path's file system, such as `ext4`, `nfs4` or `rclone`, or "" if not on Linux."""
+    """Return the type of a path's file system, such as `ext4`, `nfs4` or `rclone`, or "" if it is unknown."""
+    if sys.platform == "win32":  # psutil reports a share as NTFS, and waits for disconnected drives
+        return ""
+    import psutil
+
     try:
-        table = os.fsdecode(MOUNT_TABLE.read_bytes())
+        mounts = psutil.disk_partitions(all=True)
     except OSError as error:
         log.debug("The type of the file system at %s is unknown: %s", path, error)
         return ""
     types = {}  # by mount point
-    for line in table.rstrip("\n").split("\n"):
-        source, escaped_folder, mount_type, *_ = line.split(" ")
-        # The table has octal escapes, such as `\040` for a space.
-        folder = re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), escaped_folder)
-        # A FUSE mount names its driver either in the type, as in `fuse.rclone`, or as the source.
-        types[folder] = source if mount_type == "fuse" else mount_type.removeprefix("fuse.")
+    for mount in mounts:
+        # A FUSE mount names its driver either in the type, as in `fuse.rclone`, or as the device.
+        types[mount.mountpoint] = mount.device if mount.fstype == "fuse" else mount.fstype.removeprefix("fuse.")
     real = Path(os.path.realpath(path))
     # The innermost mount point that contains the path decides.
     return next((types[str(folder)] for folder in (real, *real.parents) if str(folder) in types), "")
