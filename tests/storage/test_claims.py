@@ -8,13 +8,12 @@ import os
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from filelock import FileLock, SoftFileLease, Timeout
+from filelock import FileLock, SoftFileLease
 
 from support.platforms import skip_on_windows
 from video_features.errors import WriteError
@@ -142,22 +141,9 @@ def leave_claim(root: Path, heartbeat: float, seconds: float = 60) -> Path:
     path.parent.mkdir(parents=True)
     path.write_text("dead.lease")
     lease = path.with_name("dead.lease")
-    lease.write_text(f"filelock/2\npid=41\nhost=node7\nmode=lease\ntoken=9c\nduration={seconds}\n")
+    lease.write_text(f"lease\npid=41\nhost=node7\nduration={seconds}\n")
     os.utime(lease, (heartbeat, heartbeat))
     return root / "a.json"
-
-
-def test_released_versions_and_this_one_respect_each_others_leases(tmp_path: Path) -> None:
-    ours, theirs = tmp_path / "a.json", tmp_path / "b.json"
-    with closing(ClaimManager(tmp_path, 60)) as claims:
-        assert claims.claim([ours]) is not None
-        lease = SoftFileLease(lease_path(tmp_path, ours), lease_duration=60)
-        assert lease.owner.pid == os.getpid()
-        with pytest.raises(Timeout):
-            lease.acquire(blocking=False)
-        claim_path(tmp_path, theirs).write_text("theirs.lease")
-        with SoftFileLease(lease_path(tmp_path, theirs), lease_duration=60):
-            assert claims.claim([theirs]) is None
 
 
 @pytest.mark.parametrize(("skew", "age", "is_alive"), [(120, 0, True), (-120, 90, False)])

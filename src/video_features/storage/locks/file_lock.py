@@ -25,7 +25,6 @@ log = logging.getLogger(__name__)
 LOCKS_UNSUPPORTED_ERRNOS = {errno.ENOSYS, errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOLCK}
 CLAIM_SECONDS = 30.0
 LEASE_SECONDS = 120.0  # an NFS 4 server frees the locks of a crashed client after 90 s
-UNKNOWN_HOLDER_SECONDS = 3600.0  # how long to wait for a holder without a heartbeat, as in releases up to 0.3
 BRIEF_LOCK_SECONDS = 10.0
 QUIET_SECONDS = 2.0
 POLL_SECONDS = 0.1
@@ -62,8 +61,7 @@ def _wait_while_holder_lives(lock: _Lock, lease_path: Path, timeout: float) -> N
         holder = read_lease(lease_path)
         if holder is not None and holder.is_alive:
             alive_at_seconds = wait.seconds
-        max_silent_seconds = UNKNOWN_HOLDER_SECONDS if holder is None else LEASE_SECONDS
-        if wait.seconds - alive_at_seconds > max_silent_seconds or wait.seconds > timeout:
+        if wait.seconds - alive_at_seconds > LEASE_SECONDS or wait.seconds > timeout:
             cause = f"locked by {holder or 'another process'}; end that process, or remove the file if it has crashed"
             raise OSError(errno.EDEADLK, cause, str(lock.path))
         wait.pause(lock.path, holder)

@@ -1,7 +1,6 @@
 """A lease is a file that a process touches regularly, so that other processes can tell that it is still alive.
 
-Leases use the file format of filelock's `SoftFileLease`, so that this release can share a folder with releases up to
-0.3. `SoftFileLease` itself is not used: it needs `RENAME_EXCHANGE` and stable inode numbers, which network and FUSE
+filelock's `SoftFileLease` is not used: it needs `RENAME_EXCHANGE` and stable inode numbers, which network and FUSE
 mounts lack.
 """
 
@@ -14,7 +13,6 @@ import socket
 import sys
 import threading
 import time
-import uuid
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,9 +24,8 @@ from ..mounts import read_clock
 
 log = logging.getLogger(__name__)
 
-HEADER = b"filelock/2\n"
+HEADER = b"lease\n"  # each heartbeat writes it again
 HEARTBEATS_PER_LEASE = 3
-NO_SUCH_PROCESS_ERROR = 87  # Windows: ERROR_INVALID_PARAMETER
 FIRST_PAUSE_SECONDS = 0.002
 REMINDER_SECONDS = 60.0
 LONG_WAIT_SECONDS = 5.0
@@ -47,8 +44,6 @@ class Lease:
         fields = {
             "pid": self._pid,
             "host": socket.gethostname(),
-            "mode": "lease",
-            "token": uuid.uuid4().hex,
             "duration": seconds,
             "namespace": _get_pid_namespace(),
         }
@@ -134,7 +129,7 @@ def read_lease(path: Path, default_seconds: float = 0.0) -> LeaseHolder | None:
     except (KeyError, ValueError):
         return LeaseHolder("an unknown host", 0, default_seconds, heartbeat_ns, silent_seconds)
     # A process in another container is invisible from here, and must not be mistaken for a dead process.
-    is_pid_visible = fields.get("namespace") in (None, _get_pid_namespace())
+    is_pid_visible = fields.get("namespace") == _get_pid_namespace()
     has_exited = is_pid_visible and is_process_dead(host, pid)
     return LeaseHolder(host, pid, seconds, heartbeat_ns, silent_seconds, has_exited)
 
@@ -186,19 +181,6 @@ def is_process_dead(host: str, pid: int) -> bool:
     """Return whether a process ran on this host and has exited; False if that cannot be determined."""
     if host != socket.gethostname():
         return False
-    if sys.platform == "win32":  # there, `os.kill(pid, 0)` would send Ctrl-C
-        import _winapi
+    import psutil
 
-        try:
-            handle = _winapi.OpenProcess(_winapi.SYNCHRONIZE, False, pid)
-        except OSError as error:
-            return error.winerror == NO_SUCH_PROCESS_ERROR
-        try:
-            return _winapi.WaitForSingleObject(handle, 0) == _winapi.WAIT_OBJECT_0
-        finally:
-            _winapi.CloseHandle(handle)
-    try:
-        os.kill(pid, 0)
-    except OSError as error:
-        return isinstance(error, ProcessLookupError)
-    return False
+    return not psutil.pid_exists(pid)
