@@ -447,8 +447,8 @@ FAULTS = [
     Fault(
         "a shard of a newer version is deleted",
         "outputs/datasets/dataset.py",
-        "    except NewerIndexError as error:\n",
-        "    except NewerIndexError as error:\n        storage.remove([file])\n",
+        "    except NewerFormatError as error:\n",
+        "    except NewerFormatError as error:\n        storage.remove([file])\n",
         "outputs/test_packing.py -k newer_version",
     ),
     Fault(

@@ -21,7 +21,9 @@ from support.mocks.s3_server import objects, put, s3
 from support.outputs.packed_datasets import SUFFIXES, check, extracted, files, videos
 from video_features import OutputError, SettingsError, convert, extract, iter_features, load_features, open_index
 from video_features._utils.signals import wait_for_result
+from video_features.outputs import metadata_format
 from video_features.outputs.datasets import packer, shard_index
+from video_features.outputs.readers.caching import catalog
 from video_features.storage.atomic_write import temporary_path
 from video_features.storage.local_storage import LocalStorage
 from video_features.storage.locks.claims import claim_path
@@ -58,7 +60,8 @@ def test_foreign_files_are_kept(tmp_path: Path) -> None:
 
 def test_shard_of_a_newer_version_is_neither_read_nor_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as newer:
-        newer.setattr(shard_index, "SHARD_INDEX_VERSION", 2)
+        for module in (metadata_format, shard_index, catalog):
+            newer.setattr(module, "FORMAT_VERSION", 3)
         extracted(videos(2), tmp_path, "safetensors")
     before = {path: path.read_bytes() for path in tmp_path.rglob("colour-*.safetensors")}
     assert len(before) == 1

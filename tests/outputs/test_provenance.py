@@ -16,7 +16,8 @@ from video_features.runner.resume.conflicts import SourceMatch, compare_sources,
 def test_legacy_metadata_round_trips(path: object) -> None:
     data = json.loads(path.read_text(encoding="utf-8"))  # type: ignore[attr-defined]
     written = json.loads(OutputMetadata.from_json(data).as_text())
-    assert written == data and list(written) == list(data)
+    assert OutputMetadata.from_json(written) == OutputMetadata.from_json(data)
+    assert legacy_outputs.undo_upgrade(written) == data
 
 
 def test_keys_of_newer_versions_are_ignored() -> None:

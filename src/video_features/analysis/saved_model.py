@@ -34,7 +34,7 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
     if provenance.settings.get("segments"):
         # Segmentation does not affect the model. Also drop the segmenter's settings, such as `speech.language`.
         dropped |= {"segments", "per", SHOTS, SPEECH}
-    requested = provenance.requested_settings
+    requested = provenance.restore_settings(family(provenance.feature).Settings)
     settings = {name: value for name, value in requested.items() if name.partition(".")[0] not in dropped}
     settings |= _restore_local_checkpoints(provenance)
     if "configuration" in provenance.settings:

@@ -609,7 +609,8 @@ class Extractor:
             # Pooling per sentence is also recorded as "shot", so that equivalent settings compare as equal.
             if reduction is not None:
                 settings["per"] = "shot" if reduction == "mean" else "shot-middle"
-            compared = self.segmenter.provenance(get_weights).get_compared_settings()
+            provenance = self.segmenter.provenance(get_weights)
+            compared = provenance.requested_settings | provenance.get_compared_settings()  # with the weights' hashes
             settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
         return settings
 

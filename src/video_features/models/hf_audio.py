@@ -140,7 +140,6 @@ class Settings(SpeechEncoderSettings):
         metavar="SECONDS",
         bounds=Bounds(0.01, 24 * 3600, "from the spectrogram's hop, 0.01 s, to one embedding per day"),
         changes_model=False,
-        is_recorded_by_default=False,
     )
     tail: Literal["drop", "pad", "all"] = setting(
         "pad",

@@ -537,9 +537,9 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     inherited["salvage"] = read_shared(consumer).salvage
     provenance = _find_saved_provenance(feature, root)
     saved_settings = {} if provenance is None else _restore_settings(provenance, settings_class)
-    if feature == SHOTS and saved_settings:
-        # Outputs omit `decoder` if it was "cpu". Restore it, or the consumer's decoder would be inherited.
-        saved_settings.setdefault("decoder", "cpu")
+    if feature == SHOTS and provenance is not None and "decoder" in provenance.settings:
+        # Even a default decoder takes precedence over the consumer's.
+        saved_settings["decoder"] = provenance.requested_settings["decoder"]
     if feature == SHOTS and isinstance(consumer, VisualSettings):
         rendering_names = sorted(list_settings(Group.RENDERING, Group.REGION))
         rendering = {name: get_shared(consumer, name) for name in rendering_names}
@@ -578,7 +578,7 @@ def _restore_settings(provenance: Provenance, settings_class: type[FeatureSettin
     """Return the settings with which an existing output was requested."""
     # `segments` cannot be restored, because outputs store the hash of a segment table and not its path.
     names = {field.name for field in fields(settings_class)} - {"segments"}
-    settings = {name: value for name, value in provenance.requested_settings.items() if name in names}
+    settings = {name: value for name, value in provenance.restore_settings(settings_class).items() if name in names}
     if provenance.fast is not None:
         settings["fast"] = True
     for weights in provenance.weights.values():

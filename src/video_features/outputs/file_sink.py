@@ -31,6 +31,7 @@ from .edited_files import is_edited, set_aside_edited, set_aside_if_extended
 from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, is_foreign_bundle, list_array_endings
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format, list_array_formats
 from .integrity import check_reference_output, check_sidecar_output
+from .metadata_format import VERSION_KEY, NewerFormatError
 from .provenance import OutputMetadata, Provenance, SourceMetadata
 from .readers.base import CatalogedFeatures, SavedOutput
 from .readers.caching.cached_folder import CachedFolder
@@ -323,7 +324,8 @@ class FileSink:
     def _read_sidecar(self, paths: OutputPaths) -> OutputMetadata | None:
         """Return the sidecar's metadata, or None if the sidecar is missing or damaged.
 
-        Raises OutputError if the file is inaccessible, or if another program wrote it and `overwrite` is not set.
+        Raises OutputError if the file is inaccessible or newer, or if another program wrote it and `overwrite` is
+        not set.
         """
         try:
             content = json.loads(self.storage.read(paths.sidecar))
@@ -335,6 +337,8 @@ class FileSink:
                 )
             metadata = OutputMetadata.from_json(content)
             return metadata if metadata.shapes else None
+        except NewerFormatError as error:
+            raise error.at(display_location(self.storage.location(paths.sidecar))) from None
         except OutputError:  # also if object storage is unreachable
             raise
         except Exception as error:  # damage can cause an error of any type
@@ -387,6 +391,8 @@ class FileSink:
 def _is_foreign_json(content: object) -> bool:
     """Return whether JSON content is another program's. A damaged sidecar is empty, or retains some of its keys."""
     if not isinstance(content, dict | list) or not content:
+        return False
+    if "feature" in content and VERSION_KEY in content:  # a newer version may have no other key of ours
         return False
     return "shapes" not in content and "weights" not in content
 

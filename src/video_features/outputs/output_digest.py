@@ -15,9 +15,10 @@ def compute_output_digest(metadata: OutputMetadata, list_checksums: Callable[[],
     content: object = source.sha256
     if content is None:
         content = [source.size_bytes, source.modified_ns, source.sample_digest or source.is_local or source.path]
+    recorded = {name: value for name, value in provenance.settings.items() if name not in provenance.implied_settings}
     facts = {
         "feature": provenance.feature,
-        "settings": {name: value for name, value in provenance.settings.items() if value is not None},
+        "settings": {name: value for name, value in recorded.items() if value is not None},
         "weights": {key: weights.sha256 for key, weights in provenance.weights.items()},
         "versions": provenance.versions,
         "runtime": metadata.runtime,

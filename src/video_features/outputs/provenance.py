@@ -1,6 +1,6 @@
 """The metadata that is saved with features: settings, weights, library versions, source and shapes.
 
-Field names are JSON keys in saved files, so they must not change.
+Field names are JSON keys in saved files, so they must not change. `metadata_format` upgrades older metadata.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from ..storage.file_versions import is_unchanged
 from ..storage.paths.locations import absolute_path, is_absolute_anywhere
 from ..weights import LocalWeights
 from ..weights.copies import get_original_sha256, is_copy_source
+from .metadata_format import FORMAT_VERSION, IMPLIED_KEY, VERSION_KEY, get_former_defaults, upgrade_metadata
 from .model_signature import ModelSignature
 
 T = TypeVar("T")
@@ -128,9 +129,6 @@ class CodeMetadata:
     scheme: int = 1
     covers_weights: bool = field(default=False, compare=False, repr=False)
 
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(vars(CodeMetadata(**state)))  # legacy pickles lack fields
-
     def as_json(self) -> dict[str, Any]:
         saved = {item.name for item in fields(self) if item.compare}
         return {name: value for name, value in vars(self).items() if value and name in saved}
@@ -141,12 +139,12 @@ class Provenance:
     """Everything besides the video that feature values depend on.
 
     Attributes:
-        settings: The JSON values of the settings that affect the features.
+        settings: The JSON values of the settings that affect the features, including those with their default.
         weights: The checkpoint of each stream, by key.
         versions: The versions of Python and the relevant libraries, the REVISION and the CPU architecture.
-        fast: The original values of the settings that `fast=True` has changed, or None without `fast`. An original
-            value of None means that the setting would not have been recorded. Outputs are compared by the original
-            values, because the choices of `fast` depend on the machine and hardly change the features.
+        fast: The original values of the settings that `fast=True` has changed, or None without `fast`. Outputs are
+            compared by the original values, because the choices of `fast` depend on the machine and hardly change the
+            features.
         signatures: For a user's own model, what each stream computes for fixed inputs, by key.
         code: Set for a user's own model, except in legacy metadata.
         counts_as: Values that comparisons use in place of the actual settings, so that several versions of a user's
@@ -154,6 +152,7 @@ class Provenance:
         linked_versions: For a run, the versions of the code whose outputs count as done. They are not saved.
         measures: The names of the array's columns, if the array holds measures from 0 to 1 instead of embeddings. Only
             the built-in `caption` and `ask` have them, unlike a user's model of the same name.
+        implied_settings: The names in `settings` that the extraction did not record, and that an upgrade has filled in.
     """
 
     feature: str
@@ -166,9 +165,7 @@ class Provenance:
     counts_as: dict[str, Any] = field(default_factory=dict)
     linked_versions: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
     measures: tuple[str, ...] = ()
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update({"counts_as": {}, **state})  # legacy pickles lack the field
+    implied_settings: tuple[str, ...] = ()
 
     @property
     def revision(self) -> int:
@@ -186,12 +183,32 @@ class Provenance:
     @property
     def requested_settings(self) -> dict[str, Any]:
         """The settings as they would be without `fast`."""
-        settings = dict(self.settings)
-        for name, default in (self.fast or {}).items():
-            if default is None:
-                settings.pop(name, None)
-            else:
-                settings[name] = default
+        return self.settings | (self.fast or {})
+
+    @property
+    def former_defaults(self) -> Mapping[str, Any]:
+        """The values of the settings that older metadata of this feature leaves out. They never change."""
+        is_own_model = self.code is not None or bool(self.signatures)
+        return get_former_defaults(self.feature, tuple(self.settings), is_own_model=is_own_model)
+
+    @property
+    def uncompared_defaults(self) -> dict[str, Any]:
+        """The former defaults of this feature, and those of a plug-in, which may have a built-in feature's name."""
+        return {**get_former_defaults(self.feature, tuple(self.settings), is_own_model=True), **self.former_defaults}
+
+    @property
+    def concise_settings(self) -> dict[str, Any]:
+        """The settings without those that have their former default."""
+        return _omit_defaults(self.settings, self.former_defaults)
+
+    def restore_settings(self, settings_class: type[Any]) -> dict[str, Any]:
+        """Return the values that give the requested settings again, whatever the defaults of the class are today."""
+        requested = self.requested_settings
+        settings = _omit_defaults(requested, self.former_defaults)
+        for item in fields(settings_class):
+            is_recorded = item.name in requested and item.metadata["is_recorded_by_default"]
+            if is_recorded and requested[item.name] != _to_json_value(item.default):
+                settings[item.name] = requested[item.name]
         return settings
 
     @property
@@ -202,11 +219,16 @@ class Provenance:
     def get_compared_settings(self) -> dict[str, Any]:
         """Return the settings and weight hashes that must match for an output to be reused.
 
-        Settings that are None are omitted, because legacy metadata predates some of them.
+        Settings that are None or have their former default are omitted, so adding a setting changes no result.
         """
         hashes = {f"weights of {key}": weights.compared_sha256 for key, weights in self.weights.items()}
-        compared = {**self.requested_settings, **hashes, **self.counts_as}
+        compared = {**_omit_defaults(self.requested_settings, self.uncompared_defaults), **hashes, **self.counts_as}
         return {name: value for name, value in compared.items() if value is not None}
+
+    def get_linked_settings(self) -> dict[str, Any]:
+        """Like `get_compared_settings`, but without the weights, and with the values that `fast` has chosen."""
+        settings = _omit_defaults(self.settings, self.uncompared_defaults)
+        return {name: self.counts_as.get(name, value) for name, value in settings.items() if value is not None}
 
     def is_approximation_of(self, other: Provenance) -> bool:
         """Return whether `fast` changed these settings, whereas `other` asks for exact values."""
@@ -214,7 +236,11 @@ class Provenance:
 
     def get_fingerprint(self) -> str:
         """Return a hash of the settings and weights. Dataset formats save it with each video."""
-        settings = {name: self.counts_as.get(name, value) for name, value in self.requested_settings.items()}
+        settings = {
+            name: self.counts_as.get(name, value)
+            for name, value in _omit_defaults(self.requested_settings, self.former_defaults).items()
+            if value is not None or "." not in name  # saved fingerprints lack the unset settings of a segmenter
+        }
         return short_hash(json.dumps([settings, self.get_compared_weights()], sort_keys=True, default=str), 16)
 
     def get_compared_weights(self) -> dict[str, str]:
@@ -227,8 +253,10 @@ class Provenance:
 
     def as_json(self) -> dict[str, Any]:
         weights = {key: dict(vars(metadata)) for key, metadata in self.weights.items()}
-        data = {"feature": self.feature, "settings": dict(self.settings), "weights": weights}
-        data["versions"] = dict(self.versions)
+        data = {VERSION_KEY: FORMAT_VERSION, "feature": self.feature, "settings": dict(self.settings)}
+        if self.implied_settings:
+            data[IMPLIED_KEY] = list(self.implied_settings)
+        data |= {"weights": weights, "versions": dict(self.versions)}
         if self.measures:
             data["measures"] = list(self.measures)
         if self.fast is not None:
@@ -243,7 +271,8 @@ class Provenance:
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> Provenance:
-        """Raises KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
+        """Raises NewerFormatError, or KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
+        data = upgrade_metadata(data)
         weights = {key: _from_known_keys(WeightsMetadata, item) for key, item in data["weights"].items()}
         fast = dict(data["fast"]) if "fast" in data else None
         signatures = {key: _from_known_keys(ModelSignature, item) for key, item in data.get("signatures", {}).items()}
@@ -253,8 +282,18 @@ class Provenance:
         measures = data.get("measures", [])
         if not isinstance(measures, list) or not all(isinstance(name, str) for name in measures):
             raise ValueError("measures is not a list of names")
-        feature, settings = data["feature"], dict(data["settings"])
-        return cls(feature, settings, weights, versions, fast, signatures, code, counts_as, measures=tuple(measures))
+        return cls(
+            feature=data["feature"],
+            settings=dict(data["settings"]),
+            weights=weights,
+            versions=versions,
+            fast=fast,
+            signatures=signatures,
+            code=code,
+            counts_as=counts_as,
+            measures=tuple(measures),
+            implied_settings=tuple(data.get(IMPLIED_KEY, ())),
+        )
 
 
 @dataclass(frozen=True)
@@ -504,12 +543,17 @@ class OutputMetadata:
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> OutputMetadata:
-        """Raises KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
+        """Raises NewerFormatError, or KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
+        provenance = Provenance.from_json(data)  # first, because a newer version may have any other keys
         for key, shape in dict(data["shapes"]).items():
             if not shape or not all(isinstance(size, int) for size in shape):
                 raise ValueError(f"{key} has the shape {shape}")
-        parsed = {"provenance": Provenance.from_json(data), "source": SourceMetadata.from_json(data["source"])}
+        parsed = {"provenance": provenance, "source": SourceMetadata.from_json(data["source"])}
         return _from_known_keys(cls, {**data, **parsed})
+
+
+def _omit_defaults(settings: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in settings.items() if name not in defaults or value != defaults[name]}
 
 
 def _from_known_keys(cls: type[T], data: Mapping[str, Any]) -> T:
@@ -544,8 +588,8 @@ def segment_as_json(segment: Segment | None) -> dict[str, float | None] | None:
 def get_recorded_settings(settings: Any) -> dict[str, Any]:
     """Return the JSON values of the settings that affect the features.
 
-    `weights` is omitted, as checkpoints are compared by hash. So is a setting with `is_recorded_by_default=False` that
-    has its default value.
+    `weights` is omitted, as checkpoints are compared by hash. So is a user's own setting with
+    `is_recorded_by_default=False` that has its default value.
     """
     recorded = {
         field.name: getattr(settings, field.name)

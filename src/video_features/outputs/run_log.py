@@ -32,6 +32,7 @@ from ..storage.paths.locations import Location, display_location, parse_location
 from .code_versions import CodeVersions
 from .file_names import ExtraFiles
 from .formats import check_format
+from .metadata_format import NewerFormatError
 from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
 from .run_files import read_run_bytes, read_run_files
 
@@ -389,10 +390,13 @@ class RunMetadata:
     def parse(cls, header: str, root: Location, versions: CodeVersions) -> RunMetadata:
         """Parse the features and settings of a run file below `root`."""
         data = json.loads(header)
+        try:
+            features = [versions.apply(Provenance.from_json(feature)) for feature in data["made_by"]]
+        except NewerFormatError as error:
+            raise error.at(display_location(root)) from None
         values = {**data["settings"], "output_path": root, "recursive": data.get("recursive", False)}
         settings = parse_settings(RunSettings, values, owner="the run")
         check_format(settings.on_extraction)
         names = list(map(str, data.get("extractor_names", ())))
-        features = [versions.apply(Provenance.from_json(feature)) for feature in data["made_by"]]
         extras = {label: ExtraFiles(**files) for label, files in data.get("extras", {}).items()}
         return cls(features, settings, None, names=names, extras=extras)

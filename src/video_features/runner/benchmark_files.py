@@ -25,7 +25,6 @@ from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
 from ..models.registry import is_restorable
-from ..outputs.code_versions import get_linked_settings
 from ..outputs.edited_files import can_open
 from ..outputs.file_names import get_model_folder
 from ..outputs.formats import Format, list_array_formats, pt
@@ -342,8 +341,8 @@ def _find_outputs(root: Path, provenance: Provenance, omissions: Omissions | Non
         if is_access_error(error):
             raise
         return  # every video has failed
-    settings = get_linked_settings(provenance.as_json())
-    yield from (output for output in outputs if get_linked_settings(output.metadata_json) == settings)
+    settings = provenance.get_linked_settings()
+    yield from (output for output in outputs if output.provenance.get_linked_settings() == settings)
 
 
 @dataclass(frozen=True)

@@ -320,7 +320,7 @@ def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
         return False  # it is the default, and would exclude `every`
     if field.name == "salvage" and is_shared(settings, field.name):  # a retry with it is the same run
         return False
-    if is_recent(settings, field.name) and not field.metadata["is_recorded_by_default"]:
+    if is_recent(settings, field.name) and is_shared(settings, field.name):
         # Saving a new setting's default would change the config's file name, which contains a hash. Resuming the run of
         # an older release would then write a second file.
         return bool(value != field.default)

@@ -72,8 +72,8 @@ def setting(
         example_part: Declares a required setting whose keys the user chooses, as in `questions.NAME`. Config templates
             show this `key: text` line. Only the package's own settings need it.
         changes_model: Whether the setting affects the model that is built. False if it only affects the input.
-        is_recorded_by_default: If False, the default value is left out of the metadata, so that outputs that predate
-            the setting still match. Not needed if the default is None.
+        is_recorded_by_default: For a setting of your own model: if False, the default value is left out of the
+            metadata, so that outputs that predate the setting still match. Not needed if the default is None.
         bounds: The valid range of a number. A redeclared setting inherits its bounds.
         group: The category of the setting, such as `Group.SPEED`. Only the package's own base classes need it.
         is_private: Whether only the user may choose the value, as for a server's address. Saved configs omit the
@@ -96,8 +96,8 @@ def setting(
     return dataclasses.field(default=default, metadata=metadata)
 
 
-# A setting of pre- or postprocessing: it leaves the model unchanged, and its default is left out of the metadata.
-processing_setting = partial(setting, changes_model=False, is_recorded_by_default=False)
+# A setting of pre- or postprocessing: it leaves the model unchanged.
+processing_setting = partial(setting, changes_model=False)
 _normalize_setting = partial(processing_setting, False, "L2-normalize the embeddings.", group=Group.STORAGE)
 
 
@@ -117,7 +117,6 @@ class FeatureSettings:
         "Which weights to load if the checkpoint has several sets, such as teacher or model_ema.",
         group=Group.WEIGHTS,
         metavar="KEY",
-        is_recorded_by_default=False,
     )
     weights_by_order: bool = setting(
         False,
@@ -126,7 +125,6 @@ class FeatureSettings:
             "checkpoints of lightly, fastai and PySlowFast."
         ),
         group=Group.WEIGHTS,
-        is_recorded_by_default=False,
     )
     batch_size: int | None = setting(
         None,
@@ -227,7 +225,6 @@ class FeatureSettings:
         "with and without this setting.",
         group=Group.DECODING,
         changes_values=False,
-        is_recorded_by_default=False,
     )
 
     def __init_subclass__(cls, without: Iterable[str] = (), **keywords: Any) -> None:
@@ -317,7 +314,6 @@ class LibrarySettings(FeatureSettings):
         "force_image_size=256 for open_clip. Preprocessing follows the model's input size.",
         group=Group.WEIGHTS,
         metavar="NAME=VALUE…",
-        is_recorded_by_default=False,
     )
 
 
@@ -332,14 +328,12 @@ class OutputSettings(FeatureSettings):
         "positions (mean), take the class token (cls), or keep all positions, with channels last (tokens).  [default: "
         "the model's embedding; for layers and modules, mean]",
         group=Group.LAYERS,
-        is_recorded_by_default=False,
     )
     layer: int | None = setting(
         None,
         "For a transformer: the layer to save, starting at 1.",
         group=Group.LAYERS,
         metavar="N",
-        is_recorded_by_default=False,
         bounds=Bounds(1, 1000, "no model has more layers"),
     )
     layers: LayerNumbers | Literal["all"] | None = setting(
@@ -348,7 +342,6 @@ class OutputSettings(FeatureSettings):
         "layers, …).",
         group=Group.LAYERS,
         metavar="N,N…|all",
-        is_recorded_by_default=False,
     )
     modules: ModuleNames | None = setting(
         None,
@@ -356,7 +349,6 @@ class OutputSettings(FeatureSettings):
         "error lists the available modules.",
         group=Group.LAYERS,
         metavar="NAME,NAME…",
-        is_recorded_by_default=False,
     )
     token_grid: int | None = setting(
         None,
@@ -364,7 +356,6 @@ class OutputSettings(FeatureSettings):
         group=Group.LAYERS,
         metavar="N",
         bounds=Bounds(1, 256, "few feature maps are finer"),
-        is_recorded_by_default=False,
     )
     normalize: bool = _normalize_setting()
 

@@ -27,5 +27,4 @@ class VideoModelSettings(VisualSettings, AudioSettings, without=UNSUPPORTED_SETT
         "tagged",
         "Matrix for YUV to RGB conversion: tagged uses the matrix declared in the file; bt601 uses BT.601 for every "
         "video.",
-        is_recorded_by_default=True,
     )

@@ -79,7 +79,6 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
     colours: Literal["bt601", "tagged"] = processing_setting(
         "tagged",
         VisualSettings.__dataclass_fields__["colours"].metadata["help"],
-        is_recorded_by_default=True,
     )
 
     def __post_init__(self) -> None:

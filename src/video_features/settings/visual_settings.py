@@ -339,8 +339,8 @@ class AddedSizes(VisualSettings):
     digests and saved configs, and the meaning of commands with several features.
     """
 
-    resize: str | None = _resize_setting(is_recorded_by_default=False)
-    crop_size: int | None = _crop_size_setting(is_recorded_by_default=False)
+    resize: str | None = _resize_setting()
+    crop_size: int | None = _crop_size_setting()
 
     def __post_init__(self) -> None:
         super().__post_init__()

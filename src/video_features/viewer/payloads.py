@@ -299,7 +299,7 @@ def _feature_summary(item: FeatureItem) -> JsonObject:
     with suppress(OutputError):  # `lanes_payload` reports this error
         num_steps = item.num_steps
         first_detection = find_first_detection(item) if item.detection_keys else None
-    recorded = item.metadata.provenance.settings if item.metadata else {}
+    recorded = item.metadata.provenance.concise_settings if item.metadata else {}
     settings = {name: value for name, value in recorded.items() if value not in (None, False, "", [])}
     return {
         "id": item.id,

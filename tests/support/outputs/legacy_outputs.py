@@ -65,6 +65,14 @@ def calls(folder: Path) -> Iterator[tuple[Any, str, dict[str, Any]]]:
     yield {"moving": moving}, "raft", raft
 
 
+def undo_upgrade(metadata: dict[str, Any]) -> dict[str, Any]:
+    """Return a sidecar of format version 1 without the keys that it gets when a run rewrites it."""
+    original = {key: value for key, value in metadata.items() if key not in ("format_version", "implied_settings")}
+    implied = metadata.get("implied_settings", ())
+    original["settings"] = {name: value for name, value in metadata["settings"].items() if name not in implied}
+    return original
+
+
 def read_without_location(path: Path) -> Any:
     """Return a file's bytes, or a sidecar without the place of its video, which a run updates for a moved one."""
     if path.suffix == ".npz":  # the ZIP headers depend on the version of Python
@@ -72,7 +80,7 @@ def read_without_location(path: Path) -> Any:
             return {name: (array.dtype, array.shape, array.tobytes()) for name, array in arrays.items()}
     if path.suffix != ".json":
         return path.read_bytes()
-    metadata = json.loads(path.read_bytes())
+    metadata = undo_upgrade(json.loads(path.read_bytes()))
     for key in ("path", "former_paths", "relative_path", "sample_digest", "sha256", "default_name"):
         metadata["source"].pop(key, None)
     if metadata["source"]["modified_ns"]:

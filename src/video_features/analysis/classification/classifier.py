@@ -17,6 +17,7 @@ import safetensors.numpy
 from ...errors import MissingInputError, OutputError, SettingsError, failure_reason
 from ...inputs.segment_tables import parse_names
 from ...outputs.code_versions import find_differences
+from ...outputs.metadata_format import NewerFormatError
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
@@ -105,6 +106,8 @@ class Classifier:
             raise MissingInputError(f"{file}: no such file") from None
         except OSError as error:
             raise SettingsError(failure_reason(error, file)) from None
+        except NewerFormatError as error:
+            raise error.at(file) from None
         except SettingsError:
             raise
         except (safetensors.SafetensorError, KeyError, TypeError, ValueError):

@@ -95,7 +95,8 @@ def _describe_size(side: ComparedSet, samples: int, videos: int, role: str) -> s
 
 def _describe_embeddings(metadata: SetMetadata) -> str:
     provenance = metadata.made_by[0]
-    details = [f"{name}={value}" for name, value in provenance.settings.items() if value and name != "model_name"]
+    settings = provenance.concise_settings
+    details = [f"{name}={value}" for name, value in settings.items() if value and name != "model_name"]
     if weights := provenance.weights.get(metadata.key):
         details.append(f"weights SHA-256 {weights.sha256[:12]}")
     details = [SHA256_PATTERN.sub(r"\1", text) for text in details]

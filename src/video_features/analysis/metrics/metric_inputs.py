@@ -13,6 +13,7 @@ from zipfile import BadZipFile
 import numpy as np
 
 from ...errors import OutputError, format_exception
+from ...outputs.metadata_format import NewerFormatError
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, get_single_feature_set
@@ -93,6 +94,8 @@ def _load_summary(file: Location) -> ComparedSet:
             raise OutputError(f"{location}: written by a newer version of video_features; upgrade to read it")
         settings.update(location=location, made_by=list(map(Provenance.from_json, settings["made_by"])))
         return ComparedSet(SetMetadata(**settings), [VideoGroup([half]) for half in halves])
+    except NewerFormatError as error:
+        raise error.at(location) from None
     except FileNotFoundError:
         raise OutputError(f"{location}: no such file") from None
     except (OSError, ValueError, KeyError, TypeError, EOFError, BadZipFile, zlib.error) as error:

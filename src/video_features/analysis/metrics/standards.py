@@ -65,13 +65,13 @@ def match_standard(provenance: Provenance) -> Standard | None:
 
 
 def _setting_deviations(recorded: dict[str, Any], settings: Any) -> Iterator[str]:
-    """Describe the recorded settings that differ from `settings`. Unrecorded settings have their default."""
+    """Describe the recorded settings that differ from `settings`."""
     names = {*recorded, *get_recorded_settings(settings)} - IGNORED_SETTINGS
     if not is_shared(settings, "normalize"):  # CLAP's own setting has no effect: its embeddings are always normalized
         names.discard("normalize")
     for name in sorted(names):
         default = getattr(type(settings), name, None)
-        actual = recorded.get(name, default)
+        actual = recorded.get(name, default)  # a setting that another one disables is not recorded
         expected = getattr(settings, name, None)
         if actual != expected:
             yield f"{name} is {_format_value(actual)}, not {_format_value(expected)}"

@@ -121,7 +121,10 @@ class FeatureItem:
     @property
     def is_frame_wise(self) -> bool:
         """Whether the model embeds single frames, as opposed to clips or audio."""
-        return self.metadata is not None and self.is_visual and "stack_size" not in self.metadata.provenance.settings
+        if self.metadata is None or not self.is_visual:
+            return False
+        # EmbeddingGemma embeds single frames unless its `stack_size` is set.
+        return "stack_size" not in self.metadata.provenance.concise_settings
 
     @property
     def detection_keys(self) -> list[str]:

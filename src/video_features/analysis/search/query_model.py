@@ -74,7 +74,7 @@ class QueryModel:
             own = self.loaded.requested_settings or self.loaded.settings
             values = get_recorded_settings(own) | {"weights": own.weights, "runtime": own.runtime}
         else:
-            values = {name: value for name, value in saved.requested_settings.items() if _is_data(cls, name, value)}
+            values = {name: value for name, value in saved.restore_settings(cls).items() if _is_data(cls, name, value)}
             # Converting a model to another runtime does not pay off for a few queries.
             values |= {"weights": self._find_weights(output), "runtime": "torch"}
             if saved.settings.get("model_name") not in (None, "", getattr(cls, "model_name", None)):

@@ -100,6 +100,5 @@ class FastChoices:
         for values in (self.values, *(FORMAT_SETTINGS[name] for name in self.formats)):
             for name, value in values.items():
                 if recorded.get(name) == value:
-                    setting = settings.__dataclass_fields__[name]
-                    defaults[name] = setting.default if setting.metadata["is_recorded_by_default"] else None
+                    defaults[name] = settings.__dataclass_fields__[name].default
         return defaults

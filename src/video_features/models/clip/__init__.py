@@ -117,13 +117,12 @@ class Settings(CropRoundingSettings, PatchSettings, LibrarySettings):
         metavar="TEXTS",
         changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False, is_recorded_by_default=False)
+    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
     preprocessing: Literal["open_clip", "hero"] = setting(
         "open_clip",
         "How frames are resized and cropped: open_clip (the original preprocessing), or hero (with FFmpeg, as for the "
         f"published QVHighlights features; only for {', '.join(HERO_SIDES)}).",
         changes_model=False,
-        is_recorded_by_default=False,
     )
 
     def __post_init__(self) -> None:

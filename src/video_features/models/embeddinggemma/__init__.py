@@ -80,8 +80,6 @@ class Settings(FrameSettings, ClipSettings, AudioSettings):
         None,
         f"Frames per clip. Sets the clip's duration even if only audio is embedded.  [default: {CLIP_FRAMES}]",
         metavar="N",
-        # Saved outputs without a `stack_size` are interpreted as embeddings of single frames.
-        is_recorded_by_default=False,
     )
     step_size: int | None = setting(
         None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N", changes_model=False

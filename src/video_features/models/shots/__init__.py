@@ -101,7 +101,6 @@ class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
         metavar="N",
         bounds=Bounds(AUTHORS_WINDOW, 1000, "the model compares each frame with 100 others; more gains nothing"),
         changes_model=False,
-        is_recorded_by_default=False,
     )
     shrink_yuv: bool = processing_setting(
         False,

@@ -80,9 +80,7 @@ class Settings(AudioSettings):
         metavar="SECONDS",
         bounds=Bounds(0.01, 24 * 3600, "from the hop of the spectrogram, 0.01 s, to one day"),
     )
-    before_relu: bool = setting(
-        False, "Return the activations before the last ReLU, as FAD requires.", is_recorded_by_default=False
-    )
+    before_relu: bool = setting(False, "Return the activations before the last ReLU, as FAD requires.")
     post_process: bool = setting(
         False, "Whiten and quantize the embeddings to 0 … 255, like AudioSet's published features."
     )

@@ -20,7 +20,7 @@ from tokenize import TokenError
 from typing import Any, ClassVar
 
 from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exception, is_access_error
-from ...messages import Message, to_message
+from ...messages import to_message
 from ...results import Features
 from ...storage import FileStat, Storage
 from ...storage.paths.locations import Location, display_location
@@ -28,13 +28,13 @@ from ..checksums import checksum_features, checksum_texts
 from ..edited_files import choose_free_suffix, set_aside_edited
 from ..formats import UNPACKED_FORMAT, DatasetFormat, ShardReader
 from ..integrity import check_finite
+from ..metadata_format import NewerFormatError
 from ..provenance import OutputMetadata
 from ..readers.caching.cached_folder import CachedFolder
-from ..readers.caching.catalog import Catalog, ShardHeader, make_key, open_catalog
+from ..readers.caching.catalog import Catalog, ShardHeader, open_catalog
 from ..readers.caching.catalog_entry import CatalogEntry
 from ..readers.layouts.array_files import REPLACED_MESSAGE, translate_read_errors
-from . import shard_index
-from .shard_index import NewerIndexError, ShardEntry, ShardIndex
+from .shard_index import ShardEntry, ShardIndex
 
 log = logging.getLogger(__name__)
 
@@ -342,10 +342,6 @@ class ShardFiles:
         if file in self._indexes or file in self.damaged:
             return self._indexes.get(file)
         key = folder.get_catalog_key(basename(file), is_immutable=True)  # 0 if the shard cannot be cached
-        # Include the index version in the key. A newer release may use the same catalog, and may have cached shards
-        # there that this release cannot read.
-        if key:
-            key = make_key(f"{key} {shard_index.SHARD_INDEX_VERSION}")
         header = self._catalog.shards.get(key)
         if header is not None:
             entries = self._catalog.get_entries(range(key, key + header.num_videos))
@@ -506,10 +502,10 @@ def read_shard_index(storage: Storage, file: str, format: DatasetFormat) -> Shar
     try:
         with closing(open_shard(storage, file, format)) as reader:
             return replace(ShardIndex.from_text(reader.index), is_outdated=reader.is_outdated)
+    except NewerFormatError as error:
+        raise error.at(location) from None
     except (FileNotFoundError, VideoFeaturesError):
         raise
-    except NewerIndexError as error:
-        raise OutputError(Message("{}: {}", location, error)) from None
     except Exception as error:  # each library raises its own types
         if _is_corruption(error):
             raise DamagedError.at(location, f"damaged ({format_exception(error)})") from error

@@ -15,14 +15,10 @@ from ...results import SCALE_SUFFIX, TEXTS_KEY, Features, Prediction
 from ...results.predictions import load_predictions
 from ..checksums import checksum_features, checksum_texts
 from ..formats import VideoArrays
+from ..metadata_format import FORMAT_VERSION, check_format_version
 from ..provenance import OutputMetadata, Provenance, SourceMetadata
 
-SHARD_INDEX_VERSION = 1
 OPTIONAL_FIELDS = ("predictions", "checksum", "texts_checksum")  # of `ShardEntry`; omitted from the JSON if None
-
-
-class NewerIndexError(Exception):
-    """A shard was written by a newer version of this package."""
 
 
 def _escape_non_utf8(name: str) -> str:
@@ -177,19 +173,17 @@ class ShardIndex:
             videos.append({"name": entry.name, "id": entry.id, "made_by": number, **fields})
         made_by = [json.loads(provenance_text) for provenance_text in provenance_ids]
         return json.dumps(
-            {"version": SHARD_INDEX_VERSION, "replaces": list(self.replaces), "made_by": made_by, "videos": videos}
+            {"version": FORMAT_VERSION, "replaces": list(self.replaces), "made_by": made_by, "videos": videos}
         )
 
     @classmethod
     def from_text(cls, text: str) -> ShardIndex:
         """Parse the JSON that `as_text` writes, in which each video's provenance is an index into `made_by`.
 
-        Raises NewerIndexError for a newer format, and KeyError, TypeError, ValueError or AttributeError if the text is
-        damaged.
+        Raises NewerFormatError, or KeyError, TypeError, ValueError or AttributeError if the text is damaged.
         """
         data = json.loads(text)
-        if data["version"] > SHARD_INDEX_VERSION:
-            raise NewerIndexError("written by a newer version of video_features, which this version cannot read")
+        check_format_version(data["version"])
         made_by = [(Provenance.from_json(provenance), runtime) for provenance, runtime in data["made_by"]]
         entries = []
         for video in data["videos"]:

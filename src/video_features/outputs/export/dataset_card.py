@@ -190,7 +190,7 @@ def _render_table_row(group: FeatureGroup) -> str:
 
 def _render_provenance(group: FeatureGroup) -> str:
     lines = [f"### {group.title}", ""]
-    for name, value in group.provenance.settings.items():
+    for name, value in group.provenance.concise_settings.items():
         if value is not None:
             lines.append(f"- {name}: {_render_value(value)}")
     for key, weights in group.provenance.weights.items():

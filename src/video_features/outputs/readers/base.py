@@ -28,7 +28,7 @@ from ...results.vectors import (
 from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import Location, display_location
 from ..output_digest import compute_output_digest
-from ..provenance import OutputMetadata
+from ..provenance import OutputMetadata, Provenance
 from .caching.catalog_entry import CatalogEntry
 
 PREDICTIONS, PREVIEW = "predictions", "preview"  # see `SavedOutput.contents`
@@ -139,6 +139,13 @@ class SavedOutput(ABC):
     def metadata_json(self) -> dict[str, Any]:
         """The metadata in the form of `Features.record`, without the fields that would require reading arrays."""
         return self.metadata.as_json()
+
+    @property
+    def provenance(self) -> Provenance:
+        """The model and settings of `metadata`. No arrays are read."""
+        if self.stored_metadata:
+            return self.stored_metadata.provenance
+        return Provenance.from_json({"weights": {}, **self.metadata_json})
 
     @property
     def model_name(self) -> str:

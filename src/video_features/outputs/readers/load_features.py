@@ -21,7 +21,6 @@ from ...results.selectors import suggest_selector
 from ...settings import unknown_name_message
 from ...settings.validation import find_close_names
 from ...storage.paths.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
-from ..code_versions import get_linked_settings
 from ..comparability import selects_region
 from .base import SavedOutput
 from .index import NO_OUTPUTS_HINT, OutputIndex, open_index, prefer_entire_videos, warn_if_changed
@@ -341,8 +340,8 @@ def _list_differing_settings(output: SavedOutput, other: SavedOutput) -> list[st
     # Outputs with the same `kind_text` have the same settings, so their metadata need not be parsed.
     if output.entry.kind_text and output.entry.kind_text == other.entry.kind_text:
         return []
-    settings = get_linked_settings(output.metadata_json)
-    other_settings = get_linked_settings(other.metadata_json)
+    settings = output.provenance.get_linked_settings()
+    other_settings = other.provenance.get_linked_settings()
     differing = [name for name in settings | other_settings if settings.get(name) != other_settings.get(name)]
     return [name for name in differing if not (selects_region(name) and name in settings and name in other_settings)]
 

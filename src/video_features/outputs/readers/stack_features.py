@@ -242,7 +242,7 @@ class _Stacker:
             if may_change_embedding_space(name) or name == "normalize":
                 hint = "extract all videos with the same model and settings, into a new folder"
                 raise OutputError(f"cannot stack {name_model(first.model_label)}: {difference}", hints=[hint])
-            are_both_regions = selects_region(name) and name in first.settings and name in other.settings
+            are_both_regions = selects_region(name) and first.settings.get(name) and other.settings.get(name)
             if name not in self._warned_settings and not are_both_regions:
                 self._warned_settings.add(name)
                 log.warning("stacking features with different settings: %s", escape_unprintable(difference))
@@ -263,7 +263,7 @@ def _get_sort_key(video: StackedVideo) -> tuple[str, float, list[tuple[int, str]
 
 
 def _describe_region(provenance: Provenance) -> str:
-    return str([value for name, value in provenance.settings.items() if selects_region(name)])
+    return str([value for name, value in provenance.concise_settings.items() if selects_region(name)])
 
 
 def _get_label(features: Features[Any]) -> str:

@@ -15,6 +15,7 @@ from ...inputs.open_video import open_video
 from ...media.open_source import open_source
 from ...media.video_spec import Video
 from ...messages import Message, Setting
+from ...outputs.former_defaults import get_version_1_defaults
 from ...results import Features
 from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS
 from ...settings.views import read_shared
@@ -111,6 +112,8 @@ def find_foreign_setting(extractor: Extractor) -> str | None:
 def iter_unverifiable_settings(extractor: Extractor) -> Iterator[Setting]:
     """Yield the user's settings that change the values, but cannot be confirmed from the arrays alone."""
     settings = extractor.requested_settings or extractor.settings
+    # The reference tool's arrays do not follow a default that has changed.
+    former_defaults = get_version_1_defaults(extractor.feature, ()) if extractor.feature in MODEL_DEFAULTS else {}
     for field in fields(settings):
         value = getattr(settings, field.name)
         if not field.metadata["changes_values"] or field.name in VERIFIABLE_SETTINGS:
@@ -122,5 +125,5 @@ def iter_unverifiable_settings(extractor: Extractor) -> Iterator[Setting]:
                 yield Setting(field.name, value)
         elif field.name == "weights" and isinstance(value, Mapping):
             yield from (Setting(f"weights.{part}" if part else "weights", file) for part, file in value.items())
-        elif value != field.default:
+        elif value != former_defaults.get(field.name, field.default):
             yield Setting(field.name, value)

@@ -273,6 +273,9 @@ def describe_settings_conflict(
         return Message("{}", subject, hints=[either(ASSUME_UNCHANGED_HINT, *CONFLICT_HINTS)])
     if changed_model_parts:  # the digest in `configuration` differs because of these parts, even if they are tensors
         old, new = old | {"configuration": None}, new | {"configuration": None}
+    # Name the values that the comparison omits, because today's defaults may differ from them.
+    defaults = stored.provenance.uncompared_defaults
+    old, new = defaults | old, defaults | new
     changes = _describe_changed_settings(old, new)
     if changes == [OTHER_WEIGHTS] and changed_model_parts:
         return Message("was extracted with {} ({})", OTHER_WEIGHTS, changed_model_parts, hints=hints)

@@ -178,6 +178,6 @@ def _has_segment_table(settings: dict[str, Any]) -> bool:
 
 
 def _without_settings(provenance: Provenance, names: list[str]) -> Provenance:
-    """Drop the named settings, also where they belong to the segmenting feature, as in `speech.language`."""
-    settings = {key: value for key, value in provenance.settings.items() if key.rpartition(".")[2] not in names}
-    return replace(provenance, settings=settings)
+    """Unset the named settings, also where they belong to the segmenting feature, as in `speech.language`."""
+    unset = {key: None for key in provenance.settings if key.rpartition(".")[2] in names}
+    return replace(provenance, settings=provenance.settings | unset)

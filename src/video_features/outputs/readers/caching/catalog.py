@@ -18,6 +18,7 @@ from ....storage.caches.disk_cache import cache_folder
 from ....storage.caches.table_cache import TableCache
 from ....storage.file_versions import FINE_TICK_NS, get_version, is_racy
 from ....storage.paths.locations import Location, absolute_path, display_location
+from ...metadata_format import FORMAT_VERSION
 from .catalog_entry import CatalogEntry
 
 CATALOG_FORMAT = 3
@@ -91,7 +92,8 @@ _open_catalogs = weakref.WeakValueDictionary[Path, Catalog]()
 def open_catalog(root: Location) -> Catalog:
     """Return the catalog of a folder. Callers in one process share the object while any of them holds it."""
     root = absolute_path(root) if isinstance(root, Path) else root
-    folder = cache_folder() / "catalogs" / short_hash(f"{CATALOG_FORMAT} {display_location(root)}")
+    # Releases with different format versions read the same files differently, so they do not share a catalog.
+    folder = cache_folder() / "catalogs" / short_hash(f"{CATALOG_FORMAT} {FORMAT_VERSION} {display_location(root)}")
     return _open_catalogs.setdefault(folder, Catalog(root, folder))
 
 

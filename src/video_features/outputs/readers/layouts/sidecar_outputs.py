@@ -12,10 +12,11 @@ from posixpath import basename
 
 from ....errors import VERDICT_ERRNOS, OutputError, format_exception
 from ....results import Features
-from ....storage.paths.locations import Location, join_location
+from ....storage.paths.locations import Location, display_location, join_location
 from ....storage.paths.spellings import fold_name
 from ...file_names import ExtraFiles, OutputPaths, get_model_folder, list_array_endings
 from ...formats import SIDECAR_SUFFIX, Format, list_array_formats
+from ...metadata_format import NewerFormatError
 from ...provenance import OutputMetadata
 from ..base import PREDICTIONS, PREVIEW, CatalogedOutput
 from ..caching.cached_folder import CachedFolder
@@ -179,6 +180,8 @@ def _parse_sidecar(folder: CachedFolder, name: str, key: int) -> CatalogEntry | 
         metadata = OutputMetadata.from_json(json.loads(folder.storage.read(folder.path(name))))
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return None  # being replaced, or some other JSON file
+    except NewerFormatError as error:
+        raise error.at(display_location(join_location(folder.location, name))) from None
     except OSError as error:
         if error.errno in VERDICT_ERRNOS:  # the file cannot exist, for example because its name is too long
             return None

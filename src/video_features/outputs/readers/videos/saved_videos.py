@@ -276,7 +276,7 @@ def get_file_key(output: SavedOutput) -> Hashable:
 
 def _is_region(output: SavedOutput) -> bool:
     """Return whether an output holds a region of a video's frames, under an ID."""
-    return any(map(selects_region, output.metadata.provenance.settings)) and find_given_id(output) is not None
+    return any(map(selects_region, output.metadata.provenance.concise_settings)) and find_given_id(output) is not None
 
 
 def get_fingerprint(path: str) -> Fingerprint | None:
