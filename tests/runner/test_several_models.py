@@ -133,7 +133,6 @@ def test_single_model_keeps_the_released_keys(video: Path) -> None:
     assert planned.frames == {"channel": NUM_FRAMES} and planned.frames["navy"] == NUM_FRAMES
     both = align(extract(video, "navy,colour", output="output"), like="channel")
     assert list(both.values) == ["navy", "colour"]
-    np.testing.assert_array_equal(both.select("channel").embeddings, both.values["navy"])
     (config,) = Path("output/configs").glob("channel-colour-*.yaml")
     assert yaml.safe_load(config.read_text())["channel"]["model_name"] == BLUE
     assert "2 skipped" in check_line(f"extract navy,colour --config {config} a.mp4")

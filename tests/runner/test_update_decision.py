@@ -11,8 +11,7 @@ import numpy as np
 import pytest
 
 from support.mocks.file_calls import fail_to_read
-from video_features import Features, OutputError
-from video_features.outputs.base import Sink, SinkResult
+from video_features import Features
 from video_features.outputs.file_names import ExtraFiles
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
@@ -84,17 +83,3 @@ def test_action_for_a_stored_output(
         assert (action.output is not None) == (expected in (Verb.SKIP, Verb.UPDATE))
         assert (action.error is not None) == (expected is Verb.CONFLICT)
         assert (action.damage is not None) == (change == "truncated array")
-
-
-@pytest.mark.parametrize("base", [object, Sink])
-def test_sink_with_the_legacy_interface_decides_by_itself(base: Any) -> None:
-    class LegacySink(base):  # type: ignore[misc]
-        def existing(self, name: str, *_: object) -> SinkResult | None:
-            if name == "taken":
-                raise OutputError("belongs to another video")
-            return SinkResult(FEATURES, ()) if name == "saved" else None
-
-    actions = [
-        decide_by_name(LegacySink(), name, STORED.provenance, STORED.source) for name in ("saved", "new", "taken")
-    ]
-    assert [action.verb for action in actions] == [Verb.SKIP, Verb.EXTRACT, Verb.CONFLICT]

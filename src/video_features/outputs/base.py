@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, fields, replace
-from typing import IO, TYPE_CHECKING, Any, Protocol
+from typing import IO, Any, Protocol
 
 from ..results import Features
 from ..storage import Storage
@@ -64,7 +64,7 @@ class Sink(Protocol):
     In all methods, `name` is the video's output name: `a` for `a.mp4`, or `folder/a` with `layout=mirror`.
 
     A sink does not decide whether a video is done. `runner.resume` decides that by calling `find`, `find_bare_arrays`
-    and `check_name`. A sink may implement the legacy method `existing` instead of these three methods.
+    and `check_name`.
     """
 
     @property
@@ -130,13 +130,6 @@ class Sink(Protocol):
 
     def stored(self, name: str, features: Features) -> Features:
         """Return saved features in a lazy form, which reads the arrays from the files on first access."""
-
-    if not TYPE_CHECKING:  # part of the released interface, but a sink that implements `find` does not need it
-
-        def existing(
-            self, name: str, provenance: Provenance, source: SourceMetadata, extras: ExtraFiles
-        ) -> SinkResult | None:
-            """Return the finished output, or None. Raises OutputError for a conflict."""
 
 
 class NullSink:

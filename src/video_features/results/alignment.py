@@ -102,7 +102,6 @@ def align(
 
     first = next(iter(named.values()))
     arrays = LazyArrays.wrap(first.values).with_arrays(values)  # tensors if `first` has tensors
-    arrays.aliases = _get_legacy_keys(named, values)
     grid_texts = None if like is None else named[like].texts
     return Features(
         values=cast("Mapping[str, Array]", arrays),
@@ -165,20 +164,6 @@ def _resample_arrays(
 def _get_aligned_key(name: str, features: Features, key: str) -> str:
     """Return an array's key in the result: `clip`, or `i3d_rgb` if the feature has several arrays."""
     return name if len(features.values) == 1 else f"{name}_{key}"
-
-
-def _get_legacy_keys(named: dict[str, Features], values: Mapping[str, object]) -> dict[str, str]:
-    """Return aliases such as `{"hf_image": "siglip"}`, because older releases named each array after its feature."""
-    aliases = {}
-    feature_names = [features.feature for features in named.values()]
-    for name, features in named.items():
-        if name != features.extractor_name or feature_names.count(features.feature) > 1:
-            continue
-        for key in features.values:
-            legacy_key = _get_aligned_key(features.feature, features, key)
-            if legacy_key not in values:
-                aliases[legacy_key] = _get_aligned_key(name, features, key)
-    return aliases
 
 
 def _merge_metadata(named: dict[str, Features], values: Mapping[str, npt.NDArray[np.float32]]) -> dict[str, Any]:

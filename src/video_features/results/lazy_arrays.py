@@ -45,12 +45,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
 
     A file is memory-mapped read-only on each access, so data is read only when it is used and no file stays open.
     Access raises OutputError if the file was removed, changed or replaced.
-
-    Attributes:
-        aliases: Alternative keys of in-memory arrays, as `{alias: key}`. Iteration does not yield the aliases.
     """
-
-    aliases: Mapping[str, str] = {}
 
     def __init__(self, arrays: Mapping[str, npt.NDArray[Any] | Path | DeferredArray]) -> None:
         self._arrays = {key: array for key, array in arrays.items() if isinstance(array, np.ndarray)}
@@ -72,7 +67,6 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         """Wrap other arrays so that they are converted on access in the same way, for example to tensors."""
         values = LazyArrays(arrays)
         values._convert = self._convert
-        values.aliases = {alias: key for alias, key in self.aliases.items() if key in arrays}
         return values
 
     def with_converter(self, convert: Callable[[npt.NDArray[Any]], Any]) -> LazyArrays:
@@ -122,7 +116,6 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return self._convert(array if array.flags.writeable else array.copy())
 
     def _get_array(self, key: str) -> npt.NDArray[Any]:
-        key = self.aliases.get(key, key)
         if key in self._arrays:
             return self._arrays[key]
         if key in self._deferred:
@@ -181,7 +174,7 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return self._layouts[path]
 
     def __contains__(self, key: object) -> bool:
-        return key in self._keys or key in self.aliases
+        return key in self._keys
 
     @property
     def is_remote(self) -> bool:

@@ -111,7 +111,7 @@ class Status:
         return format_statuses([self])
 
     def as_json(self) -> dict[str, Any]:
-        """Return the status as a JSON-serializable dict, with `conflicting` also under its legacy key, `otherwise`."""
+        """Return the status as a JSON-serializable dict."""
         began = None if self.began is None else self.began.isoformat()
         failed = Counter({render(reason): count for reason, count in self.failed.items()})
         conflicting = Counter({render(reason): count for reason, count in self.conflicting.items()})
@@ -122,7 +122,6 @@ class Status:
             "conflicting": conflicting,
             "failed_videos": {render(reason): videos for reason, videos in self.failed_videos.items()},
             "conflicting_videos": {render(reason): videos for reason, videos in self.conflicting_videos.items()},
-            "otherwise": conflicting,
         }
 
 

@@ -53,13 +53,12 @@ class FrameLocator:
         skips_uneven_frames: Whether frames that are missing at the start of `times` differ in duration.
     """
 
-    skips_uneven_frames = False  # legacy pickles lack the attribute
-
     def __init__(self, handle: SourceHandle, options: ReadOptions, segment: Segment) -> None:
         self._handle = handle
         self._options = options
         self._segment = segment
         self._is_sequential = False
+        self.skips_uneven_frames = False
         self._count_frames()
         if self._has_packet_times and self._has_lost_frames():
             self._is_sequential = True

@@ -43,7 +43,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import cached_property
 from pathlib import PurePath
-from typing import Any, cast
+from typing import Any
 
 from ...errors import (
     DamagedError,
@@ -468,9 +468,6 @@ class _WantedOutput:
 
     def decide(self) -> Action:
         """Look up what is stored under the output's name. Raises OutputError if the sink cannot be read."""
-        implements_find = getattr(type(self.sink), "find", Sink.find) is not Sink.find
-        if not implements_find:
-            return self._ask_legacy_sink()
         try:
             stored = self.sink.find(self.name, self.provenance, self.extras)
             if stored is not None:
@@ -483,13 +480,6 @@ class _WantedOutput:
         except DamagedError as error:
             return self._extract_if_name_is_valid(error.problem, damage=error.problem)
         return self._extract_if_name_is_valid(NO_OUTPUTS)
-
-    def _ask_legacy_sink(self) -> Action:
-        """A sink that does not implement `find` compares the stored output itself, in its method `existing`."""
-        finished = cast(Any, self.sink).existing(self.name, self.provenance, self.source, self.extras)
-        if not finished:
-            return Action(Verb.EXTRACT, NO_OUTPUTS)
-        return self._decide_on_finished(finished, SourceMatch.SAME, self.source)
 
     def _decide_on_stored(self, stored: ExistingOutput) -> Action:
         """Compare a stored output's video, settings and table cells with the run, and then check its files."""

@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from ....media.identification.identity import get_stem
 from ....storage import open_storage
@@ -68,11 +68,6 @@ class OutputListing:
         self._all_videos: list[SavedVideo] = []
         self._unchosen: set[int] | None = None
         self._other_settings: dict[str, tuple[SavedOutput, SavedOutput]] | None = None
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        # Legacy pickles lack these caches. If they have grouped their videos, the list is named `all_videos`.
-        defaults = {"_all_videos": state.get("all_videos", []), "_unchosen": None, "_other_settings": None}
-        vars(self).update(defaults | state)
 
     def group_all(self) -> list[SavedVideo]:
         """Group all outputs, unless that has been done, and return all videos."""

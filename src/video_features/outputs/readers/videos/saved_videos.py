@@ -19,7 +19,6 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cache, cached_property, partial
 from pathlib import Path
-from typing import Any
 
 from ....errors import MediaError, is_access_error
 from ....media.identification.fingerprint import Fingerprint, is_same_content, may_be_same_content
@@ -79,9 +78,6 @@ class SavedVideo:
     sources: list[SavedSource] = field(default_factory=list)  # the current source comes first
     # {output from before the project was copied: the output that a run has saved again, under a second name}
     stale_duplicates: dict[SavedOutput, SavedOutput] = field(default_factory=dict)
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update({"stale_duplicates": {}} | state)  # legacy pickles lack this field
 
     def __repr__(self) -> str:
         return f"SavedVideo(name={self.name!r}, path={self.path!r}, features={list(self.outputs)})"
