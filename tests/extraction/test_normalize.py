@@ -127,7 +127,7 @@ def test_numbers_that_an_older_release_has_scaled_are_reported(settings, is_outd
 
 def test_outputs_without_it_are_done_and_are_not_mixed_with_normalized_ones(installed_families):
     save("colour")
-    assert "normalize" not in load_features("out").record["settings"]
+    assert load_features("out").record["settings"]["normalize"] is False
     assert [outcome.status for outcome in save("colour", normalize=False)] == ["skipped"]
     (outcome,) = save("colour", normalize=True)
     assert outcome.status == "failed" and "normalize" in outcome.reason

@@ -136,7 +136,7 @@ def test_a_total_gives_each_segment_a_clip(tmp_path: Path) -> None:
 def test_a_shared_total_applies_only_to_the_per_frame_models() -> None:
     frames, clips = extract(FRAMES, "colour,levels", source_fps=10, extraction_total=2, runtime="torch")
     assert (len(frames.features), len(clips.features)) == (2, 3)
-    assert "extraction_total" not in clips.features.record["settings"]
+    assert clips.features.record["settings"]["extraction_total"] is None
 
 
 def test_the_suggested_total_works_beside_a_per_frame_model(tmp_path: Path) -> None:

@@ -110,7 +110,7 @@ def test_colours_setting_is_saved_only_when_not_default(tmp_path: Path, installe
     assert [done.status for done in extract(path, "colour", **settings)] == ["done"]
     assert [done.status for done in extract(path, "colour", colors="bt601", **settings)] == ["skipped"]
     (other,) = extract(path, "colour", colors="tagged", **settings)
-    assert other.status == "failed" and "colors was not set and is tagged" in other.reason
+    assert other.status == "failed" and "colors was bt601 and is tagged" in other.reason
     with pytest.raises(SettingsError, match="colors"):
         load("colour", colors="bt709")
 

@@ -275,7 +275,7 @@ def test_saved_outputs_differ_only_with_the_option(checkpoint, tmp_path, monkeyp
     audio = write_audio(tmp_path / "a.wav", tones(1))
     settings = {"model": str(checkpoint("wavlm")), "every": "0.5s"}
     (alone,) = extract_all(audio, "hf_audio", **settings)
-    assert "continuous" not in alone.features.record["settings"]
+    assert alone.features.record["settings"]["continuous"] is False
     (refused,) = extract_all(audio, "hf_audio", continuous=True, **settings)
     assert refused.status == "failed" and "continuous" in refused.reason
     (replaced,) = extract_all(audio, "hf_audio", continuous=True, overwrite=True, **settings)
@@ -320,7 +320,7 @@ def test_own_setting_of_the_same_name_stays_the_models(checkpoint, tmp_path, cap
     settings = {"every": "0.5s", "continuous": 3, "hf_audio.model": str(checkpoint("wavlm"))}
     speech, level = (outcome.features for outcome in extract_all(audio, ["hf_audio", Level], None, **settings))
     assert level.embeddings.shape == (2, 3)
-    assert "continuous" not in speech.record["settings"]
+    assert speech.record["settings"]["continuous"] is False
     assert_warnings(get_warnings(caplog), 'hf_audio={"continuous": True}')
 
 

@@ -118,4 +118,4 @@ def test_bgr_equals_frames_with_reversed_channels(sampling, hf_video):  # noqa: 
     expected = load("hf_video", **settings).extract(frames[..., ::-1].copy(), source_fps=30)
     np.testing.assert_array_equal(actual.embeddings, expected.embeddings)
     assert actual.record["settings"]["channel_order"] == "bgr"
-    assert "channel_order" not in expected.record["settings"]
+    assert expected.record["settings"]["channel_order"] == "rgb"
