@@ -26,7 +26,6 @@ from site_links import read_for_folder
 from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.extraction import Extractor
 from video_features.model_info.model_catalog import VISION_LANGUAGE_FEATURES
-from video_features.settings.views import read_raw
 from video_features.weights import Weights
 from video_features.weights.resolve import list_sources
 
@@ -217,7 +216,7 @@ def _describe_length(extractor: Extractor) -> str:
         hop = float(audio.step_seconds)
         return f"For S seconds of audio and the default hop, N = ⌊(S − {window:g}) / {hop:g}⌋ + 1. {link}"
     size, step = extractor.streams[0].frames_per_embedding, extractor.streams[0].window.step
-    fps = read_raw(extractor.settings).extraction_fps
+    fps = extractor.settings.shared.extraction_fps
     rate = "all frames" if fps is None else f"{fps:g} per second"
     frames = f"For T sampled frames ({rate} by default)"
     if size == 1:

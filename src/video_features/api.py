@@ -42,7 +42,7 @@ from .messages import ALIASES, Message, Setting, join_messages
 from .models import registry
 from .models.base import ModelFamily
 from .models.custom.arguments import open_models
-from .models.custom.base import CustomFeature
+from .models.custom.base import CustomFeature, FeatureRef
 from .models.custom.model_file import is_model_file
 from .models.loading import load_extractor, with_absolute_paths
 from .models.lookup import is_input_path, list_names
@@ -68,7 +68,6 @@ from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
 from .settings.parsing import coerce, get_setting_names
 from .settings.recipes import find_recipe
-from .settings.views import read_raw
 from .storage.write_guard import WriteGuard
 
 if TYPE_CHECKING:
@@ -684,7 +683,7 @@ def embed_text(
     # If the caller passed a loaded extractor, use it. The extractor built above only validated the arguments.
     if isinstance(feature, Extractor):
         extractor = feature
-        if read_raw(extractor.settings).pool == "tokens":
+        if extractor.settings.shared.pool == "tokens":
             raise SettingsError(
                 f"{extractor.name} was loaded for the tokens of frames, and so has no text encoder",
                 hints=['for the tokens of a text, pass the name and the model instead, with pool="tokens"'],
@@ -747,7 +746,7 @@ def _create_request(models: object, keywords: Mapping[str, Any], paths: VideoInp
 
 def _create_table_request(
     frame: DataFrame,
-    features: str | Sequence[str] | None,
+    features: str | Sequence[FeatureRef] | None,
     settings: dict[str, Any],
     loaded: Mapping[str, LoadedExtractor],
 ) -> Request:
@@ -787,7 +786,7 @@ def _drop_defaults(**keywords: Any) -> dict[str, Any]:
     return {name: value for name, value in keywords.items() if not isinstance(value, _Default)}
 
 
-def _rename_to_settings(keywords: Mapping[str, Any], features: str | Sequence[str] | None) -> dict[str, Any]:
+def _rename_to_settings(keywords: Mapping[str, Any], features: str | Sequence[FeatureRef] | None) -> dict[str, Any]:
     """Rename the keywords `output` and `format` to their settings, `output_path` and `on_extraction`.
 
     The other aliases (`model`, `fps` and `colors`) are resolved later, by `Request`.
@@ -805,8 +804,8 @@ def _rename_to_settings(keywords: Mapping[str, Any], features: str | Sequence[st
     return settings
 
 
-def _has_setting(features: str | Sequence[str] | None, setting: str) -> bool:
-    names = registry.split(features) if features else []
+def _has_setting(features: str | Sequence[FeatureRef] | None, setting: str) -> bool:
+    names = registry.list_features(features) if features else []
     families = [registry.family(name) for name in names if isinstance(name, CustomFeature) or name in registry.names()]
     return any(setting in get_setting_names(family.Settings) for family in families)
 

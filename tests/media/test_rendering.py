@@ -471,4 +471,4 @@ def test_plugin_may_have_its_own_setting_of_the_same_name() -> None:
     class Settings(FrameSettings):
         background: str = "subtract"
 
-    assert ReadOptions.of(Settings()) == ReadOptions()
+    assert ReadOptions.from_settings(Settings()) == ReadOptions()

@@ -22,7 +22,6 @@ from support.platforms import filter_formats
 from video_features import SettingsError, Video, extract, load_features, plan
 from video_features.extraction import Window
 from video_features.settings import ClipSettings, FrameSettings
-from video_features.settings.visual_settings import FirstClipSettings
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
 FRAMES = numbered(50)  # about two seconds
@@ -82,7 +81,7 @@ def register(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
         return {**get_fields(self), "window": window, "collate": lambda items: items[-1]}
 
     if kind in ("pairs", "clips", "audiovisual"):
-        classes = {"pairs": FrameSettings, "clips": FirstClipSettings, "audiovisual": ClipSettings}
+        classes = {"pairs": FrameSettings, "clips": ClipSettings, "audiovisual": ClipSettings}
         monkeypatch.setattr(colour.Colour, "Settings", classes[kind])
         monkeypatch.setattr(colour.Colour, "get_stream_fields", with_windows)
 

@@ -26,7 +26,7 @@ class LiteralSettings(ClipSettings):
 @dataclass(frozen=True, kw_only=True)
 class StringSettings(ClipSettings):
     pool: str | None = setting(None, "Pooling.", metavar="cls|mean")
-    tail: str = setting("drop", "Leftover frames.", metavar="drop|cycle")  # type: ignore[assignment]
+    tail: Literal["drop", "cycle"] = setting("drop", "Leftover frames.")  # type: ignore[assignment]
     precision: str = setting("bf16", "Redeclared for its default.")  # type: ignore[assignment]
     per: str = setting("pixel", "Unrelated to the inherited setting.")  # type: ignore[assignment]
 

@@ -13,14 +13,14 @@ import torch
 from video_features import SettingsError, load
 from video_features.models.base import FrameModel
 from video_features.settings import FeatureSettings, FrameSettings, VisualSettings, setting
-from video_features.settings.shared import REDECLARABLE, get_group
+from video_features.settings.shared import BASIC_SETTINGS, get_group
 from video_features.settings.vision_language_settings import VisionLanguageSettings
 from video_features.weights import Weights
 
 FRAMES = np.zeros((3, 16, 16, 3), np.uint8)
 FRAMES[:, :8] = 200
 # This includes every setting that is added in the future.
-NAMES = sorted({field.name for field in fields(FrameSettings)}.difference(*REDECLARABLE.values()))
+NAMES = sorted({field.name for field in fields(FrameSettings)}.difference(*BASIC_SETTINGS.values()))
 frozen = dataclass(frozen=True, kw_only=True)
 
 

@@ -8,6 +8,7 @@ from typing import Any
 from ..errors import SettingsError
 from ..models._library_folders import CONFIG_FILES, find_library_folder
 from ..models._transformers.checkpoint import WEIGHT_FILES
+from ..models.custom.base import FeatureRef
 from ..models.lookup import HUB_FEATURES
 from ..models.registry import family, is_restorable
 from ..outputs.provenance import Provenance
@@ -93,7 +94,7 @@ def _needs_weights_setting(path: Path, provenance: Provenance) -> bool:
     return folder is not None and folder.find_checkpoint() != folder.path / path.name
 
 
-def drop_timing_settings(feature: str, settings: dict[str, Any]) -> dict[str, Any]:
+def drop_timing_settings(feature: FeatureRef, settings: dict[str, Any]) -> dict[str, Any]:
     """Drop the settings that select part of a video, such as `every` or `box`. They do not apply to a single image."""
     cls = family(feature).Settings
     dropped = [name for name in list_settings(Group.FRAMES, Group.STEPS, Group.REGION) if is_shared(cls, name)]

@@ -26,7 +26,6 @@ from ..settings.reference_config import (
     get_reference_defaults,
     limit_i3d_step,
 )
-from ..settings.views import read_shared
 from .runs.config import FEATURE_TYPE_KEY, PATH_KEYS, VIDEO_LIST_KEY, read_config_values
 
 log = logging.getLogger(__name__)
@@ -76,7 +75,7 @@ def read_clone_config(feature: str, given: Mapping[str, Any]) -> dict[str, Any]:
 
 def warn_if_i3d_step_is_too_long(file: str, settings: FeatureSettings) -> None:
     """Warn if `config=FILE` in a clone skips frames between I3D's clips, where the reference would reduce the step."""
-    shared = read_shared(settings)
+    shared = settings.shared
     size, step = shared.stack_size, shared.step_size
     if find_clone_config("i3d") is None or size is None or step is None or limit_i3d_step(step, size) == step:
         return

@@ -28,7 +28,7 @@ from ..errors import SettingsError
 from ..messages import shell_quote
 from ..models import registry
 from ..models.custom.arguments import open_feature
-from ..models.custom.base import CustomFeature
+from ..models.custom.base import CustomFeature, FeatureRef
 from ..models.lookup import Selection, format_config_command, resolve_settings, select
 from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
@@ -119,7 +119,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _build_request(values: Mapping[str, Any], typed: Mapping[str, str]) -> Request:
     """Build the request from the parsed arguments and, unless the user has typed `config=`, an old clone's config."""
-    name = _get_feature_name(values)
+    name = _get_feature(values)
     from_clone = {}
     if not typed.get(CONFIG_KEY) and not isinstance(name, CustomFeature):
         from_clone = read_clone_config(name, values)
@@ -137,7 +137,7 @@ def _describe_first_outputs(request: Request) -> str:
     """Return what a reader of the reference tool's files must know, unless the folder already has outputs of ours."""
     ((name, settings),) = request.features.items()
     run = request.run
-    feature = request.get_feature(name)
+    feature = request.get_feature_name(name)
     suffix = {"save_numpy": ".npy", "save_pickle": ".pkl"}.get(str(run.on_extraction))
     if feature not in READER_NOTES or suffix is None or request.recipe or not isinstance(run.output_path, Path):
         return ""
@@ -176,8 +176,11 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     return merge_settings(file_values, values, registry.names())
 
 
-def _get_feature_name(values: Mapping[str, Any]) -> str:
+def _get_feature(values: Mapping[str, Any]) -> FeatureRef:
     """Return the feature that the arguments select. Raises SettingsError unless there is exactly one feature."""
+    given = values.get(FEATURE_TYPE_KEY)
+    if isinstance(given, CustomFeature):
+        return given
     # Config files written by this package use `feature` instead of `feature_type`.
     names = to_string_tuple(FEATURE_TYPE_KEY, values.get(FEATURE_TYPE_KEY))
     if not names:
@@ -194,24 +197,23 @@ def _get_feature_name(values: Mapping[str, Any]) -> str:
         raise SettingsError(
             f"the key=value syntax takes one feature, got {features!r}", hints=[f"to extract several, run `{command}`"]
         )
-    # A user's own model is a `CustomFeature`, a subclass of `str` that `strip` would turn into a plain string.
-    given = values.get(FEATURE_TYPE_KEY)
-    return given if isinstance(given, CustomFeature) else names[0].strip()
+    return names[0].strip()
 
 
 def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     """Validate parsed `key=value` arguments and build the request."""
-    name = _get_feature_name(values)
+    feature = _get_feature(values)
+    name = str(feature)
     if "device_ids" in values and _has_default_flow(values):
         log.warning("I3D uses RAFT, but the versions that had device_ids used PWC-Net; for that, add flow_type=pwc")
-    selection = select(name)
+    selection = select(feature)
     values = resolve_settings({name: selection}, values)
-    config = parse_config({**values, FEATURE_TYPE_KEY: name}, [name])
+    config = parse_config({**values, FEATURE_TYPE_KEY: name}, [feature])
     _check_names(name, selection, config.settings)
     check_folders_differ(config.settings.get("output_path", REFERENCE_DEFAULTS["output_path"]), values.get("tmp_path"))
     # There is nothing to override, but `with_overrides` also logs the config's warnings, and replaces an unavailable
     # GPU with the CPU.
-    request = config.with_overrides({}, (), None).to_request([name], REFERENCE_DEFAULTS)
+    request = config.with_overrides({}, (), None).to_request([feature], REFERENCE_DEFAULTS)
     if not request.videos and not request.run.retry_failed:
         raise SettingsError("no videos: give video_paths=PATH or file_with_video_paths=FILE")
     return request

@@ -9,7 +9,7 @@ from .extractor import Extractor
 from .layers.selection import ModelStructure
 from .preprocessing.array_ops import as_clip, channels_first, take_crops
 from .preprocessing.image_transform import ImageTransform, Resize, from_pil, resize_bilinear, resized_crops, unit_range
-from .stream import Stream, StreamFields, identity, normalize_embeddings
+from .stream import Stream, StreamFields, identity
 from .time_steps import TimeSteps
 
 if TYPE_CHECKING:
@@ -34,7 +34,6 @@ __all__ = [
     "channels_first",
     "from_pil",
     "identity",
-    "normalize_embeddings",
     "resize_bilinear",
     "resized_crops",
     "take_crops",

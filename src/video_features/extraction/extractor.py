@@ -41,10 +41,9 @@ from ..runtimes.devices import CPU, Device, is_out_of_memory
 from ..runtimes.model_runner import resolve_runtime
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, VisualSettings
-from ..settings.feature_settings import get_segmentation_settings, is_fast
+from ..settings.feature_settings import get_segmentation_settings, has_preview, is_fast
 from ..settings.parsing import get_model_name, is_model_field
 from ..settings.sampling_choices import list_unused_settings
-from ..settings.views import read_raw, read_shared
 from ..settings.vision_language_settings import VisionLanguageSettings
 from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, choose_cached_source, fetch_command, find_local_weights
@@ -339,7 +338,7 @@ class Extractor:
     def _get_load_options(self, stream: Stream) -> LoadOptions:
         # If the user replaces only some of a feature's checkpoints, the settings apply only to the user's files.
         keeps_published = bool(self.settings.weights) and stream.weights.path is None
-        shared = read_shared(self.settings)
+        shared = self.settings.shared
         return LoadOptions(
             key=None if keeps_published else shared.weights_key,
             by_order=shared.weights_by_order and not keeps_published,
@@ -400,7 +399,7 @@ class Extractor:
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
         # With `reads_once`, a generator is streamed. Otherwise, its frames are collected first, to know their number.
-        reads_once = self.find_need_for_length() is None and read_shared(self.settings).every is None
+        reads_once = self.find_need_for_length() is None and self.settings.shared.every is None
         video, opened = open_single_video(
             source, source_fps, start_seconds, end_seconds, caller="extractor.extract", reads_once=reads_once
         )
@@ -548,7 +547,7 @@ class Extractor:
         clipped = clip_segments(segments, bounds)
         if not clipped and texts is None:
             raise MediaError(f"{source.location}: no segment lies {bounds.describe()}; add one, or omit this range")
-        if read_raw(self.settings).extraction_total:
+        if self.settings.shared.extraction_total:
             # Fill the cache of frame times now. Reading them scans the whole file, which is impossible during decoding.
             read_frame_times(self._read_options)
         return Segmentation(sorted(clipped, key=lambda segment: segment.start), create_sampler, reduction, texts)
@@ -559,7 +558,7 @@ class Extractor:
 
     def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool:
         """Return whether this feature can process a shot's frames before the shot's end is known."""
-        if _needs_middle(self) or read_raw(self.settings).extraction_total:
+        if _needs_middle(self) or self.settings.shared.extraction_total:
             return False
         sampler = self.sampler(source)
         return type(sampler) is FrameSampler and sampler.track is follower.track
@@ -624,7 +623,7 @@ class Extractor:
     @property
     def extras(self) -> ExtraFiles:
         """The files to write in addition to the arrays."""
-        return ExtraFiles(predictions=self.predicts, preview=read_raw(self.settings).preview)
+        return ExtraFiles(predictions=self.predicts, preview=has_preview(self.settings))
 
     def track(self, source: MediaSource) -> Track:
         """Return the track that determines the timestamps. Raises MediaError if the source has none."""
@@ -636,7 +635,7 @@ class Extractor:
 
     @property
     def _read_options(self) -> ReadOptions:
-        return ReadOptions.of(self.settings, self._models.decoding_gpu, salvage=read_shared(self.settings).salvage)
+        return ReadOptions.from_settings(self.settings, self._models.decoding_gpu, salvage=self.settings.shared.salvage)
 
     def segment_sampler(
         self,
@@ -711,7 +710,7 @@ def count_test_samples(extractor: Extractor) -> int | None:
     if extractor.audio is not None:
         return extractor.audio.size
     if extractor.audio_rate is not None:
-        fps = read_raw(extractor.settings).extraction_fps or USUAL_FPS
+        fps = extractor.settings.shared.extraction_fps or USUAL_FPS
         return round(extractor.audio_rate / fps)
     return None
 

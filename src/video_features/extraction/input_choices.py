@@ -16,7 +16,6 @@ from ..settings import ClipSettings, FeatureSettings, FrameSettings
 from ..settings.conflicts import check_conflicts
 from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
 from ..settings.shared import Group, is_set, list_settings
-from ..settings.views import read_shared
 from .preprocessing.image_transform import FrameAndAudioTransform, ImageTransform, with_interpolation
 from .stream import Stream, flatten_streams, has_own_chain
 
@@ -42,7 +41,7 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
     """
     # A stream with `over` reads no pixels: it takes another stream's output, as I3D takes optical flow.
     transforms = [_get_frame_transform(stream) for stream in flatten_streams(streams) if stream.over is None]
-    shared = read_shared(settings)
+    shared = settings.shared
     mean, std, interpolation = shared.mean, shared.std, shared.interpolation
     changes_normalization = bool(mean or std)
     rounds_crop_up = shared.crop_rounding == "up"
@@ -149,9 +148,9 @@ def _check_frame_settings(feature: str, settings: FeatureSettings, *, has_frames
     for name in list_settings(Group.FRAMES, Group.REGION, Group.PIXELS):
         if is_set(settings, name) and not has_frames:
             _refuse(name, feature, "it takes no frames")
-    shared = read_shared(settings)
+    shared = settings.shared
     for name, value in {"box": shared.box, "interpolation": shared.interpolation}.items():
-        if value is not None and ReadOptions.of(settings).shorter_side is not None:
+        if value is not None and ReadOptions.from_settings(settings).shorter_side is not None:
             _refuse(name, feature, Message("with this {preprocessing}, FFmpeg resizes the frames while decoding"))
 
 

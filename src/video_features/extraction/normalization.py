@@ -9,7 +9,6 @@ import numpy as np
 from ..errors import SettingsError
 from ..messages import Hint, Message
 from ..runtimes.base import Array
-from ..settings.views import read_shared
 from .extractor import Extractor
 from .predictions.zero_shot import to_unit_length
 from .probing.probe import get_probe
@@ -19,12 +18,12 @@ from .stream import Stream, is_unit_length, list_outputs, split_outputs
 def apply_normalization(extractor: Extractor) -> Extractor:
     """Return an extractor whose vectors have unit length along their last axis, if `normalize` is set.
 
-    Call this after the outputs were selected and probed. A family with its own `normalize` is left unchanged.
+    Call this after the outputs were selected and probed.
 
     Raises:
         SettingsError: The model has no embeddings to normalize.
     """
-    if not read_shared(extractor.settings).normalize:
+    if not extractor.settings.shared.normalize:
         return extractor
     return extractor.changed(streams=[_with_unit_length(stream) for stream in extractor.streams])
 

@@ -19,7 +19,6 @@ from ..results.vectors import SEGMENTING_FEATURES, SHOTS
 from ..settings import FeatureSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.sampling_choices import SamplingChoices
-from ..settings.views import read_raw, read_shared
 from .probing.device_check import FLOW_TOLERANCE, TOLERANCE
 from .probing.probe import get_probe
 from .sampling.base import Sampler
@@ -171,7 +170,7 @@ class StreamOutputSpec(OutputSpec):
         if counts:  # a video without speech has no sentences
             check_min_length(self.name, self.streams, sampler, max(counts))
         read_size = partial(first_frames.read_size, sampler)
-        if isinstance(sampler, VisualSampler) and read_shared(self.settings).box is not None:
+        if isinstance(sampler, VisualSampler) and self.settings.shared.box is not None:
             read_size()  # fails if the box does not fit
         num_steps = self._count_steps(estimate)
         streams = [_fit_to_frames(stream, read_size) for stream in self.streams]
@@ -209,7 +208,7 @@ class StreamOutputSpec(OutputSpec):
             # A callable shape depends on the frame size, and is not compared.
             if not callable(output.output_shape) and shape != output.output_shape:
                 return f"the embeddings of {output.key} have shape {shape}, and this run gives {output.output_shape}"
-        tolerance = REQUESTED_FPS_TOLERANCE if read_raw(self.settings).extraction_fps else HEADER_TOLERANCE
+        tolerance = REQUESTED_FPS_TOLERANCE if self.settings.shared.extraction_fps else HEADER_TOLERANCE
         if not math.isnan(stored.fps) and not math.isclose(stored.fps, fps, rel_tol=tolerance):
             return f"they are at {stored.fps:.4g} fps, and this run is at {fps:.4g} fps"
         if abs(len(stored) - expected) > max(1, HEADER_TOLERANCE * expected):
@@ -227,7 +226,7 @@ class StreamOutputSpec(OutputSpec):
         if SamplingChoices.from_settings(self.settings).always_spreads:  # any number of frames fills a clip
             return 2 / source_fps
         num_frames = max(stream.frames_per_embedding for stream in self.streams)
-        fps = read_raw(self.settings).extraction_fps or source_fps
+        fps = self.settings.shared.extraction_fps or source_fps
         return (num_frames + 1) / fps
 
     def get_device_tolerances(self) -> dict[str, float]:

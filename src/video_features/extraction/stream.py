@@ -54,11 +54,6 @@ def identity(features: Array, preprocessed: tuple[int, ...]) -> Array:
     return features
 
 
-def normalize_embeddings(features: Array, preprocessed: tuple[int, ...]) -> Array:
-    """A `Stream.postprocess` that L2-normalizes features (B, …, D)."""
-    return to_unit_length(features)
-
-
 class Chain(Protocol):
     """Computes the embeddings of one stream for one time range. `StreamChain` is the usual implementation."""
 
@@ -114,10 +109,6 @@ class ModelSlot:
     needs_full_audio: bool = False
     max_pending_steps: int = 0
     silence_embedding: Array | None = None
-
-
-class _Inferred(int):
-    """Marks a value of `is_normalized` as inferred, so that it is inferred again when `postprocess` changes."""
 
 
 class StreamFields(TypedDict, total=False):
@@ -194,7 +185,6 @@ class Stream:
         pad: Pads the last window, given the remaining items and the window size.
         postprocess: Maps features (B, …) and the shape of a preprocessed item to embeddings (B, *embedding_shape).
         is_normalized: Whether the embeddings have unit length. Their mean over a segment is then normalized too.
-            `postprocess=normalize_embeddings` implies it.
         dtype: The dtype of the stored embeddings.
         over: The stream whose embeddings are this stream's items, as optical flow is for I3D.
         labels: The class names, if predictions were requested.
@@ -239,7 +229,6 @@ class Stream:
 
     def __post_init__(self) -> None:
         self._check_fields()
-        _infer_normalization(self)
 
     def _check_fields(self) -> None:
         if self.over is not None and self.over.window.tail != "drop":
@@ -259,7 +248,6 @@ class Stream:
         """
         stream = copy_with(self, fields)
         stream._check_fields()
-        _infer_normalization(stream)
         return stream
 
     @property
@@ -410,12 +398,6 @@ class Stream:
         return required
 
 
-def _infer_normalization(stream: Stream) -> None:
-    is_declared = stream.is_normalized and not isinstance(stream.is_normalized, _Inferred)
-    if not is_declared:
-        vars(stream)["is_normalized"] = _Inferred(True) if stream.postprocess is normalize_embeddings else False
-
-
 def has_own_chain(stream: Stream) -> bool:
     """Return whether the stream's class overrides `create_chain`, so that its inputs are not batched."""
     return type(stream).create_chain is not Stream.create_chain
@@ -434,7 +416,7 @@ def list_outputs(streams: Iterable[Stream]) -> list[Stream]:
 
 def is_unit_length(stream: Stream, key: str) -> bool:
     """Return whether one of a stream's arrays is normalized. Integers and single numbers never are."""
-    return bool(stream.is_normalized) and key not in stream.integer_dtypes and stream.parts.get(key) != ()
+    return stream.is_normalized and key not in stream.integer_dtypes and stream.parts.get(key) != ()
 
 
 def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:

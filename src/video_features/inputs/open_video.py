@@ -66,7 +66,7 @@ def open_video(
     video, opened = open_single_video(source, source_fps, start_seconds, end_seconds, caller="open_video")
     return VideoReader(
         opened,
-        ReadOptions.of(decoding, salvage=decoding.salvage),
+        ReadOptions.from_settings(decoding, salvage=decoding.salvage),
         segment=opened.segment,
         columns=dict(video.columns or {}),
         max_bytes=run.memory_limit or default_memory_limit(processes=1),

@@ -335,12 +335,14 @@ class ReadOptions:
     salvage: bool = False
 
     @classmethod
-    def of(cls, settings: object, gpu: int | None = None, *, salvage: bool = False) -> ReadOptions:
-        """Collect the options from a feature's settings. A plug-in's attribute `salvage` may mean something else."""
-        ignored = {"gpu", "salvage", *getattr(settings, "shadowed_settings", ())}
-        names = [field.name for field in fields(cls) if field.name not in ignored]
-        values = {name: getattr(settings, name) for name in names if hasattr(settings, name)}
-        return cls(**values, gpu=gpu, salvage=salvage)
+    def from_settings(cls, settings: Any, gpu: int | None = None, *, salvage: bool = False) -> ReadOptions:
+        """Collect the options from a feature's settings."""
+        shared = vars(settings.shared)
+        values = {field.name: shared[field.name] for field in fields(cls) if field.name in shared}
+        values["shorter_side"] = getattr(settings, "shorter_side", None)
+        values["through_jpeg"] = getattr(settings, "through_jpeg", False)
+        values["salvage"] = salvage
+        return cls(**values, gpu=gpu)
 
 
 DEFAULT_READ_OPTIONS = ReadOptions()

@@ -21,6 +21,7 @@ class Entry(NamedTuple):
         fp16_models: Models of the same feature whose published weights stay accurate in fp16, and far from overflowing.
             benchmarks/fast.py measures both. The result does not carry over to other weights of the same architecture.
             A model without an entry of its own is listed in the most similar entry.
+        bf16_models: The same for bf16.
     """
 
     name: str
@@ -32,12 +33,13 @@ class Entry(NamedTuple):
     is_gated: bool = False
     is_cpu_tuned: bool = False
     fp16_models: tuple[str, ...] = ()
+    bf16_models: tuple[str, ...] = ()
 
 
 WHISPER_FP16_MODELS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
 TASKS = {
     "Frame embeddings, aligned with text (search, zero-shot labels)": (
-        Entry("clip", "clip", "ViT-B/32", "512", 605, "mit", fp16_models=("ViT-B/32",)),
+        Entry("clip", "clip", "ViT-B/32", "512", 605, "mit", fp16_models=("ViT-B/32",), bf16_models=("ViT-B/32",)),
         Entry(
             "siglip",
             "hf_image",
@@ -76,7 +78,17 @@ TASKS = {
             "dinov3-license",
             is_gated=True,
         ),
-        Entry("resnet", "resnet", "resnet50", "2048", 103, "unknown", is_cpu_tuned=True, fp16_models=("resnet50",)),
+        Entry(
+            "resnet",
+            "resnet",
+            "resnet50",
+            "2048",
+            103,
+            "unknown",
+            is_cpu_tuned=True,
+            fp16_models=("resnet50",),
+            bf16_models=("resnet18", "resnet34", "resnet50"),
+        ),
         Entry(
             "resnet50.a1_in1k",
             "timm",
@@ -172,3 +184,8 @@ def list_cpu_tuned_features() -> list[str]:
 def tolerates_fp16(feature: str, model: str) -> bool:
     """Return whether `fast` may run a model's published weights in fp16."""
     return any(entry.feature == feature and model in entry.fp16_models for entry in ENTRIES)
+
+
+def tolerates_bf16(feature: str, model: str) -> bool:
+    """Return whether `fast` may run a model's published weights in bf16."""
+    return any(entry.feature == feature and model in entry.bf16_models for entry in ENTRIES)

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
@@ -29,13 +29,12 @@ from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stre
 from ..extraction.inference.fast_mode import FastChoices, select_formats, select_replaceable
 from ..extraction.layers.selection import ModelStructure, OutputSelection
 from ..extraction.own_text_encoder import OwnTextLoader, find_embed_texts
-from ..extraction.preprocessing.image_transform import with_sizes
 from ..extraction.stream import UNKNOWN_SHAPE
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
 from ..media.video_reader import VideoReader
 from ..messages import Message, Setting
-from ..model_info.model_catalog import list_cpu_tuned_features, tolerates_fp16
+from ..model_info.model_catalog import list_cpu_tuned_features, tolerates_bf16, tolerates_fp16
 from ..runtimes.base import Array
 from ..settings import (
     AudioSettings,
@@ -48,9 +47,7 @@ from ..settings import (
     unknown_name_message,
 )
 from ..settings.feature_settings import is_fast
-from ..settings.parsing import get_model_name, get_model_setting
-from ..settings.views import read_shared
-from ..settings.visual_settings import AddedSizes
+from ..settings.parsing import get_model_name, get_model_setting, get_setting_names
 from ..weights import Weights, select_weights
 
 if TYPE_CHECKING:
@@ -103,6 +100,7 @@ class ModelFamily(ABC):
             family's `name`, or the first key of `weights`.
         predicts: Whether class predictions are requested. A subclass's `__init__` passes the argument `predict` to
             `super().__init__`.
+        given_settings: The names of the settings that the user has set. Available after `__init__`.
     """
 
     name: ClassVar[str]
@@ -120,6 +118,7 @@ class ModelFamily(ABC):
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
     predicts: bool = False
+    given_settings: Collection[str] = ()
     # Whether the model may read a video's other columns, when the videos are listed in a table such as a CSV file.
     uses_columns: ClassVar[bool] = False
     # The value that the family fills in for `pool` if the user gives none.
@@ -196,18 +195,22 @@ class ModelFamily(ABC):
         """Warn about doubtful settings, once per run. `given` names the settings that the user has set."""
 
     @classmethod
-    def build(cls, settings: Any, *, predict: bool) -> Extractor:
-        """Build the extractor for these settings, without loading weights."""
+    def build(cls, settings: Any, *, predict: bool, given: Collection[str] = ()) -> Extractor:
+        """Build the extractor for these settings, without loading weights.
+
+        `given` names the settings that the user has set, which `fast` leaves alone.
+        """
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
-        faster = select_replaceable(settings, cls.fast_settings)
+        faster = select_replaceable(settings, cls.fast_settings, given)
         model = _create_model(cls, replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
+        model.given_settings = given
         extractor = model.create_extractor()
         if _is_built_in(model) and model.name in list_cpu_tuned_features():
             for stream in extractor.streams:
                 stream.model_slot.tunable_builder = stream.build_model
         # The number format depends on the device, so it is applied later, when the model is loaded.
-        formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()))
+        formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()), given)
         return extractor.changed(fast_choices=FastChoices(faster, formats))
 
     def create_extractor(self) -> Extractor:
@@ -262,10 +265,9 @@ class ModelFamily(ABC):
         """Return `transform` with the settings `crops`, `resize` and `crop_size` applied, if the family has them."""
         transform, settings = self.transform, self.settings
         if not isinstance(settings, CropSettings):
-            if isinstance(settings, AddedSizes) and isinstance(transform, ImageTransform):
-                return with_sizes(transform, settings)
             return transform
-        if not isinstance(transform, ImageTransform) or not transform.crop:
+        needs_crop = "crops" in get_setting_names(type(settings))
+        if not isinstance(transform, ImageTransform) or (needs_crop and not transform.crop):
             raise SettingsError(f"{self.name} has crop settings, so it needs an ImageTransform with a crop")
         return transform.with_settings(settings)
 
@@ -346,7 +348,7 @@ class AudioModel(ModelFamily):
     def get_audio_window(self) -> AudioWindow | None:
         samples = round(self.window_seconds * self.sample_rate)
         hop = as_fraction(self.hop_seconds or self.window_seconds)
-        return AudioWindow(self.sample_rate, Window(size=1, step=1), samples, hop)
+        return AudioWindow(self.sample_rate, Window(size=1, step=1), samples, hop, self.settings.shared.tail)
 
 
 class VideoModel(ModelFamily):
@@ -396,12 +398,12 @@ class VideoModel(ModelFamily):
         raise NotImplementedError
 
     @classmethod
-    def build(cls, settings: Any, *, predict: bool) -> Extractor:
+    def build(cls, settings: Any, *, predict: bool, given: Collection[str] = ()) -> Extractor:
         if inspect.isabstract(cls):
             missing = " and ".join(f"`{name}`" for name in sorted(cls.__abstractmethods__))
             hint = "a VideoModel needs `read(self, video)` and `compute(self, model, inputs)`"
             raise SettingsError(f"{cls.name} lacks {missing}", hints=[hint])
-        return super().build(settings, predict=predict)
+        return super().build(settings, predict=predict, given=given)
 
     def create_extractor(self) -> Extractor:
         settings: VideoModelSettings = self.settings
@@ -422,12 +424,13 @@ def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> li
     if not _is_built_in(model) or not streams:
         return formats
     formats.append("tf32")  # has the range of fp32, so it suits any checkpoint
-    is_measured = all(tolerates_fp16(model.name, stream.model) for stream in streams)
     settings: FeatureSettings = model.settings
-    selection = OutputSelection.from_settings(settings, redeclared=streams[0].structure.redeclared)
-    is_published = not settings.weights and not read_shared(settings).model_kwargs
-    if is_measured and is_published and selection == OutputSelection(pool=model.default_pool):
-        formats.append("fp16")
+    is_published = not settings.weights and not settings.shared.model_kwargs
+    if is_published and OutputSelection.from_settings(settings) == OutputSelection(pool=model.default_pool):
+        if all(tolerates_fp16(model.name, stream.model) for stream in streams):
+            formats.append("fp16")
+        if all(tolerates_bf16(model.name, stream.model) for stream in streams):
+            formats.append("bf16")
     return formats
 
 

@@ -25,7 +25,7 @@ from ..media.timeline.windows import AudioTail
 from ..messages import Hint, Message
 from ..settings import Bounds, setting, unknown_name_message
 from ..settings.feature_settings import SpeechEncoderSettings
-from ..settings.views import read_shared
+from ..settings.shared import Group
 from ..weights import Weights
 from ._transformers import OWN_MODEL_HINT
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
@@ -132,6 +132,7 @@ class Settings(SpeechEncoderSettings):
         "The hidden layer to save, starting at 1. For models with one embedding per 20 ms, such as Whisper and WavLM, "
         "0 selects the input of the first layer.  [default: the last layer]",
         metavar="N",
+        group=Group.LAYERS,
         bounds=Bounds(0, 1000, "no model has more layers"),
     )
     hop_seconds: float | None = setting(
@@ -141,11 +142,12 @@ class Settings(SpeechEncoderSettings):
         bounds=Bounds(0.01, 24 * 3600, "from the spectrogram's hop, 0.01 s, to one embedding per day"),
         changes_model=False,
     )
-    tail: Literal["drop", "pad", "all"] = setting(
+    tail: Literal["drop", "pad", "all"] = setting(  # type: ignore[assignment]
         "pad",
         "How CLAP, AST and Whisper handle the audio after the last full window; the other models accept any length. "
         "drop: discard that audio. pad: pad it to a full window, as the model's original code does. all (CLAP and AST "
         "only): keep every window that starts before the audio ends, padded with silence, as for FAD.",
+        group=Group.CLIPS,
         changes_model=False,
     )
     pred_texts: tuple[str, ...] | None = setting(
@@ -153,9 +155,6 @@ class Settings(SpeechEncoderSettings):
         Message('With {show_pred} and CLAP: zero-shot prompts, such as "[rain, applause]".'),
         metavar="TEXTS",
         changes_model=False,
-    )
-    normalize: bool = setting(
-        False, "L2-normalize the embeddings. CLAP's embeddings are always normalized.", changes_model=False
     )
 
 
@@ -194,7 +193,7 @@ class HfAudio(TransformersModel, AudioModel):
                 ),
                 hints=["leave them out"],
             )
-        if read_shared(settings).continuous and not has_steps:
+        if settings.continuous and not has_steps:
             raise SettingsError(
                 Message(
                     "{continuous} applies only to models with a state every 20 ms, such as wav2vec 2.0, and {} returns "
@@ -205,8 +204,8 @@ class HfAudio(TransformersModel, AudioModel):
             )
         self.dimension = info["width"]
         # Models with time steps can return their hidden layers. `_selection` holds the requested layers and pooling.
-        self.structure = ModelStructure(selects_layers=has_steps, redeclared=("layer",))
-        self._selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
+        self.structure = ModelStructure(selects_layers=has_steps)
+        self._selection = OutputSelection.from_settings(settings)
         self._layers = []
         if has_steps:
             self._selection = self._selection.for_time_steps(name)

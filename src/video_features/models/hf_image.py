@@ -20,6 +20,7 @@ from ..extraction import ModelCard, Paper, StreamFields
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Message, to_message
 from ..settings import setting
+from ..settings.shared import Group
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, PatchPool, PatchSettings, check_pooled_shape
@@ -109,6 +110,7 @@ class Settings(PatchSettings):
         "What to save for each frame: the mean of the patch tokens (mean), the class token (cls), or the full patch "
         "grid (tokens).  [default: the text-aligned embedding of CLIP or SigLIP; other models use cls, or mean if "
         "they have no class token or their config has no patch size]",
+        group=Group.LAYERS,
     )
     pred_texts: tuple[str, ...] | None = setting(
         None,
@@ -116,7 +118,6 @@ class Settings(PatchSettings):
         metavar="TEXTS",
         changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type

@@ -20,8 +20,9 @@ from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields, TimeSteps, Window
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Hint, Message
-from ..settings import Bounds, ClipSettings, ResizeSettings, setting
+from ..settings import ClipSettings, ResizeSettings, setting
 from ..settings.sampling_choices import list_unused_settings
+from ..settings.shared import Group
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, check_pooled_shape
@@ -154,7 +155,7 @@ CHECKPOINTS = {
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ResizeSettings, ClipSettings):
+class Settings(ClipSettings, ResizeSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/vjepa2-vitl-fpc64-256, "
@@ -170,6 +171,7 @@ class Settings(ResizeSettings, ClipSettings):
         "What to save for each clip: the text-aligned embedding of X-CLIP or VideoPrism LVT (embedding), the mean of "
         "the tokens (mean), the class token (cls), one embedding per time step within the clip (step), or all tokens "
         "(tokens).  [default: embedding if the model has a text encoder, otherwise mean]",
+        group=Group.LAYERS,
     )
     layer: int | None = setting(
         None,
@@ -179,7 +181,7 @@ class Settings(ResizeSettings, ClipSettings):
             pool="embedding",
         ),
         metavar="N",
-        bounds=Bounds(1, 1000, "no model has more layers"),
+        group=Group.LAYERS,
     )
     extraction_fps: float | None = setting(
         None,
@@ -193,7 +195,6 @@ class Settings(ResizeSettings, ClipSettings):
         metavar="TEXTS",
         changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
@@ -217,7 +218,7 @@ class HfVideo(TransformersModel, ClipModel):
         is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])
         assert settings.stack_size is not None and settings.step_size is not None
-        selection = OutputSelection.from_settings(settings, redeclared=self.structure.redeclared)
+        selection = OutputSelection.from_settings(settings)
         if selection.modules:  # hooks read the submodules later, so build the model with its default output
             selection = OutputSelection(pool="step" if selection.pool == "step" else self.traits.default_pool)
         pool, clip_length = selection.pool, settings.stack_size

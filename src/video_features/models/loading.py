@@ -7,12 +7,11 @@ Some values of the `segments` setting need another feature: segments=shots needs
 from __future__ import annotations
 
 import logging
-import pickle
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import fields, replace
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
 from functools import cache, lru_cache, partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from .._utils.log_once import warn_if_unsupported
 from .._utils.logs import log_and_ignore
@@ -36,7 +35,7 @@ from ..runtimes.devices import FEW_TOKENS_FRAMES_PER_BATCH, VGGISH_FRAMES_PER_BA
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import ColumnMap, parse_column_map
-from ..settings.feature_settings import AddedNormalize, get_segmentation_settings
+from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_setting_names, parse_settings
 from ..settings.recipes import find_recipe, list_recipes
 from ..settings.recipes.recipe import to_absolute_recipe
@@ -44,14 +43,11 @@ from ..settings.sampling_choices import SamplingChoices
 from ..settings.shared import (
     Group,
     get_shared,
-    is_recent,
     is_set,
     is_shared,
-    list_fields_in_released_order,
     list_settings,
 )
 from ..settings.validation import check_declarations
-from ..settings.views import read_raw, read_shared
 from ..settings.vision_language_settings import count_requests
 from ..settings.visual_settings import VisualSettings
 from ..storage.paths.locations import Location, absolute_path, display_location, is_remote, join_location
@@ -59,8 +55,7 @@ from ..weights import LocalWeights
 from ..weights.resolve import UnreachableError
 from . import registry
 from ._library_folders import CONFIG_FILES, find_library_folder
-from .custom.added_settings import apply_added_settings
-from .custom.base import CustomFeature
+from .custom.base import CustomFeature, FeatureRef, PackedSettings
 from .custom.identity import tie_to_code, tie_to_results, track_model
 from .custom.run_state import noting_writes
 from .lookup import suggesting_feature
@@ -68,44 +63,31 @@ from .lookup import suggesting_feature
 log = logging.getLogger(__name__)
 
 MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
-# Shared settings that are pickled only if they are set, which keeps the released bytes; see `LoadArguments`.
-PICKLED_ONLY_IF_SET = (
-    "weights_by_order",
-    "model_kwargs",
-    "normalize",
-    "channel_order",
-    "resize",
-    "crop_size",
-    "crop_rounding",
-    "salvage",
-    "continuous",
-)
 
 
-class LoadArguments(NamedTuple):
-    """The arguments with which `load` created an extractor, other than the feature's settings.
-
-    A pickled extractor stores these fields in two places. `show_pred` and `fingerprint` are inside the bytes from
-    `_pickle_settings`. The later fields are passed to `restore_extractor` as `extras`.
-
-    Add new fields to `extras` only. If a user's model holds an extractor, the bytes from `_pickle_settings` are part of
-    the hash that identifies the model. Changing those bytes would make its saved outputs look like another model's.
+@dataclass(frozen=True, kw_only=True)
+class LoadArguments:
+    """All that is needed to build an extractor from `load` again. It is pickled in place of the extractor.
 
     Attributes:
-        feature: The feature's name, or its `CustomFeature`.
-        fingerprint: A hash of the settings, checkpoints and segment table when `load` was called. Legacy pickles lack
-            this field and the fields after it.
+        settings: The setting values of the feature, and then of its segmenter, by feature name. They are plain
+            dictionaries, because a settings class that is created at run time cannot be pickled.
+        fingerprint: A hash of the settings, checkpoints and segment table when `load` was called. Workers cache
+            extractors by their arguments, so replacing one of these files makes a worker build a new extractor.
         reports_colors: Whether the extractor may log a notice about how it converts a video's colors (`ColorNotice`).
         given_settings: The names of the settings that the caller or the recipe has chosen.
     """
 
-    feature: str
+    feature: FeatureRef
+    name: str
+    settings: Mapping[str, Mapping[str, Any]] = field(hash=False)
+    device: str | None
     show_pred: bool
-    fingerprint: str | None = None
-    reports_colors: bool = False
-    recipe: str | None = None
-    given_settings: Sequence[str] = ()
-    column_map: str | None = None
+    fingerprint: str
+    reports_colors: bool
+    recipe: str | None
+    given_settings: tuple[str, ...]
+    column_map: str | None
 
 
 def build_extractors(
@@ -114,14 +96,16 @@ def build_extractors(
     predict: bool,
     source_fps: float | None = None,
     column_map: ColumnMap | None = None,
-    feature_by_name: Mapping[str, str] | None = None,
+    feature_by_name: Mapping[str, FeatureRef] | None = None,
+    given: Collection[str] = (),
     device: str | None = None,
     is_dry_run: bool = False,
 ) -> list[Extractor]:
     """Build one extractor for each entry of `features`, without loading weights.
 
     A key of `features` may name a model, such as "siglip". `feature_by_name` then maps that key to the feature that
-    runs the model, such as "hf_image". Raises SettingsError if a table of segments cannot be read.
+    runs the model, such as "hf_image". `given` names the settings that the user has set, with or without a prefix.
+    Raises SettingsError if a table of segments cannot be read.
     """
     requested = add_segmenting_features(features, None, feature_by_name)
 
@@ -130,7 +114,7 @@ def build_extractors(
         check_declarations(type(settings))
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
-            extractor = registry.family(feature).build(settings, predict=predict)
+            extractor = registry.family(feature).build(settings, predict=predict, given=select_given(given, name))
             built[name] = _resolve_outputs(extractor, feature, device, is_dry_run=is_dry_run)
 
     read_table = cache(lambda file: SegmentFile(file, source_fps, column_map))
@@ -150,10 +134,16 @@ def build_extractors(
     return [connect_segments(name) for name in features]
 
 
+def select_given(given: Collection[str], name: str) -> set[str]:
+    """Return the names of the given settings as one extractor sees them: `clip.precision` becomes `precision`."""
+    return {setting.removeprefix(f"{name}.") for setting in given}
+
+
 def build_run_extractors(
     features: Mapping[str, FeatureSettings],
     run: RunSettings,
-    feature_by_name: Mapping[str, str],
+    feature_by_name: Mapping[str, FeatureRef],
+    given: Collection[str],
     *,
     device: str | None = None,
     is_dry_run: bool = False,
@@ -165,6 +155,7 @@ def build_run_extractors(
         source_fps=run.source_fps,
         column_map=run.column_map,
         feature_by_name=feature_by_name,
+        given=given,
         device=device or run.device_names[0],
         is_dry_run=is_dry_run,
     )
@@ -196,7 +187,7 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
             continue
         requested = extractor.requested_settings or extractor.settings
         recipe_fps = presets.get(f"{extractor.feature}.extraction_fps", presets.get("extraction_fps"))
-        fps = read_shared(requested).extraction_fps
+        fps = requested.shared.extraction_fps
         is_default = fps == getattr(type(requested), "extraction_fps", None)
         recipe_step = presets.get(f"{extractor.feature}.frame_step", presets.get("frame_step"))
         preset_step = int(recipe_step) if recipe_step else getattr(type(requested), "frame_step", None)
@@ -208,9 +199,9 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
             name=extractor.name,
             prefix=f"{extractor.name}." if len(extractors) > 1 else "",
             choices=choices,
-            stack_size=read_shared(extractor.settings).stack_size,
+            stack_size=extractor.settings.shared.stack_size,
             has_chosen_fps=not is_default and (recipe_fps is None or fps != float(recipe_fps)),
-            has_chosen_frame_step=read_shared(requested).frame_step not in (None, preset_step),
+            has_chosen_frame_step=requested.shared.frame_step not in (None, preset_step),
             audio=extractor.audio,
             audio_rate=extractor.audio_rate,
             continuous=continuous if lacks_context(extractor.settings, extractor.streams) else None,
@@ -238,7 +229,7 @@ def _embeds_every_frame(settings: FeatureSettings) -> bool:
     return not any(is_set(settings, name) for name in names)
 
 
-def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, is_dry_run: bool) -> Extractor:
+def _resolve_outputs(extractor: Extractor, feature: FeatureRef, device: str | None, *, is_dry_run: bool) -> Extractor:
     """Apply the settings that select layers and normalize, and find the output shapes that the family does not declare.
 
     For a user's own model (a `CustomFeature`), also attach the hashes that identify the model in saved outputs.
@@ -257,30 +248,33 @@ def _resolve_outputs(extractor: Extractor, feature: str, device: str | None, *, 
     with noting_writes(feature.identity.containers):
         extractor = probe_outputs(tie_to_code(extractor, feature))
     tie_to_results(extractor, feature)  # stores the model's results on test inputs in the streams
-    return track_model(apply_normalization(apply_added_settings(extractor)), feature)
+    return track_model(apply_normalization(extractor), feature)
 
 
-def build_extractor(feature: str, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:
+def build_extractor(feature: FeatureRef, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:
     """Build one extractor from untyped feature settings, without loading weights."""
-    parsed = parse_settings(registry.family(feature).Settings, drop_empty_values(settings), owner=feature)
-    return build_extractors({feature: parsed}, predict=predict)[0]
+    name = str(feature)
+    parsed = parse_settings(registry.family(feature).Settings, drop_empty_values(settings), owner=name)
+    return build_extractors({name: parsed}, predict=predict, feature_by_name={name: feature}, given=settings)[0]
 
 
-def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSettings:
+def with_absolute_paths(feature: FeatureRef, settings: FeatureSettings) -> FeatureSettings:
     """Return settings that name the same checkpoints and segment table from any working directory."""
     changes: dict[str, Any] = {}
-    for field in fields(settings):
-        value = getattr(settings, field.name)
+    for setting in fields(settings):
+        value = getattr(settings, setting.name)
         if isinstance(value, Path):
-            changes[field.name] = _resolve_existing(value)
-        elif field.metadata.get("parts") and value:  # one checkpoint per model, as in weights.rgb
-            changes[field.name] = {part: _resolve_existing(Path(path)) for part, path in value.items()}
+            changes[setting.name] = _resolve_existing(value)
+        elif setting.metadata.get("parts") and value:  # one checkpoint per model, as in weights.rgb
+            changes[setting.name] = {part: _resolve_existing(Path(path)) for part, path in value.items()}
     table = _get_segments_setting(settings)
     if table and table not in SEGMENTING_FEATURES and not is_remote(table):
         changes["segments"] = str(_resolve_existing(Path(table)))
-    model = "" if count_requests(settings) else read_raw(settings).model_name  # a server's name is no local path
+    model = (
+        "" if count_requests(settings) else getattr(settings, "model_name", None)
+    )  # a server's name is no local path
     # `model_name` may be a checkpoint folder. If the family lists a model of that name, the listed model is meant.
-    if model and feature in CONFIG_FILES:
+    if model and isinstance(feature, str) and feature in CONFIG_FILES:
         folder = find_library_folder(feature, model, registry.family(feature).list_models)
         changes["model_name"] = model if folder is None else str(folder.path)
     elif model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
@@ -289,7 +283,7 @@ def with_absolute_paths(feature: str, settings: FeatureSettings) -> FeatureSetti
 
 
 def load_extractor(
-    extractor: Extractor, run: RunSettings | None = None, feature: str | None = None, given: Iterable[str] = ()
+    extractor: Extractor, run: RunSettings | None = None, feature: FeatureRef | None = None, given: Iterable[str] = ()
 ) -> Extractor:
     """Return a copy of the extractor with its models loaded on `run.device`, or else on the best device.
 
@@ -300,13 +294,22 @@ def load_extractor(
     warn_if_unsupported("av")
     run = run or RunSettings()
     obtain_weights([extractor], run, {})
-    # The extractor is pickled as the call `restore`, which rebuilds it from its settings and these `LoadArguments`.
-    reports_colors = extractor.color_notice is not None
-    recipe = None if run.recipe is None else to_absolute_recipe(run.recipe)
-    extras: list[Any] = [reports_colors, recipe, tuple(sorted(given))]
-    if run.column_map:
-        extras.append(str(run.column_map))
-    restore = partial(restore_extractor, feature or extractor.feature, _pickle_settings(extractor, run), *extras)
+    values = {}
+    for item in [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]:
+        values[item.feature] = PackedSettings.from_settings(item.requested_settings or item.settings).values
+    arguments = LoadArguments(
+        feature=feature or extractor.feature,
+        name=extractor.name,
+        settings=values,
+        device=run.device,
+        show_pred=run.show_pred,
+        fingerprint=extractor.provenance().get_fingerprint(),
+        reports_colors=extractor.color_notice is not None,
+        recipe=None if run.recipe is None else to_absolute_recipe(run.recipe),
+        given_settings=tuple(sorted(given)),
+        column_map=str(run.column_map) if run.column_map else None,
+    )
+    restore = partial(restore_extractor, arguments)
     load = partial(_load_models, run=run)
     return load(extractor.with_loader(Loader(restore, load)))
 
@@ -323,26 +326,22 @@ def get_load_arguments(extractor: Extractor) -> LoadArguments:
             hints=["call extractor.extract for each video"],
         )
     extractor.ensure_loaded()
-    # `restore` is a partial of `restore_extractor`. The fields of `LoadArguments` are split between its arguments and
-    # the tuple from `_pickle_settings`.
-    feature, pickled_settings, *extras = loader.restore.args
-    _name, _values, _device, *arguments = pickle.loads(pickled_settings)
-    return LoadArguments(feature, *arguments, *extras)
+    arguments: LoadArguments = loader.restore.args[0]
+    return arguments
 
 
-def restore_extractor(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
+def restore_extractor(arguments: LoadArguments) -> Extractor:
     """Unpickle an extractor. Its models are loaded on first use, when a worker has set its number of threads.
 
     An error is also deferred to the first use, because `multiprocessing.Pool` hangs if unpickling a task raises.
-    `extras` are the fields of `LoadArguments` that follow `fingerprint`.
     """
     # A process pool sends the pickled extractor with every task, so its workers cache the rebuilt extractor.
     rebuild = _rebuild_once if is_user_worker() else _rebuild
     try:
-        return rebuild(feature, pickled_settings, *extras)
+        return rebuild(arguments)
     except Exception as error:
-        loader = Loader(partial(restore_extractor, feature, pickled_settings, *extras), partial(_raise, error))
-        return Extractor(feature=feature, settings=FeatureSettings(), streams=[]).with_loader(loader)
+        loader = Loader(partial(restore_extractor, arguments), partial(_raise, error))
+        return Extractor(feature=str(arguments.feature), settings=FeatureSettings(), streams=[]).with_loader(loader)
 
 
 def obtain_weights(
@@ -414,7 +413,7 @@ def has_several_videos(videos: Iterable[Video]) -> bool:
 def add_segmenting_features(
     features: Mapping[str, FeatureSettings],
     root: Location | None = None,
-    feature_by_name: Mapping[str, str] | None = None,
+    feature_by_name: Mapping[str, FeatureRef] | None = None,
 ) -> dict[str, FeatureSettings]:
     """Prepend `shots` or `speech` if another feature takes its segments from them.
 
@@ -441,29 +440,6 @@ def _resolve_existing(path: Path) -> Path:
     return absolute_path(path.expanduser()) if path.expanduser().exists() else path
 
 
-def _pickle_settings(extractor: Extractor, run: RunSettings) -> bytes:
-    """Pickle the values from which `_rebuild` can build the extractor again.
-
-    Settings are stored as dictionaries, because a settings class that is created at run time cannot be pickled. Workers
-    cache extractors by the returned bytes. The bytes include a hash of the checkpoint and the segment table, so that
-    replacing either file makes a worker build a new extractor.
-    """
-    values = {}
-    extractors = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
-    for item in extractors:
-        settings = item.requested_settings or item.settings
-        names = [field.name for field in list_fields_in_released_order(settings)]
-        values[item.feature] = {name: getattr(settings, name) for name in names}
-        for name in PICKLED_ONLY_IF_SET:
-            was_always_pickled = not is_recent(settings, name)
-            if name == "normalize" and isinstance(settings, AddedNormalize):
-                was_always_pickled = True
-            if is_shared(settings, name) and not is_set(settings, name) and not was_always_pickled:
-                del values[item.feature][name]
-    fingerprint = extractor.provenance().get_fingerprint()  # covers the checkpoint and the segment table
-    return pickle.dumps((extractor.name, values, run.device, run.show_pred, fingerprint))
-
-
 def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
     obtain_weights([extractor], run, {})
     if run.show_pred:
@@ -479,32 +455,25 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
     return extractor.load_on(device)
 
 
-def _rebuild(feature: str, pickled_settings: bytes, *extras: Any) -> Extractor:
-    """Build an extractor from the result of `_pickle_settings`. Its models are loaded on first use."""
-    extractor_name, settings_by_name, device, *arguments = pickle.loads(pickled_settings)
-    loaded_with = LoadArguments(feature, *arguments, *extras)
-    show_pred = loaded_with.show_pred
-    color_notice = ColorNotice() if loaded_with.reports_colors else None
-
-    # The first name is the extractor's own feature. A second name is the feature that supplies its segments.
-    feature_by_name = {name: name for name in settings_by_name}
-    if feature in feature_by_name:
-        # `feature` may be a `CustomFeature`, a str subclass that equals its name but also carries the user's model.
-        feature_by_name[feature] = feature
+def _rebuild(arguments: LoadArguments) -> Extractor:
+    """Build an extractor again. Its models are loaded on first use."""
+    feature_by_name = {str(arguments.feature): arguments.feature}
     features = {}
-    for name, values in settings_by_name.items():
-        features[name] = registry.family(feature_by_name[name]).Settings(**values)
-
-    column_map = parse_column_map(loaded_with.column_map)
+    for name, values in arguments.settings.items():
+        features[name] = registry.family(feature_by_name.get(name, name)).Settings(**values)
     extractors = build_extractors(
-        features, predict=show_pred, column_map=column_map, feature_by_name=feature_by_name, device=device
+        features,
+        predict=arguments.show_pred,
+        column_map=parse_column_map(arguments.column_map),
+        feature_by_name=feature_by_name,
+        given=arguments.given_settings,
+        device=arguments.device,
     )
-    extractor = extractors[0].changed(name=extractor_name, color_notice=color_notice)
-    watch_for_filler([extractor], loaded_with.recipe)
-    # `restore` is what the extractor is pickled as, and `load` runs on its first use.
-    restore = partial(restore_extractor, feature, pickled_settings, *extras)
-    load = partial(_load_models, run=RunSettings(device=device, show_pred=show_pred))
-    return extractor.with_loader(Loader(restore, load))
+    color_notice = ColorNotice() if arguments.reports_colors else None
+    extractor = extractors[0].changed(name=arguments.name, color_notice=color_notice)
+    watch_for_filler([extractor], arguments.recipe)
+    load = partial(_load_models, run=RunSettings(device=arguments.device, show_pred=arguments.show_pred))
+    return extractor.with_loader(Loader(partial(restore_extractor, arguments), load))
 
 
 _rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
@@ -532,9 +501,12 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     `consumer`, the feature that needs the segments.
     """
     settings_class: type[FeatureSettings] = registry.family(feature).Settings
-    raw = read_raw(consumer)
-    inherited = raw.inherited_by_shots if feature == SHOTS else raw.inherited_by_speech
-    inherited["salvage"] = read_shared(consumer).salvage
+    names = ("fast", "runtime", "salvage", "video_stream", "audio_stream", "decoder")
+    inherited = {
+        name: get_shared(consumer, name)
+        for name in names
+        if is_shared(consumer, name) and is_shared(settings_class, name)
+    }
     provenance = _find_saved_provenance(feature, root)
     saved_settings = {} if provenance is None else _restore_settings(provenance, settings_class)
     if feature == SHOTS and provenance is not None and "decoder" in provenance.settings:

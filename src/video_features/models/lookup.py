@@ -34,7 +34,7 @@ from ..weights.resolve import DownloadError, resolve_weights
 from . import registry
 from ._library_folders import FOLDER_PREFIX, find_library_folder
 from ._transformers import UNSUPPORTED_MODEL_HINTS, UnsupportedArchitectureError
-from .custom.base import CustomFeature
+from .custom.base import CustomFeature, FeatureRef
 from .custom.model_file import check_not_a_model_file, is_model_file
 
 log = logging.getLogger(__name__)
@@ -52,7 +52,7 @@ class Selection(NamedTuple):
     `model` is None if the user named a feature, such as "hf_image".
     """
 
-    feature: str
+    feature: FeatureRef
     model: str | None = None
 
 
@@ -110,7 +110,7 @@ def address_settings(selections: Mapping[str, Selection], settings: Mapping[str,
     its own `fps`. If an extractor is itself named `hf_image`, the setting applies to that extractor only.
     """
     features = {name: selection.feature for name, selection in selections.items()}
-    prefixes = [*features, *features.values()]
+    prefixes = [*features, *map(str, features.values())]
     sections: dict[str, dict[str, Any]] = {name: {} for name in ("", *prefixes)}  # "" is for all extractors
     for key, value in settings.items():
         if key and key in sections and isinstance(value, Mapping):  # nested settings
@@ -122,14 +122,14 @@ def address_settings(selections: Mapping[str, Selection], settings: Mapping[str,
             sections[name][setting] = value
     addressed = _resolve_aliases(sections[""], features.values())
     for name, feature in features.items():
-        is_extractor_name = feature in features  # if so, the feature's section is for that extractor alone
-        inherited = {} if is_extractor_name else _resolve_aliases(sections[feature], [feature])
+        is_extractor_name = str(feature) in features  # if so, the feature's section is for that extractor alone
+        inherited = {} if is_extractor_name else _resolve_aliases(sections[str(feature)], [feature])
         own = _resolve_aliases(sections[name], [feature])
         addressed |= {f"{name}.{setting}": value for setting, value in (inherited | own).items()}
     return addressed
 
 
-def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[str]) -> dict[str, Any]:
+def _resolve_aliases(settings: Mapping[str, Any], features: Iterable[FeatureRef]) -> dict[str, Any]:
     """Replace the aliases `model`, `fps` and `colors` with the full setting names.
 
     An alias is left as it is if one of the features has a real setting of that name.
@@ -158,25 +158,25 @@ def _find_model_setting(classes: Iterable[type[FeatureSettings]]) -> str:
     return "model_name"
 
 
-def resolve_feature(name: str, model: str | None) -> Selection:
+def resolve_feature(name: FeatureRef, model: str | None) -> Selection:
     """Return the feature and the model for a command that takes one name and, optionally, `--model`."""
     selection = select(name)
     if selection.model:
-        model = _choose_model(name, selection.model, model)
+        model = _choose_model(str(name), selection.model, model)
     return Selection(selection.feature, model)
 
 
-def list_selected(selections: Mapping[str, Selection]) -> list[str]:
+def list_selected(selections: Mapping[str, Selection]) -> list[FeatureRef]:
     """Return the names that reproduce these selections when they are passed to `select_all`."""
     return [feature if isinstance(feature, CustomFeature) else name for name, (feature, _) in selections.items()]
 
 
-def select_all(names: str | Sequence[str], *, use_hub: bool = True) -> dict[str, Selection]:
+def select_all(names: str | Sequence[FeatureRef], *, use_hub: bool = True) -> dict[str, Selection]:
     """Return the feature and model that each name selects. A run has one extractor for each name."""
-    return {str(name): select(name, use_hub=use_hub) for name in registry.split(names)}
+    return {str(name): select(name, use_hub=use_hub) for name in registry.list_features(names)}
 
 
-def select(name: str, *, use_hub: bool = True) -> Selection:
+def select(name: FeatureRef, *, use_hub: bool = True) -> Selection:
     """Return the feature and model that a name selects.
 
     The network is used only to read the config of a Hub repository that is not in any family's list of models.
@@ -230,7 +230,7 @@ def is_input_path(name: str) -> bool:
 
 
 @contextmanager
-def suggesting_feature(feature: str, model: str | None, command: str = "extract") -> Iterator[None]:
+def suggesting_feature(feature: FeatureRef, model: str | None, command: str = "extract") -> Iterator[None]:
     """If the block fails because `model` is misspelled or belongs to another feature, raise an error that says so."""
     try:
         yield
@@ -245,7 +245,7 @@ def suggesting_feature(feature: str, model: str | None, command: str = "extract"
         raise SettingsError(_describe_wrong_feature(feature, str(model), intended, command)) from error
 
 
-def _describe_wrong_feature(feature: str, model: str, intended: Selection, command: str) -> str:
+def _describe_wrong_feature(feature: FeatureRef, model: str, intended: Selection, command: str) -> str:
     option = f" {preferred_option('model_name')} {shell_quote(intended.model)}" if intended.model else ""
     paths = " PATH…" if command == "extract" else ""
     message = f"{model} is not a model of {feature}: use `video-features {command} {intended.feature}{option}{paths}`"
@@ -255,7 +255,7 @@ def _describe_wrong_feature(feature: str, model: str, intended: Selection, comma
     return message
 
 
-def _find_other_feature(feature: str, model: str | None, *, is_unknown: bool) -> Selection | None:
+def _find_other_feature(feature: FeatureRef, model: str | None, *, is_unknown: bool) -> Selection | None:
     """Return the feature and model that the user probably meant, if `model` belongs to another feature.
 
     Args:

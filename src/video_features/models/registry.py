@@ -26,7 +26,7 @@ from .._utils.text_tables import UNLIMITED_WIDTH, fit_paragraphs, format_table, 
 from ..errors import SettingsError, missing_dependency_error, short_repr
 from ..model_info.model_catalog import ENTRIES, TASKS, VISION_LANGUAGE_FEATURES, Entry
 from ..settings import unknown_name_message
-from .custom.base import CustomFeature
+from .custom.base import CustomFeature, FeatureRef
 
 if TYPE_CHECKING:
     from ..extraction import ModelCard
@@ -65,7 +65,7 @@ def is_restorable(name: str) -> bool:
     return name in _modules()
 
 
-def summary(name: str) -> str:
+def summary(name: FeatureRef) -> str:
     """Return the first line of a family's module docstring, for the help. The module is not imported."""
     if isinstance(name, CustomFeature):
         return f"The model {name}, from {name.file}."
@@ -81,20 +81,21 @@ def summary(name: str) -> str:
 
 def split(features: str | Sequence[str]) -> list[str]:
     """Return the feature names in `"clip,r21d"` or `["clip", "r21d"]`, without duplicates."""
+    return [str(feature) for feature in list_features(features)]
+
+
+def list_features(features: FeatureRef | Sequence[FeatureRef]) -> list[FeatureRef]:
+    """Like `split`, but a user's own model stays a `CustomFeature`."""
     if isinstance(features, str):
         features = features.split(",")
-    names = list(features) if isinstance(features, Iterable) else [features]
-    unique: dict[str, str] = {}
-    for name in names:
-        if not isinstance(name, str):
-            raise SettingsError(f'expected the name of a feature or model, such as "clip", got {short_repr(name)}')
-        feature = name if isinstance(name, CustomFeature) else name.strip()
-        earlier = unique.setdefault(feature, feature)
-        # Two of the user's own models can have the same name. Only their digests tell them apart.
-        is_same_model = getattr(earlier, "digest", None) == getattr(feature, "digest", None)
-        if not is_same_model:
-            raise SettingsError(f"two models are named {name}", hints=["extract them separately, under two names"])
-    return list(unique)
+    unique: dict[str, FeatureRef] = {}
+    for item in features if isinstance(features, Iterable) else [features]:
+        if not isinstance(item, FeatureRef):
+            raise SettingsError(f'expected the name of a feature or model, such as "clip", got {short_repr(item)}')
+        feature = item if isinstance(item, CustomFeature) else item.strip()
+        if unique.setdefault(str(feature), feature) != feature:
+            raise SettingsError(f"two models are named {feature}", hints=["extract them separately, under two names"])
+    return list(unique.values())
 
 
 def installed() -> list[str]:
@@ -102,7 +103,7 @@ def installed() -> list[str]:
     return [name for name in names() if summary(name) != NOT_INSTALLED]
 
 
-def family(name: str) -> type[ModelFamily]:
+def family(name: FeatureRef) -> type[ModelFamily]:
     """Import and return the family of a feature.
 
     Raises:
@@ -133,7 +134,7 @@ def find_family(module: ModuleType, name: str) -> type[ModelFamily]:
     )
 
 
-def card(name: str) -> ModelCard | None:
+def card(name: FeatureRef) -> ModelCard | None:
     """Return the model card of a feature, if it has one."""
     return family(name).card
 

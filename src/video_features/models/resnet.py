@@ -36,7 +36,6 @@ PAPER = Paper(
     url="https://arxiv.org/abs/1512.03385",
 )
 NAMES = ["resnet18", "resnet34", "resnet50", "resnet101", "resnet152"]
-BF16_MODELS = ("resnet18", "resnet34", "resnet50")  # whose published weights were measured in bf16
 
 
 class ResNet(FrameModel):
@@ -49,16 +48,11 @@ class ResNet(FrameModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(CropRoundingSettings, ResizeSettings, FrameSettings):
+    class Settings(FrameSettings, ResizeSettings, CropRoundingSettings):
         is_small = True
         model_name: str = setting("resnet50", f"Model: {', '.join(NAMES)}.", metavar="NAME")
 
     settings: Settings
-
-    def __init__(self, settings: Settings, *, predict: bool = False) -> None:
-        super().__init__(settings, predict=predict)
-        if type(self) is ResNet:  # a plug-in may build another model
-            self.tolerates_bf16 = self.model_name in BF16_MODELS and settings.weights is None
 
     @classmethod
     def list_models(cls) -> list[str]:
@@ -76,8 +70,7 @@ class ResNet(FrameModel):
             size_bytes=info["size_bytes"],
         )
         copy = RESNET_COPIES.get(model_name)
-        # A plug-in's own `build_model` may not read the copy's file format.
-        if copy is None or cls.build_model is not ResNet.build_model:
+        if copy is None:
             return weights
         mirror = replace(
             weights,

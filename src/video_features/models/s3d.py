@@ -91,7 +91,7 @@ class S3D(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ResizeSettings, ClipSettings):
+    class Settings(ClipSettings, ResizeSettings):
         is_small = True
         extraction_fps: float | None = setting(
             25.0, "Frames sampled per second, as by FFmpeg's fps filter. Use null for every frame.", metavar="FPS"

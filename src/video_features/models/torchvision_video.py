@@ -78,7 +78,7 @@ class TorchvisionVideo(ClipModel):
     card = CARD
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ResizeSettings, ClipSettings):
+    class Settings(ClipSettings, ResizeSettings):
         model_name: str = setting(
             "r3d_18",
             "Model, such as swin3d_t. `video-features models torchvision_video` lists all models.",

@@ -28,7 +28,10 @@ class AddedSetting(NamedTuple):
         return self.beside in names or self.feature == feature
 
 
-ADDED_SETTINGS: tuple[AddedSetting, ...] = ()
+_GAINED_FIRST_CLIP = ("hf_video", "i3d_resnet50", "r21d", "s3d", "slowfast", "synchformer", "torchvision_video")
+ADDED_SETTINGS: tuple[AddedSetting, ...] = (
+    *(AddedSetting("first_clip", False, feature=feature) for feature in _GAINED_FIRST_CLIP),
+)
 
 # Version 1 left out the following settings if they had these values. The rest of this file is complete.
 _WEIGHTS = {"weights_key": None, "weights_by_order": False}

@@ -103,9 +103,9 @@ def _warn_if_output_is_ignored(recipe: Recipe, run: RunSettings) -> None:
 
 def _check_one_model_per_feature(recipe: Recipe, request: Request) -> None:
     """Raise SettingsError unless each feature in the recipe's files runs under its own name, with a single model."""
-    features = [request.get_feature(name) for name in request.features]
+    features = [request.get_feature_name(name) for name in request.features]
     for name in sorted({name for file in recipe.files for name in file.features}):
-        feature = request.get_feature(name)
+        feature = request.get_feature_name(name)
         if features.count(name) > 1 or feature != name:
             raise SettingsError(
                 f"recipe {request.run.recipe}: its files need {feature} under that name, with one model; "

@@ -37,7 +37,6 @@ from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
-from ..settings.views import read_shared
 from ..storage.paths.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .notices import warn_about_stride_gaps, warn_about_unused_prompts
@@ -230,7 +229,7 @@ class DryRun:
         warn_about_stride_gaps(request, self._extractors)
         watch_for_filler(self._extractors, self._run.recipe)  # they were built one by one
         self._names = list(request.features)
-        self._features = list(map(request.get_feature, self._names))
+        self._features = list(map(request.get_feature_name, self._names))
         self._recipe = get_recipe_to_write(request, self._extractors)
         self._videos = collect_request_videos(request, self._folders)
         if has_several_videos(self._videos):
@@ -360,7 +359,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
         log.info("A dry run does not detect shots: a video whose shots are not saved yet counts as one shot")
     if any(get_segmentation_settings(settings)[0] == SENTENCES for settings in features.values()):
         log.info("A dry run does not transcribe: a video whose speech is not saved yet counts as one sentence")
-    if any(read_shared(extractor.settings).min_change is not None for extractor in extractors):
+    if any(extractor.settings.shared.min_change is not None for extractor in extractors):
         log.info(Message("A dry run does not compare frames: with {min_change}, the numbers are upper bounds"))
     return extractors, weights_errors
 

@@ -67,8 +67,8 @@ class LoadedExtractor:
 
         Raises SettingsError if the two extractors would compute different features.
         """
-        # The fingerprint is a hash of the settings, checkpoints and segment table. It is None in legacy pickles.
-        if self.arguments.fingerprint not in (None, built.provenance().get_fingerprint()):
+        # The fingerprint is a hash of the settings, checkpoints and segment table.
+        if self.arguments.fingerprint != built.provenance().get_fingerprint():
             if built.segmenter is None:  # no shot detector or speech model can be the cause
                 raise SettingsError(
                     f"the checkpoint or the segment table of {built.name} has changed since it was loaded",

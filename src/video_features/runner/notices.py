@@ -26,7 +26,6 @@ from ..settings.parsing import get_setting_names
 from ..settings.recipes import list_recipes
 from ..settings.reference_config import limit_i3d_step
 from ..settings.sampling_choices import list_unused_settings
-from ..settings.views import read_raw, read_shared
 from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
@@ -189,7 +188,7 @@ def has_default_colors(request: Request, name: str) -> bool:
     """Return True for an embedding model, unless the user has set `colors` or chosen a built-in recipe."""
     is_given = not request.given_settings.isdisjoint(["colours", f"{name}.colours"])
     is_benchmark = request.run.recipe in list_recipes()
-    return not is_given and not is_benchmark and request.get_feature(name) not in NON_EMBEDDING_FEATURES
+    return not is_given and not is_benchmark and request.get_feature_name(name) not in NON_EMBEDDING_FEATURES
 
 
 def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) -> None:
@@ -200,7 +199,7 @@ def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) ->
             continue
         if not _has_default_stride(request, name) or not _has_stride_gaps(extractor):
             continue
-        shared = read_shared(extractor.settings)
+        shared = extractor.settings.shared
         size = shared.stack_size
         step = shared.step_size
         assert size is not None and step is not None  # or there would be no gaps
@@ -229,12 +228,12 @@ def _has_default_stride(request: Request, name: str) -> bool:
         if "stack_size" in names:
             return True
     is_given = not request.given_settings.isdisjoint(["step_size", f"{name}.step_size"])
-    return not is_given or read_shared(request.features[name]).step_size is None  # `null` selects the default
+    return not is_given or request.features[name].shared.step_size is None  # `null` selects the default
 
 
 def _has_stride_gaps(extractor: Extractor) -> bool:
     settings = extractor.settings
-    shared = read_shared(settings)
+    shared = settings.shared
     size = shared.stack_size
     step = shared.step_size
     if size is None or step is None or step <= size:
@@ -269,7 +268,7 @@ def warn_about_unused_prompts(request: Request) -> None:
 
 def _has_prompts(settings: FeatureSettings) -> bool:
     """Return whether our `pred_texts` is set. A plug-in's own setting with this name does not count."""
-    if not read_raw(settings).pred_texts:
+    if not getattr(settings, "pred_texts", None):
         return False
     built_in = (cls for cls in type(settings).__mro__ if cls.__module__.startswith(f"{PACKAGE}."))
     return any(is_dataclass(cls) and "pred_texts" in get_setting_names(cls) for cls in built_in)

@@ -11,16 +11,15 @@ from .._utils.hints import ConfigKeys, is_command_running, render
 from .._utils.option_names import find_spellings
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting, either
-from ..models.custom.base import CustomFeature
+from ..models.custom.base import FeatureRef
 from ..models.lookup import Selection, format_config_command, resolve_settings, select
-from ..models.registry import family, names, split
+from ..models.registry import family, list_features, names
 from ..outputs.formats import normalize_format
 from ..results.vectors import SPEECH
 from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.column_map import ColumnMap
 from ..settings.config_files import split_setting_name
 from ..settings.conflicts import list_replaced
-from ..settings.feature_settings import AddedNormalize, keep_given_settings
 from ..settings.parsing import (
     drop_empty_values,
     get_model_name,
@@ -31,7 +30,7 @@ from ..settings.parsing import (
 )
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
-from ..settings.shared import is_recent, is_shared
+from ..settings.shared import is_shadowed, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.validation import list_choices
 from ..settings.vision_language_settings import VisionLanguageSettings, count_requests
@@ -88,7 +87,7 @@ class Request:
     videos: VideoInputs = ()
     recipe: Recipe | None = None
     list_file: str | None = None
-    feature_by_name: dict[str, str] = field(default_factory=dict)
+    feature_by_name: dict[str, FeatureRef] = field(default_factory=dict)
     given_settings: frozenset[str] = field(default=frozenset(), compare=False)
     loaded: Mapping[str, LoadedExtractor] = field(default_factory=dict, compare=False)
     override_layers: tuple[frozenset[str], ...] = field(default=(), compare=False)
@@ -99,7 +98,7 @@ class Request:
     @classmethod
     def from_settings(
         cls,
-        features: str | Sequence[str] | None,
+        features: str | Sequence[FeatureRef] | None,
         settings: Mapping[str, Any],
         videos: VideoInputs = (),
         loaded: Mapping[str, LoadedExtractor] | None = None,
@@ -123,8 +122,8 @@ class Request:
             features = recipe.features
         loaded = loaded or {}
         selections = {
-            str(name): Selection(loaded[name].arguments.feature) if name in loaded else select(name)
-            for name in split(features)
+            str(name): Selection(loaded[str(name)].arguments.feature) if str(name) in loaded else select(name)
+            for name in list_features(features)
         }
         if recipe is not None:
             # If `load` has already applied the recipe, applying it again would undo the keywords given to `load`.
@@ -139,11 +138,7 @@ class Request:
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
         # Only the names that are not plain feature names: models such as "siglip", and the user's own models.
-        feature_by_name = {
-            name: feature
-            for name, (feature, _) in selections.items()
-            if name != feature or isinstance(feature, CustomFeature)
-        }
+        feature_by_name = {name: feature for name, (feature, _) in selections.items() if name != feature}
         given = set(settings)
         for name, extractor in loaded.items():
             given.update(f"{name}.{setting}" for setting in extractor.arguments.given_settings)
@@ -172,16 +167,19 @@ class Request:
         recipe_keys = () if self.recipe is None else self.recipe.settings
         return SettingOrigins(self.given_settings, frozenset(recipe_keys), self.clone_settings)
 
-    def get_feature(self, name: str) -> str:
+    def get_feature(self, name: str) -> FeatureRef:
         return self.feature_by_name.get(name, name)
+
+    def get_feature_name(self, name: str) -> str:
+        return str(self.get_feature(name))
 
     def get_stored_key(self, name: str) -> str:
         """Return an extractor's key in a `Plan` or a saved config.
 
         The key is the extractor's feature. If several extractors share that feature, the key is the extractor's name.
         """
-        features = [self.get_feature(other) for other in self.features]
-        return name if features.count(self.get_feature(name)) > 1 else str(self.get_feature(name))
+        features = [self.get_feature_name(other) for other in self.features]
+        return name if features.count(self.get_feature_name(name)) > 1 else self.get_feature_name(name)
 
     def share_column_map(self, num_lists: int = 0) -> tuple[Request, ColumnMap | None]:
         """Return the request with the `column_map` for its segment tables, and the map for its lists of videos.
@@ -224,18 +222,20 @@ class Request:
         """Build the extractors, which still need `load_on`. A temporary model may run to find its output shapes."""
         from ..extraction.extractor import collect_findings  # keeps --help fast
         from ..extraction.probing.probe import probe_options
-        from ..models.loading import build_run_extractors
+        from ..models.loading import build_run_extractors, select_given
 
         run = self.run
         # `self.loaded` has the extractors that the user passed from `load`. Reuse their probe results and their models.
         known_findings = collect_findings([loaded.extractor for loaded in self.loaded.values()])
         with probe_options(known=known_findings, only_plans=is_dry_run or run.engine == "ray"):
-            extractors = build_run_extractors(self.features, run, self.feature_by_name, is_dry_run=is_dry_run)
+            extractors = build_run_extractors(
+                self.features, run, self.feature_by_name, self.given_settings, is_dry_run=is_dry_run
+            )
         for extractor in extractors:
             if extractor.name in self.loaded:
                 self.loaded[extractor.name].lend_models(extractor)
             else:
-                given = {setting.removeprefix(f"{extractor.name}.") for setting in self.given_settings}
+                given = select_given(self.given_settings, extractor.name)
                 family(self.get_feature(extractor.name)).check_settings(self.features[extractor.name], given)
         return extractors
 
@@ -244,7 +244,7 @@ class Request:
         first_names: dict[tuple[str, str | None], str] = {}
         for name, settings in self.features.items():
             model = get_model_name(settings)
-            first = first_names.setdefault((self.get_feature(name), model), name)
+            first = first_names.setdefault((self.get_feature_name(name), model), name)
             if first != name:
                 raise SettingsError(
                     f"{first} and {name} are the same model, {model}",
@@ -273,7 +273,7 @@ def _apply_recipe(
     """
     features = {}  # by the name that the recipe uses
     for name, selection in selections.items():
-        key = name if name in recipe.features else selection.feature
+        key = name if name in recipe.features else str(selection.feature)
         features[key] = selection.feature
     recipe_settings = recipe.settings_for(list(features))
     if only_to_run:
@@ -289,7 +289,7 @@ def _apply_recipe(
     return merge_settings(recipe_settings, settings, prefixes)
 
 
-def _check_no_private_setting(recipe: Recipe, settings: Mapping[str, Any], features: Mapping[str, str]) -> None:
+def _check_no_private_setting(recipe: Recipe, settings: Mapping[str, Any], features: Mapping[str, FeatureRef]) -> None:
     """Recipes are shared, so they must not decide where a user's frames go. `features` maps its names to features."""
     for name, feature in features.items():
         for setting in fields(family(feature).Settings):
@@ -424,8 +424,9 @@ def _split_settings(
             parsed_by_name[name] = loaded[name].settings
             continue
         help_command = format_config_command({name: selections[name]})
-        parsed = parse_settings(cls, values_by_name[name], owner=name, extra_names=RUN_SETTING_NAMES, see=help_command)
-        parsed_by_name[name] = keep_given_settings(parsed, values_by_name[name])
+        parsed_by_name[name] = parse_settings(
+            cls, values_by_name[name], owner=name, extra_names=RUN_SETTING_NAMES, see=help_command
+        )
     return parse_settings(RunSettings, run_values, owner="the run"), parsed_by_name
 
 
@@ -492,12 +493,12 @@ def _check_prompt_is_unambiguous(owners: Sequence[str], classes: Mapping[str, ty
 
 
 def _find_owners(
-    name: str, classes: Mapping[str, type[Any]], values: Mapping[str, Mapping[str, Any]], shared: Collection[str]
+    name: str, classes: Mapping[str, type[Any]], values: Mapping[str, Mapping[str, Any]], shared: Mapping[str, Any]
 ) -> list[str]:
     """Return the features to which the setting `name` applies when it is given without a feature prefix.
 
     `classes` has each feature's settings class, and `values` has the settings assigned to each feature so far. `shared`
-    lists all settings that were given without a prefix.
+    has all settings that were given without a prefix.
     """
     owners = _list_features_with(name, classes)
 
@@ -512,15 +513,18 @@ def _find_owners(
         others = RATE_SETTINGS.difference(shared)
         return is_shared(classes[feature], "frame_step") and has_any(feature, others)
 
-    # Prefer features that define the setting themselves or have always had it, over features that gained it later as a
-    # common setting. For example, `dinov2,r21d --pool cls` applies `pool` only to dinov2.
-    owners = prefer(lambda feature: not (is_shared(classes[feature], name) and is_recent(classes[feature], name)))
+    def has_choice(feature: str) -> bool:
+        choices = list_choices(classes[feature], name)
+        return not choices or str(shared[name]) in choices
+
+    # A user's own setting, such as `window="hann"`, keeps its option. A flag is valid for all features.
+    if not all(isinstance(getattr(classes[feature], name, None), bool) for feature in owners):
+        owners = prefer(lambda feature: is_shadowed(classes[feature], name))
+    owners = prefer(has_choice)  # only I3D has `--tail cycle`
     if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
         return prefer(lambda feature: not has_clip_total(classes[feature]))
     if name == "sampling" and "extraction_total" in shared:
         return prefer(lambda feature: has_any(feature, ["extraction_total", "extraction_fps", "every", "steps"]))
-    if name == "normalize":  # users' models had it first, so `r21d,mine.py --normalize` applies only to mine.py
-        return prefer(lambda feature: issubclass(classes[feature], AddedNormalize))
     if name == "token_grid":
         return prefer(lambda feature: values[feature].get("pool") == "tokens")
     if name in RATE_SETTINGS:  # as in `clip,r21d --fps 1 --r21d.frame-step 2`

@@ -11,13 +11,12 @@ from ..extraction import Extractor
 from ..media.video_spec import Video
 from ..models._library_folders import FOLDER_PREFIX
 from ..models.custom.base import CustomFeature
-from ..models.loading import with_absolute_paths
+from ..models.loading import select_given, with_absolute_paths
 from ..outputs.run_log import RunMetadata
 from ..settings import FeatureSettings
 from ..settings.config_files import ConfigSnapshot
 from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name
-from ..settings.views import read_raw
 from ..storage.atomic_write import short_hash
 from .preparing.prepared_run import PreparedRun
 from .request import Request
@@ -63,26 +62,35 @@ def save_settings(prepared: PreparedRun) -> None:
     """Save the run's settings next to its outputs, unless it only retries the failures of other runs."""
     if prepared.run_log is None or prepared.run.retry_failed:
         return
-    settings_by_name, left_to_fast, own_models = {}, {}, []
+    settings_by_name, left_open, own_models = {}, {}, []
     for extractor in prepared.context.extractors:
         name, settings = _get_config_section(prepared.request, extractor)
         settings_by_name[name] = settings
-        if is_fast(settings):  # note which values `--fast` chose, so that they are left out of the saved config
-            left_to_fast[name] = extractor.fast_choices.setting_names
+        left_open[name] = _list_open_settings(prepared.request, extractor)
         if isinstance(prepared.request.get_feature(extractor.name), CustomFeature):
             own_models.append(name)
-    config = ConfigSnapshot(prepared.run, settings_by_name, prepared.features, left_to_fast, own_models)
+    config = ConfigSnapshot(prepared.run, settings_by_name, prepared.features, left_open, own_models)
     try:
         prepared.run_log.save_config(config)
     except WriteError as error:  # if nothing at all can be written, the outcomes report it
         log.warning("%s; the settings of this run are not saved", error)
 
 
+def _list_open_settings(request: Request, extractor: Extractor) -> list[str]:
+    """Return the settings that `--fast` or the user's checkpoint may choose."""
+    settings = extractor.settings
+    names = extractor.fast_choices.setting_names if is_fast(settings) else []
+    if settings.weights:
+        given = select_given(request.given_settings, extractor.name)
+        names += [name for name in settings.checkpoint_defaults if name not in given]
+    return names
+
+
 def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, FeatureSettings]:
     """Return an extractor's key and settings for a saved config file, with all paths made absolute."""
     key = request.get_stored_key(extractor.name)
     settings = extractor.settings
-    model = read_raw(request.features[extractor.name]).model_name
+    model = getattr(request.features[extractor.name], "model_name", None)
     # For a model in a local folder, the extractor's settings have only the folder's name. Restore the full path.
     if model and Path(model.removeprefix(FOLDER_PREFIX)).expanduser().is_dir():
         settings = replace(settings, model_name=model)  # type: ignore[call-arg]

@@ -28,7 +28,7 @@ from ..media.identification.fingerprint import reads_most_of_file
 from ..media.timeline.segments import Segment
 from ..messages import Message
 from ..models import registry
-from ..models.custom.base import CustomFeature, PackedSettings
+from ..models.custom.base import CustomFeature, FeatureRef, PackedSettings
 from ..models.loading import (
     build_run_extractors,
     enable_cpu_batches,
@@ -83,7 +83,7 @@ class WorkerConfig:
     run: RunSettings
     weights: dict[tuple[str, str], LocalWeights] = field(default_factory=dict)
     has_several_videos: bool = False
-    feature_by_name: dict[str, str] = field(default_factory=dict)
+    feature_by_name: dict[str, FeatureRef] = field(default_factory=dict)
     tracked: dict[str, TrackedModel] = field(default_factory=dict)
     has_conversion_failed: bool = False
     origins: SettingOrigins = field(default_factory=SettingOrigins)
@@ -122,7 +122,7 @@ class WorkerConfig:
     def build(self, device: str | None = None) -> list[Extractor]:
         """Build the extractors, which still need `load_on`. Test passes use `device`, or the run's first device."""
         settings = {name: self._unpack_settings(name) for name in self.by_feature}
-        extractors = build_run_extractors(settings, self.run, self.feature_by_name, device=device)
+        extractors = build_run_extractors(settings, self.run, self.feature_by_name, self.origins.given, device=device)
         # For a user's model, restore the run's decision on which other versions of its code count as the same model.
         for extractor in extractors:
             if extractor.tracked is not None and extractor.name in self.tracked:

@@ -20,12 +20,11 @@ from ..messages import shell_quote
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path
 from ..storage.text_files import read_text_file
-from .feature_settings import CheckpointDefault, FastFlag
 from .parsing import check_not_empty, get_ordered_fields
 from .questions import mark_unquoted_question
 from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
-from .shared import is_recent, is_shared
+from .shared import is_shared
 from .validation import list_choices
 from .vision_language_settings import VisionLanguageSettings, count_requests
 
@@ -245,9 +244,7 @@ def _template_lines(
 def _to_inline_yaml(value: Any) -> str:
     import yaml
 
-    if isinstance(value, CheckpointDefault):
-        value = float(value)
-    elif isinstance(value, str):
+    if isinstance(value, str):
         value = str(value)  # PyYAML rejects a subclass
     return yaml.safe_dump(value, default_flow_style=True, width=float("inf")).removesuffix("...\n").strip()
 
@@ -261,8 +258,8 @@ class ConfigSnapshot:
     Args:
         by_name: {extractor name: its settings}. The names must not depend on the working directory.
         features: The feature names to put into the file name. By default, the keys of `by_name`.
-        left_to_fast: {extractor name: the settings that `--fast` chose}. They are not saved, so that `--fast` can
-            choose other values on another machine.
+        left_open: {extractor name: the settings that `--fast` or a checkpoint has chosen}. They are not saved, because
+            a saved value counts as the user's choice.
         own_models: The keys of `by_name` that are the user's own models. A config file cannot load them.
 
     Attributes:
@@ -274,7 +271,7 @@ class ConfigSnapshot:
         run: RunSettings,
         by_name: Mapping[str, Any],
         features: Sequence[str] = (),
-        left_to_fast: Mapping[str, Collection[str]] | None = None,
+        left_open: Mapping[str, Collection[str]] | None = None,
         own_models: Collection[str] = (),
     ) -> None:
         """Collect a run's settings as YAML values, and derive a file name from their hash."""
@@ -287,8 +284,8 @@ class ConfigSnapshot:
                 value = Path(value).expanduser()  # a Path is saved as an absolute path
             self._settings[name] = _to_yaml_value(value)
         for name, settings in by_name.items():
-            chosen_by_fast = left_to_fast.get(name, ()) if left_to_fast else ()
-            self._settings[name] = _to_yaml_section(settings, [*chosen_by_fast, *list_unused_settings(settings)])
+            omitted = left_open.get(name, ()) if left_open else ()
+            self._settings[name] = _to_yaml_section(settings, [*omitted, *list_unused_settings(settings)])
         self._own_models = own_models
         # The address is not saved. Without it, the command would load a local model of the same name.
         self._has_server = any(map(count_requests, by_name.values()))
@@ -320,10 +317,6 @@ def _is_saved(settings: Any, field: dataclasses.Field[Any]) -> bool:
         return False  # it is the default, and would exclude `every`
     if field.name == "salvage" and is_shared(settings, field.name):  # a retry with it is the same run
         return False
-    if is_recent(settings, field.name) and is_shared(settings, field.name):
-        # Saving a new setting's default would change the config's file name, which contains a hash. Resuming the run of
-        # an older release would then write a second file.
-        return bool(value != field.default)
     return bool(field.metadata["changes_values"]) or value != field.default
 
 
@@ -332,9 +325,6 @@ def _to_yaml_section(settings: Any, omitted: Collection[str]) -> dict[str, Any]:
     section = {}
     for field in dataclasses.fields(settings):
         value = getattr(settings, field.name)
-        if isinstance(value, CheckpointDefault) and settings.weights:
-            # Once saved, this default would look like the user's choice and override the checkpoint's value.
-            continue
         if _is_saved(settings, field) and field.name not in omitted:
             section[field.name] = _to_yaml_value(value)
     return section
@@ -342,10 +332,6 @@ def _to_yaml_section(settings: Any, omitted: Collection[str]) -> dict[str, Any]:
 
 def _to_yaml_value(value: Any) -> Any:
     """Convert a value to plain YAML types, with absolute paths and redacted URLs."""
-    if isinstance(value, CheckpointDefault):
-        return float(value)
-    if isinstance(value, FastFlag):
-        return True
     if isinstance(value, Mapping):
         if list(value) == [""]:  # a single checkpoint, saved as a plain path
             return _to_yaml_value(value[""])

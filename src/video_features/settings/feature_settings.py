@@ -9,17 +9,21 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Iterable
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, ClassVar, Literal, NewType, cast, get_args
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, NewType, cast, get_args
 
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .conflicts import check_conflicts
 from .lengths import parse_length
 from .model_kwargs import ModelKwargs
-from .shared import Group, get_shared, is_set, keep_own_names, shared_settings
+from .shared import Group, get_shared, is_set, keep_own_names, resolve_shared, shared_settings
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
+
+if TYPE_CHECKING:
+    from .visual_settings import SharedSettings
 
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)
@@ -75,7 +79,7 @@ def setting(
         is_recorded_by_default: For a setting of your own model: if False, the default value is left out of the
             metadata, so that outputs that predate the setting still match. Not needed if the default is None.
         bounds: The valid range of a number. A redeclared setting inherits its bounds.
-        group: The category of the setting, such as `Group.SPEED`. Only the package's own base classes need it.
+        group: The category of a shared setting, such as `Group.SPEED`. Only the package's own settings need it.
         is_private: Whether only the user may choose the value, as for a server's address. Saved configs omit the
             setting, and recipes cannot set it.
     """
@@ -98,14 +102,18 @@ def setting(
 
 # A setting of pre- or postprocessing: it leaves the model unchanged.
 processing_setting = partial(setting, changes_model=False)
-_normalize_setting = partial(processing_setting, False, "L2-normalize the embeddings.", group=Group.STORAGE)
 
 
 @shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class FeatureSettings:
-    """Base class of every family's settings. A family with several models adds `model_name`."""
+    """Base class of every family's settings. A family with several models adds `model_name`.
 
+    Attributes:
+        checkpoint_defaults: The settings whose default a user's checkpoint may override.
+    """
+
+    checkpoint_defaults: ClassVar[tuple[str, ...]] = ()
     weights: Path | None = setting(
         None,
         "Checkpoint to load instead of the pretrained weights, in the original format (PyTorch or safetensors).",
@@ -233,10 +241,17 @@ class FeatureSettings:
         In a run with several features, a removed setting still applies to the other features.
         """
         super().__init_subclass__(**keywords)
+        if "shared" in vars(cls):
+            raise SettingsError(f"{cls.__qualname__}: the name `shared` is reserved", hints=["rename this member"])
         keep_own_names(cls)
         for name in without:
             # A dataclass does not treat a ClassVar as a field.
             cls.__annotations__.setdefault(name, ClassVar[Any])
+
+    @classmethod
+    def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:
+        """Return the constructor's arguments for the values that the user has given, if a default depends on them."""
+        return given
 
     def __post_init__(self) -> None:
         check_bounds(self)
@@ -246,6 +261,14 @@ class FeatureSettings:
                 object.__setattr__(self, name, str(parse_length(name, getattr(self, name))))
         check_conflicts(self)
         _check_segmentation(self)
+
+    @cached_property
+    def shared(self) -> SharedSettings:
+        """All shared settings. One that the family lacks, or has replaced with its own, has its default.
+
+        The values are cached, so do not read them in `__post_init__`.
+        """
+        return cast("SharedSettings", SimpleNamespace(**resolve_shared(self)))
 
     @property
     def is_small(self) -> bool:
@@ -263,35 +286,18 @@ def _check_segmentation(settings: FeatureSettings) -> None:
             Message("{per} cannot be combined with {segments}", per=per, segments=segments),
             hints=[Hint("use {per}", per="shot" if reduction == "mean" else "shot-middle")],
         )
-    if (segments or per) and getattr(settings, "preview", False):
+    if (segments or per) and has_preview(settings):
         raise SettingsError(Message("{preview} shows a whole video, so it cannot be combined with {segments} or {per}"))
+
+
+def has_preview(settings: FeatureSettings) -> bool:
+    """Whether the feature also writes a preview video, as optical flow can."""
+    return bool(getattr(settings, "preview", False))
 
 
 def is_fast(settings: FeatureSettings) -> bool:
     """Whether the setting `fast` is on."""
     return bool(get_shared(settings, "fast"))
-
-
-class CheckpointDefault(float):
-    """Marks a default value that the user's checkpoint may override. Values that the user passes are plain floats."""
-
-
-class FastFlag(int):
-    """The value of `fast=True`, along with the names of the settings that the user passed explicitly.
-
-    `fast` does not change these settings, even if they equal their defaults.
-    """
-
-    given: frozenset[str] = frozenset()
-
-
-def keep_given_settings(settings: FeatureSettings, given: Iterable[str]) -> FeatureSettings:
-    """Return settings in which `fast` will not override the settings named in `given`."""
-    if not is_fast(settings):
-        return settings
-    flag = FastFlag(True)
-    flag.given = frozenset(given)
-    return dataclasses.replace(settings, fast=cast(bool, flag))
 
 
 def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, Reduction | None]:
@@ -357,18 +363,7 @@ class OutputSettings(FeatureSettings):
         metavar="N",
         bounds=Bounds(1, 256, "few feature maps are finer"),
     )
-    normalize: bool = _normalize_setting()
-
-
-@shared_settings
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class AddedNormalize(FeatureSettings):
-    """Gives `normalize` to a user's model, even if its settings do not extend `OutputSettings`.
-
-    Users' models had the setting before all others did. This base marks them, to keep their pickles and commands.
-    """
-
-    normalize: bool = _normalize_setting()
+    normalize: bool = processing_setting(False, "L2-normalize the embeddings.", group=Group.STORAGE)
 
 
 @shared_settings
@@ -396,6 +391,10 @@ class AudioSettings(OutputSettings):
         group=Group.DECODING,
     )
 
+    tail: Literal["drop", "pad"] = processing_setting(
+        "drop", "Audio left over after the last full window: drop it, or pad it with silence.", group=Group.CLIPS
+    )
+
     def __post_init__(self) -> None:
         super().__post_init__()
         check_stream_selector(self, "audio_stream")
@@ -415,18 +414,6 @@ class SpeechEncoderSettings(AudioSettings):
         ),
         group=Group.STEPS,
     )
-
-
-def check_positive(settings: Any, *names: str) -> None:
-    """Check that the named settings are finite numbers greater than 0, or None.
-
-    Raises:
-        SettingsError: One of them is not.
-    """
-    for name in names:
-        value = getattr(settings, name)
-        if value is not None and not 0 < value < float("inf"):
-            raise SettingsError(Message("{} must be greater than 0, got {}", Setting(name), short_repr(value)))
 
 
 def check_stream_selector(settings: Any, name: str) -> None:

@@ -397,7 +397,8 @@ def parse_settings(
         path = coerce(Setting(name), value, Path | None)
         if path is not None:
             _add_file(parsed.setdefault(field, {}), field, part or main_parts[field], path)
-    settings = cls(**parsed)
+    arguments = cls.complete_given(parsed) if issubclass(cls, FeatureSettings) else parsed
+    settings = cls(**arguments)
     if isinstance(settings, FeatureSettings):
         check_given_settings(settings, [name for name, value in parsed.items() if value is not None], owner)
     return settings

@@ -12,7 +12,6 @@ from .conflicts import find_replacements
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
 from .shared import Group, get_group, is_shared
-from .views import read_shared
 from .vision_language_settings import VisionLanguageSettings, explain_removed_setting
 from .visual_settings import ClipSettings
 
@@ -45,7 +44,7 @@ class SamplingChoices:
 
     @classmethod
     def from_settings(cls, settings: FeatureSettings) -> SamplingChoices:
-        shared = read_shared(settings)
+        shared = settings.shared
         every, window = shared.every, shared.window
         return cls(
             fps=None if shared.frame_step or shared.keyframes else shared.extraction_fps,

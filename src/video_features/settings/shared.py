@@ -1,17 +1,19 @@
-"""The settings that all model families inherit, and how they are told apart from a plug-in's own settings.
+"""The settings that all model families inherit, and how they are told apart from a user's own settings.
 
-A shared setting is a field of a base class decorated with `@shared_settings`. A plug-in may predate a shared setting,
-such as `window`, and use that name for something else. If a family or one of its mixins declares such a name, the value
-belongs to the family, and this package uses the shared setting's default. `get_shared` applies this rule.
-Outside this folder, read shared settings with `read_shared` (`views.py`), whose result is typed.
+A shared setting is a field of a base class decorated with `@shared_settings`. A user's model may use the same name for
+something else, as in `window="hann"`. That value belongs to the model, and this package then uses the shared setting's
+default. A built-in family that redeclares a shared setting passes its `group`, which keeps it shared.
+
+Code that does not know a family's class therefore reads `settings.shared.window`, and not `settings.window`.
 """
 
 from __future__ import annotations
 
 import copy
 import inspect
-from dataclasses import Field, fields
+from dataclasses import Field
 from enum import Enum, auto
+from functools import lru_cache
 from typing import Any, ClassVar, TypeVar, get_type_hints
 
 Class = TypeVar("Class", bound=type[Any])
@@ -40,9 +42,8 @@ class Group(Enum):
 # Features that need every frame unmodified do not have the settings of these groups.
 SAMPLING_GROUPS = (Group.FRAMES, Group.PIXELS, Group.STEPS)
 
-# The two tables below keep existing plug-ins and commands working. Do not add new settings to either table.
-# {base class: settings that stay shared when a family redeclares them, for another default or help text}
-REDECLARABLE: dict[str, tuple[str, ...]] = {
+# {base class: its basic settings}. If a user's model redeclares one, it changes only the default and the help text.
+BASIC_SETTINGS: dict[str, tuple[str, ...]] = {
     "FeatureSettings": ("weights", "batch_size", "runtime", "precision", "tf32", "dtype"),
     "AudioSettings": ("audio_stream", "channels"),
     "VisualSettings": (
@@ -56,24 +57,10 @@ REDECLARABLE: dict[str, tuple[str, ...]] = {
         "decoder",
     ),
     "CropSettings": ("crops",),
-    "SizeSettings": ("resize",),
-    "ResizeSettings": ("crop_size",),
+    "ResizeSettings": ("resize", "crop_size"),
     "FrameSettings": ("extraction_total",),
     "ClipSettings": ("stack_size", "step_size", "tail"),
-    "FirstClipSettings": ("first_clip",),
 }
-# {base class: other settings that earlier releases had}. Like the settings in `REDECLARABLE`, they are written to every
-# saved config, and apply to all features of a run.
-ESTABLISHED: dict[str, tuple[str, ...]] = {
-    "FeatureSettings": ("fast", "segments", "per"),
-    "VisualSettings": ("tone_map", "bit_depth", "background", "container_crop"),
-    "FrameSettings": ("keyframes", "min_gap_seconds", "max_gap_seconds", "min_change"),
-    "ClipSettings": ("extraction_total",),
-}
-# Several families declared this setting before it was shared. Their configs, pickles and digests must not change.
-FORMERLY_OWN = "normalize"
-# Marks a class into which `_redeclare` has copied that setting. Digests ignore attributes with such a name.
-COPIED_MARKER = "__vf_copied_setting__"
 
 _declarations: dict[str, dict[type, Field[Any]]] = {}  # {name: {shared class: its field}}
 _names_by_group: dict[Group, list[str]] = {group: [] for group in Group}
@@ -102,20 +89,34 @@ def get_group(name: str) -> Group | None:
 
 
 def is_shared(settings: Any, name: str) -> bool:
-    """Return whether a settings object or class inherits the shared setting `name`.
+    """Return whether a settings object or class has the shared setting `name`.
 
     Returns False if the family uses the same name for a setting of its own.
     """
     base = _find_base(settings, name)
-    if base is None:
-        return False
-    field = settings.__dataclass_fields__.get(name)  # a class that was pickled by value lacks later settings
-    return _is_listed(REDECLARABLE, base, name) or field is _declarations[name][base]
+    if base is not None and _is_basic(base, name):
+        return True
+    field = settings.__dataclass_fields__.get(name)
+    return field is not None and field.metadata.get("group") is not None
 
 
 def get_shared(settings: Any, name: str) -> Any:
     """Return the value of a shared setting, or its default if the feature does not have it."""
     return getattr(settings, name) if is_shared(settings, name) else _get_field(name).default
+
+
+def resolve_shared(settings: Any) -> dict[str, Any]:
+    """Return `get_shared` of every shared setting, by name."""
+    cls: type = type(settings)
+    inherited, defaults = _split_shared_names(cls)
+    return defaults | {name: getattr(settings, name) for name in inherited}
+
+
+@lru_cache
+def _split_shared_names(cls: type) -> tuple[list[str], dict[str, Any]]:
+    """Return the shared settings that a class inherits, and the defaults of all shared settings."""
+    inherited = [name for name in _declarations if is_shared(cls, name)]
+    return inherited, {name: _get_field(name).default for name in _declarations}
 
 
 def is_set(settings: Any, name: str) -> bool:
@@ -133,8 +134,8 @@ def keep_own_names(cls: type[Any]) -> None:
         shared_base = _find_base(cls, name)
         # The family's own class or mixin that defines this name, if any.
         owner = next((other for other in cls.__mro__ if name in vars(other) and other not in shared_classes), None)
-        # Skip names that do not collide, and settings that stay shared when a family redeclares them.
-        if shared_base is None or owner is None or _is_listed(REDECLARABLE, shared_base, name):
+        # Skip names that do not collide, and basic settings, which stay shared.
+        if shared_base is None or owner is None or _is_basic(shared_base, name):
             continue
         if owner is cls:
             # Without an annotation, `@dataclass` would inherit the shared field and hide the class's attribute.
@@ -151,8 +152,6 @@ def _redeclare(cls: type[Any], name: str, mixin: type) -> None:
     inherited_field = next(inherited[name] for inherited in fields_by_base if name in inherited)
     if member is inherited_field:
         return
-    if name == FORMERLY_OWN:
-        setattr(cls, COPIED_MARKER, True)
     is_setting = isinstance(member, Field) and bool(member.metadata)
     if is_setting:
         cls.__annotations__[name] = get_type_hints(mixin)[name]
@@ -165,32 +164,6 @@ def _redeclare(cls: type[Any], name: str, mixin: type) -> None:
 def is_shadowed(settings: Any, name: str) -> bool:
     """Return whether a family has removed a shared setting, or uses its name for something else."""
     return _find_base(settings, name) is not None and not is_shared(settings, name)
-
-
-def is_recent(settings: Any, name: str) -> bool:
-    """Return whether a shared setting was added after the settings in `REDECLARABLE` and `ESTABLISHED`.
-
-    Users' commands and saved configs may predate such a setting, and must keep their meaning.
-    """
-    if name == FORMERLY_OWN:
-        return is_shared(settings, name)
-    base = _find_base(settings, name)
-    return base is not None and not _is_listed(REDECLARABLE, base, name) and not _is_listed(ESTABLISHED, base, name)
-
-
-def list_fields_in_released_order(settings: Any) -> list[Field[Any]]:
-    """Return the fields of a settings object, with `FORMERLY_OWN` at the place where the family has declared it.
-
-    `dataclasses.fields` lists a redeclared field at the place of the base class's field.
-    """
-    names: list[str] = []
-    for cls in reversed(type(settings).__mro__):
-        if "__dataclass_fields__" in vars(cls):
-            is_shared_base = cls in _declarations[FORMERLY_OWN] and cls.__name__ == "OutputSettings"
-            declares_it = FORMERLY_OWN in vars(cls) and not is_shared_base  # `without` leaves only an annotation
-            names += [name for name in inspect.get_annotations(cls) if name != FORMERLY_OWN or declares_it]
-    names.append(FORMERLY_OWN)
-    return sorted(fields(settings), key=lambda field: names.index(field.name))
 
 
 def _get_field(name: str) -> Field[Any]:
@@ -207,5 +180,5 @@ def _find_base(settings: Any, name: str) -> type | None:
     return None
 
 
-def _is_listed(table: dict[str, tuple[str, ...]], base: type, name: str) -> bool:
-    return name in table.get(base.__name__, ())
+def _is_basic(base: type, name: str) -> bool:
+    return name in BASIC_SETTINGS.get(base.__name__, ())

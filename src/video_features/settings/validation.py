@@ -144,8 +144,6 @@ def get_choices(cls: type) -> dict[str, tuple[Any, ...]]:
     for name, annotation in inspect.get_annotations(cls, eval_str=True).items():
         if values := literal_values(annotation):
             choices[name] = values
-        elif name == "tail":  # a plug-in's `tail: str` lists its choices in the metavar; see `check_tail`
-            choices.pop(name, None)
     for name in list(choices):
         if is_shadowed(cls, name):  # the family reuses the name, so the built-in setting's choices do not apply
             choices[name] = literal_values(get_type_hints(cls)[name])
@@ -181,24 +179,6 @@ def check_known(settings: Any, **known: Iterable[Any]) -> None:
                 Message("{} must be one of {}, got {}", Setting(name), ", ".join(map(str, values)), value)
             )
         raise SettingsError(unknown_name_message(Setting(name), value, [choice for choice in values if choice]))
-
-
-def check_tail(settings: Any) -> None:
-    """Check a `tail` setting that a plug-in declares as `str`, with a metavar such as `drop|pad`.
-
-    `tail` says what to do with an incomplete last window.
-
-    Args:
-        settings: The settings object, or the value of `tail` itself, which must then be "drop" or "pad".
-
-    Raises:
-        SettingsError: The value is not one of the choices.
-    """
-    if isinstance(settings, str):
-        check_known(types.SimpleNamespace(tail=settings), tail=("drop", "pad"))
-    elif "tail" not in get_choices(settings.__class__):  # a `Literal` is checked automatically
-        metavar = settings.__dataclass_fields__["tail"].metadata["metavar"]
-        check_known(settings, tail=metavar.split("|"))
 
 
 def unknown_name_message(kind: str | Setting, given: object, known: Iterable[str], *, see: str = "") -> str:

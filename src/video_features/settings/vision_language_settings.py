@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 from urllib.parse import urlsplit
 
 from ..errors import SettingsError, redact_location
@@ -19,13 +19,9 @@ DEFAULT_REQUESTS = 8  # in flight to a server
 SERVED = "served"  # the `configuration` of outputs from a server, which therefore never match a local model's
 COLUMN_ORDER = "column_order"  # saved among the settings of `ask`, because mappings are compared without their order
 # The settings that choose frames in other ways than by spreading `stack_size` frames over a time step.
-RATE_SETTINGS = ("extraction_fps", "extraction_total", "frame_step", "step_size", "tail")
+RATE_SETTINGS = ("extraction_fps", "extraction_total", "frame_step", "step_size", "tail", "first_clip")
 PROCESSOR_SETTINGS = ("channel_order", "mean", "std", "interpolation")  # the model's own processor decides these
 EMBEDDING_SETTINGS = (*list_settings(Group.LAYERS), "normalize", "dtype", "per")
-
-
-class _DefaultName(str):
-    """Marks the default model. With a server, it is not the same as that name given by the user."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -33,7 +29,7 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
     """Settings of the features that send each time step's frames to a chat model."""
 
     model_name: str = setting(
-        _DefaultName(DEFAULT_MODEL),
+        DEFAULT_MODEL,
         Message(
             "A chat model that takes images: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder. With "
             "{server}, the name of a served model, which may be omitted if there is only one."
@@ -81,11 +77,14 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
         VisualSettings.__dataclass_fields__["colours"].metadata["help"],
     )
 
+    @classmethod
+    def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:
+        """With a server, the default is the model that it serves."""
+        return {"model_name": "", **given} if given.get("server") else given
+
     def __post_init__(self) -> None:
         if self.every is None and self.steps is None:
             object.__setattr__(self, "steps", 1)
-        if isinstance(self.model_name, _DefaultName):
-            object.__setattr__(self, "model_name", "" if self.server else DEFAULT_MODEL)
         super().__post_init__()
         if self.server is not None:
             _check_address(self.server)

@@ -5,20 +5,26 @@ from __future__ import annotations
 import dataclasses
 import re
 from contextlib import suppress
-from functools import partial
 from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting, either
-from .feature_settings import FeatureSettings, OutputSettings, check_stream_selector, processing_setting, setting
-from .shared import Group, get_shared, is_set, is_shadowed, is_shared, list_settings, shared_settings
+from .feature_settings import (
+    FeatureSettings,
+    LibrarySettings,
+    OutputSettings,
+    SpeechEncoderSettings,
+    check_stream_selector,
+    processing_setting,
+    setting,
+)
+from .shared import Group, get_shared, is_set, is_shared, shared_settings
 from .validation import (
     EXTRACTION_TOTAL_BOUNDS,
     FPS_BOUNDS,
     STACK_SIZE_BOUNDS,
     STEP_SIZE_BOUNDS,
     Bounds,
-    check_tail,
 )
 
 MAX_NORMALIZATION = 10  # a larger mean or std was meant for pixels up to 255
@@ -202,11 +208,6 @@ class VisualSettings(FeatureSettings):
             if is_set(self, name):
                 object.__setattr__(self, name, _to_channel_values(name, getattr(self, name)))
 
-    @property
-    def shadowed_settings(self) -> set[str]:
-        """The names of rendering settings, such as `background`, that a plug-in uses for settings of its own."""
-        return {name for name in list_settings(Group.RENDERING) if is_shadowed(self, name)}
-
 
 def _to_channel_values(name: str, values: tuple[float, ...]) -> tuple[float, ...]:
     """Return `mean` or `std` with one value per channel, or raise SettingsError."""
@@ -254,28 +255,6 @@ class CropSettings(VisualSettings):
     )
 
 
-_resize_setting = partial(
-    setting,
-    None,
-    "Frame size before cropping: 256 resizes the shorter side; 340x256 sets width and height, ignoring the aspect "
-    "ratio.  [default: the model's original preprocessing]",
-    group=Group.SIZE,
-    metavar="SIDE|WIDTHxHEIGHT",
-    changes_model=False,
-)
-_crop_size_setting = partial(
-    setting,
-    None,
-    Message(
-        "Side of the square crop that is fed to the model, in pixels. Unless {resize} is given, frames are "
-        "resized to at least this size.  [default: the model's training resolution]"
-    ),
-    group=Group.SIZE,
-    metavar="PIXELS",
-    bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
-)
-
-
 def parse_resize(resize: str | None) -> tuple[int, ...]:
     """Return the setting `resize` as (height, width) or (shorter side,), or () for None. Raises SettingsError."""
     if resize is None:
@@ -292,10 +271,26 @@ def parse_resize(resize: str | None) -> tuple[int, ...]:
 
 @shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class SizeSettings(CropSettings):
-    """Adds `resize`, which overrides the frame size of the original preprocessing."""
+class ResizeSettings(CropSettings):
+    """Adds `resize` and `crop_size`, which override the sizes of the model's own preprocessing, and `crops`."""
 
-    resize: str | None = _resize_setting()
+    resize: str | None = processing_setting(
+        None,
+        "Frame size before cropping: 256 resizes the shorter side; 340x256 sets width and height, ignoring the aspect "
+        "ratio.  [default: the model's original preprocessing]",
+        group=Group.SIZE,
+        metavar="SIDE|WIDTHxHEIGHT",
+    )
+    crop_size: int | None = setting(
+        None,
+        Message(
+            "Side of the square crop that is fed to the model, in pixels. Unless {resize} is given, frames are "
+            "resized to at least this size.  [default: the model's training resolution]"
+        ),
+        group=Group.SIZE,
+        metavar="PIXELS",
+        bounds=Bounds(1, 8192, "8K video is 7680 pixels wide"),
+    )
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -305,46 +300,6 @@ class SizeSettings(CropSettings):
     def resized(self) -> tuple[int, ...]:
         """`resize` as (height, width) or (shorter side,). Empty if it is not set."""
         return parse_resize(self.resize)
-
-
-@shared_settings
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class ResizeSettings(SizeSettings):
-    """Adds `crop_size`, which overrides the crop of the original preprocessing."""
-
-    crop_size: int | None = _crop_size_setting()
-
-    def sizes(self, resize: tuple[int, ...], crop: int) -> tuple[tuple[int, ...], int]:
-        """Return `resize` and `crop` with the user's overrides applied, for a plug-in without an `ImageTransform`.
-
-        Args:
-            resize: The model's default frame size, as (height, width) or (shorter side,).
-            crop: The model's default crop size, in pixels.
-
-        Raises:
-            SettingsError: The crop is larger than the resized frame.
-        """
-        resize = self.resized or resize
-        crop = self.crop_size or crop
-        check_covers(resize, (crop, crop))
-        return resize, crop
-
-
-@shared_settings
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class AddedSizes(VisualSettings):
-    """Gives `resize` and `crop_size` to a family that has no crop, or that was released without them.
-
-    Unlike `ResizeSettings`, this base marks the settings as new (see `is_recent`), which keeps the family's pickles,
-    digests and saved configs, and the meaning of commands with several features.
-    """
-
-    resize: str | None = _resize_setting()
-    crop_size: int | None = _crop_size_setting()
-
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        parse_resize(get_shared(self, "resize"))
 
 
 @shared_settings
@@ -527,14 +482,17 @@ class ClipSettings(VisualSettings, OutputSettings):
         metavar="N",
         bounds=EXTRACTION_TOTAL_BOUNDS,
     )
+    first_clip: bool = processing_setting(
+        False,
+        "Extract only the first clip of each video, as for FVD. The rest of the video is not decoded.",
+        group=Group.CLIPS,
+    )
 
     def __post_init__(self) -> None:
         has_default_rate = self.extraction_fps == self.__dataclass_fields__["extraction_fps"].default
         if is_set(self, "extraction_total") and has_default_rate:
             object.__setattr__(self, "extraction_fps", None)  # the total replaces the family's default rate
         super().__post_init__()
-        if self.__dataclass_fields__["tail"].metadata:  # a family may have removed it
-            check_tail(self)  # a plug-in may redeclare `tail` as `str`
 
 
 def has_clip_total(settings: Any) -> bool:
@@ -543,16 +501,10 @@ def has_clip_total(settings: Any) -> bool:
     return declared is ClipSettings.__dataclass_fields__["extraction_total"]
 
 
-@shared_settings
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class FirstClipSettings(ClipSettings):
-    """Adds `first_clip`, for metrics that use one embedding per video."""
-
-    first_clip: bool = processing_setting(
-        False,
-        "Extract only the first clip of each video, as for FVD. The rest of the video is not decoded.",
-        group=Group.CLIPS,
-    )
+class SharedSettings(
+    FrameSettings, ClipSettings, ResizeSettings, CropRoundingSettings, SpeechEncoderSettings, LibrarySettings
+):
+    """The type of `FeatureSettings.shared`, with which mypy checks the names of shared settings."""
 
 
 def has_small_footprint(settings: FeatureSettings) -> bool:

@@ -14,7 +14,7 @@ from video_features import MediaError, SettingsError
 from video_features.extraction import ImageTransform
 from video_features.models import registry
 from video_features.models.base import FrameModel
-from video_features.settings import FrameSettings, ResizeSettings, SizeSettings
+from video_features.settings import FrameSettings, ResizeSettings
 from video_features.weights import Weights
 
 RGB = np.random.default_rng(0).integers(0, 256, (300, 500, 3), np.uint8)
@@ -40,7 +40,7 @@ def build_plugin_transform(own: ImageTransform, base: Any = ResizeSettings, **se
         (ResizeSettings, {"resize": "288x224"}, (224, 288), (224, 288)),
         (ResizeSettings, {"crop_size": 200}, 256, 200),
         (ResizeSettings, {"crop_size": 320}, 320, 320),
-        (SizeSettings, {"resize": "240"}, 240, (224, 288)),
+        (ResizeSettings, {"resize": "240"}, 240, (224, 288)),
     ],
 )
 def test_non_square_crop_matches_torchvision(base: Any, settings: Any, resize: Any, crop: Any) -> None:

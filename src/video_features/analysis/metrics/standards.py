@@ -11,8 +11,6 @@ from ...models import registry
 from ...outputs.provenance import Provenance, get_recorded_settings
 from ...settings.parsing import parse_settings
 from ...settings.recipes.recipe import find_recipe
-from ...settings.shared import is_shared
-from ...settings.views import read_raw
 
 
 @dataclass(frozen=True)
@@ -67,7 +65,7 @@ def match_standard(provenance: Provenance) -> Standard | None:
 def _setting_deviations(recorded: dict[str, Any], settings: Any) -> Iterator[str]:
     """Describe the recorded settings that differ from `settings`."""
     names = {*recorded, *get_recorded_settings(settings)} - IGNORED_SETTINGS
-    if not is_shared(settings, "normalize"):  # CLAP's own setting has no effect: its embeddings are always normalized
+    if "clap" in getattr(settings, "model_name", ""):  # its embeddings are always normalized
         names.discard("normalize")
     for name in sorted(names):
         default = getattr(type(settings), name, None)
@@ -95,7 +93,7 @@ def _has_published_weights(provenance: Provenance, family: Any, settings: Any) -
     if family is i3d.I3D:
         model = i3d.CHECKPOINTS[settings.checkpoint]
     else:
-        model = read_raw(settings).model_name or provenance.feature
+        model = getattr(settings, "model_name", None) or provenance.feature
     published = family.published_weights(model)
     if published.sha256:
         return any(weights.sha256.startswith(published.sha256) for weights in recorded)

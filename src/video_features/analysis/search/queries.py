@@ -42,6 +42,7 @@ from ...media.source import ReadOptions, SourceWarnings
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, shell_quote, to_message
+from ...models.custom.base import FeatureRef
 from ...models.registry import family, is_restorable
 from ...outputs.code_versions import find_differences
 from ...outputs.comparability import check_same_embedding_space
@@ -103,7 +104,7 @@ class _ModelKey:
             later refer to another checkpoint.
     """
 
-    feature: str
+    feature: FeatureRef
     settings: str
     fingerprint: str
     query_model: QueryModel | None
@@ -390,8 +391,9 @@ def embed_image_query(
     settings = {name: value for name, value in _model_settings(saved, model).items() if name not in VIDEO_SETTINGS}
     feature = _get_feature(saved, model)
     settings = drop_timing_settings(feature, settings)
-    parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=feature)
-    frame, warnings = _read_query_image(image, ReadOptions.of(parsed))  # a bad image fails before the model is loaded
+    parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=str(feature))
+    # A bad image fails before the model is loaded.
+    frame, warnings = _read_query_image(image, ReadOptions.from_settings(parsed))
     extractor = _get_loaded_extractor(_ModelKey.from_output(saved, model, settings))
     _warn_if_model_changed(saved, model)
     try:
@@ -486,7 +488,7 @@ def _embed_video_mean(parts: Iterable[Features]) -> Vectors:
     return embed_span_query(means, 0, math.inf)
 
 
-def _get_feature(saved: FeatureItem, model: QueryModel | None) -> str:
+def _get_feature(saved: FeatureItem, model: QueryModel | None) -> FeatureRef:
     return saved.output.feature if model is None else model.feature
 
 
@@ -518,7 +520,7 @@ def _warn_if_model_changed(saved: FeatureItem, model: QueryModel | None) -> None
         log.warning(message, saved.model_in_messages)
 
 
-def _build_extractor(feature: str, settings: dict[str, Any]) -> Extractor:
+def _build_extractor(feature: FeatureRef, settings: dict[str, Any]) -> Extractor:
     from ...models.loading import build_extractor
 
     return build_extractor(feature, settings)

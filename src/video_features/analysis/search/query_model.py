@@ -14,7 +14,7 @@ from ..._utils.hints import is_command_running
 from ...errors import SettingsError, WeightsError
 from ...messages import to_message
 from ...models.custom.arguments import open_models
-from ...models.custom.base import CustomFeature
+from ...models.custom.base import CustomFeature, FeatureRef
 from ...models.custom.model_file import is_model_file
 from ...models.registry import family
 from ...outputs.code_versions import CodeVersions, find_differences, get_code_settings, signatures_agree
@@ -61,7 +61,7 @@ class QueryModel:
         loaded: The extractor, if the user has passed one.
     """
 
-    feature: str
+    feature: FeatureRef
     root: Location
     version: object
     loaded: Extractor | None = field(default=None, compare=False)

@@ -13,7 +13,7 @@ from zipfile import BadZipFile, ZipFile
 import numpy as np
 
 from ...errors import SettingsError, short_repr
-from ...extraction import Extractor, normalize_embeddings
+from ...extraction import Extractor
 from ...extraction.layers.selection import OutputSelection
 from ...extraction.own_text_encoder import OwnTextEncoder, find_embed_texts, uses_embed_texts
 from ...extraction.predictions.zero_shot import Calibration, to_unit_length
@@ -26,7 +26,6 @@ from ...messages import Hint, Message, either
 from ...results.selectors import FILE_ARGUMENT
 from ...results.vectors import Vectors
 from ...runtimes.devices import CPU, choose_device
-from ...settings.views import read_shared
 from ...storage import Storage
 from ...storage.mounts import find_forbidden_characters
 from ...storage.paths.locations import display_location
@@ -77,9 +76,7 @@ class TextEmbedder:
         if warning:
             log.warning(warning)
         states: list[Vectors] = self._encode.tokens(texts)
-        has_own_setting = self._extractor.streams[0].postprocess is normalize_embeddings
-        normalizes = has_own_setting or read_shared(self._extractor.settings).normalize
-        return list(map(to_unit_length, states)) if normalizes else states
+        return list(map(to_unit_length, states)) if self._extractor.settings.shared.normalize else states
 
     def embed_with_tokens(self, texts: Sequence[str]) -> Iterator[tuple[Vectors, Vectors]]:
         """Return each text's embedding (D,) and last hidden state (tokens, width), neither of them normalized."""
@@ -226,7 +223,7 @@ def _load_text_encoder(extractor: Extractor, device: str | None) -> Any:
     stream = extractor.streams[0]
     if stream.load_text_encoder is None:
         requested = extractor.requested_settings or extractor.settings
-        selection = OutputSelection.from_settings(requested, redeclared=stream.structure.redeclared)
+        selection = OutputSelection.from_settings(requested)
         selects_intermediate_output = selection.has_layers or selection.modules or selection.pool == "tokens"
         if selects_intermediate_output:
             cause = Message("{} has no text encoder for {}", stream.model, selection.setting)

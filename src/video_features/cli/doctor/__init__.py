@@ -53,7 +53,7 @@ def doctor(features: tuple[str, ...], published: bool, **options: str | None) ->
       video-features doctor i3d --published
     """
     names = open_features(",".join(features)) if features else []
-    selections = {name: lookup.resolve_feature(name, options["model_name"]) for name in names}
+    selections = {str(name): lookup.resolve_feature(name, options["model_name"]) for name in names}
     for feature, _ in selections.values():
         registry.family(feature)  # report a missing package before any download
     settings = {name: value for name, value in options.items() if value is not None}

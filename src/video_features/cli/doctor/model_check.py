@@ -18,6 +18,7 @@ from ...errors import WeightsError
 from ...extraction import Extractor
 from ...extraction.probing.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_frame
 from ...models import registry
+from ...models.custom.base import FeatureRef
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
 from ...settings import SettingsError
@@ -46,20 +47,21 @@ class ModelReport:
     failures: list[str] = field(default_factory=list)
 
 
-def check_model(feature: str, options: dict[str, str]) -> ModelReport:
+def check_model(feature: FeatureRef, options: dict[str, str]) -> ModelReport:
     """Run a feature's models and its text encoder. Raises if extraction fails, or leaves a loaded model unused."""
     settings: dict[str, Any] = _resolve_model_option(feature, options)
     if "questions.NAME" in get_setting_names(registry.family(feature).Settings):
         settings["questions"] = TEST_QUESTIONS
     device = choose_device(settings.pop("device", None))
+    model: Any = feature  # `load` also takes a `CustomFeature`
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
-        extractor = load(feature, device=str(device), **settings)
+        extractor = load(model, device=str(device), **settings)
         clip = Path(folder, "clip.mp4")
         _write_clip(clip, extractor.output_spec.choose_test_seconds(FPS))
         # The allowed differences from the CPU, by stream. Empty for a model whose results need not agree.
         tolerances = {} if device == CPU else extractor.output_spec.get_device_tolerances()
         if tolerances:
-            reference = load(feature, device="cpu", runtime="torch", **settings)
+            reference = load(model, device="cpu", runtime="torch", **settings)
             report = _check_gpu(extractor, reference, device, clip, tolerances)
         else:  # there is nothing to compare
             report = ModelReport(_describe_run(extractor, observe_run(extractor, clip)))
@@ -119,7 +121,7 @@ def _describe_run(extractor: Extractor, run: ObservedRun) -> str:
     return f"{description}; ran {' and '.join(methods)}" if methods else description
 
 
-def _resolve_model_option(feature: str, options: dict[str, str]) -> dict[str, str]:
+def _resolve_model_option(feature: FeatureRef, options: dict[str, str]) -> dict[str, str]:
     """Map `--model` to the family's model setting. A family without a default model gets its first example."""
     family = registry.family(feature)
     settings = dict(options)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,7 @@ from ..._utils.text_tables import format_table
 from ...errors import VideoFeaturesError
 from ...models import lookup, registry
 from ...models.custom.arguments import open_feature
+from ...models.custom.base import FeatureRef
 from ...results.selectors import name_model
 from ...settings.parsing import get_model_name, get_model_setting
 from ...weights import Weights
@@ -54,7 +55,7 @@ _model_option = completion.model_option("Select only this model's weights.")
 @_optional_feature
 @_model_option
 @click.option("--json", "as_json", is_flag=True, help="Print all details as JSON.")
-def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> None:
+def weights_list(feature: FeatureRef | None, model_name: str | None, as_json: bool) -> None:
     """List the weights of FEATURE or of all features.
 
     Shows the size, license and source of each checkpoint, and whether it is available locally.
@@ -63,10 +64,10 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
     --json adds the local path, full URL, published checksum, paper and training data.
     """
     if feature is not None:
-        feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
+        feature, model_name = lookup.resolve_feature(open_feature(str(feature)), model_name)
     published = list(_iter_published_weights(feature, model_name))
     if as_json:
-        click.echo(dump_json([_as_json(name, model, spec) for name, model, spec in published], indent=2))
+        click.echo(dump_json([_as_json(str(name), model, spec) for name, model, spec in published], indent=2))
         return
     rows = []
     for name, model, spec in published:
@@ -79,7 +80,7 @@ def weights_list(feature: str | None, model_name: str | None, as_json: bool) -> 
 @weights.command("fetch")
 @click.argument("feature", shell_complete=completion.complete_feature)
 @_model_option
-def weights_fetch(feature: str, model_name: str | None) -> None:
+def weights_fetch(feature: FeatureRef, model_name: str | None) -> None:
     """Download the weights of FEATURE into the cache, and verify them.
 
     To select a model, use --model, or pass the model's name as FEATURE. Otherwise, the feature's default model is
@@ -88,7 +89,7 @@ def weights_fetch(feature: str, model_name: str | None) -> None:
     Cached files are downloaded again only if they are damaged.
     """
     raise_on_interrupt()
-    feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
+    feature, model_name = lookup.resolve_feature(open_feature(str(feature)), model_name)
     family = registry.family(feature)
     default = get_model_name(family.Settings)
     if model_name:
@@ -109,14 +110,14 @@ def weights_fetch(feature: str, model_name: str | None) -> None:
 @weights.command("verify")
 @_optional_feature
 @_model_option
-def weights_verify(feature: str | None, model_name: str | None) -> None:
+def weights_verify(feature: FeatureRef | None, model_name: str | None) -> None:
     """Verify the local weights of FEATURE or of all features against their published checksums.
 
     Checks the models that `video-features weights list` shows, or the model selected with --model. Exits with status
     1 if a file is damaged, or if FEATURE has no local weights.
     """
     if feature is not None:
-        feature, model_name = lookup.resolve_feature(open_feature(feature), model_name)
+        feature, model_name = lookup.resolve_feature(open_feature(str(feature)), model_name)
     verified_paths: set[Path] = set()
     is_damaged = False
     for feature_name, model, spec in _iter_published_weights(feature, model_name):
@@ -132,7 +133,7 @@ def weights_verify(feature: str | None, model_name: str | None) -> None:
     sys.exit(EXIT_FAILED if is_damaged or (feature and not verified_paths) else EXIT_OK)
 
 
-def _verify_and_report(feature: str, model: str, spec: Weights, path: Path) -> bool:
+def _verify_and_report(feature: FeatureRef, model: str, spec: Weights, path: Path) -> bool:
     """Verify one checkpoint, print the result, and return whether the checkpoint passed."""
     title = name_model(f"{feature} {model}")
     try:
@@ -145,14 +146,14 @@ def _verify_and_report(feature: str, model: str, spec: Weights, path: Path) -> b
     return True
 
 
-def _explain_no_local_weights(feature: str | None, model_name: str | None) -> str:
+def _explain_no_local_weights(feature: FeatureRef | None, model_name: str | None) -> str:
     if model_name:
         subject = name_model(f"{feature} {model_name}")
         hint = ""
     else:
         subject = f"the listed models of {feature or 'any feature'}"
         hint = ", or check another model's weights with --model"
-    command = fetch_command(feature or "FEATURE", model_name)
+    command = fetch_command(str(feature or "FEATURE"), model_name)
     return f"no weights of {subject} are on this machine; download them with `{command}`{hint}"
 
 
@@ -202,14 +203,16 @@ def _short_source(spec: Weights) -> str:
     return "/".join([url.hostname or "", *repository])
 
 
-def _fetch_command(feature: str, model: str) -> str:
+def _fetch_command(feature: FeatureRef, model: str) -> str:
     has_choice = get_model_setting(registry.family(feature).Settings) is not None
-    return fetch_command(feature, model if has_choice else None)
+    return fetch_command(str(feature), model if has_choice else None)
 
 
-def _iter_published_weights(feature: str | None, model_name: str | None) -> Iterator[tuple[str, str, Weights]]:
+def _iter_published_weights(
+    feature: FeatureRef | None, model_name: str | None
+) -> Iterator[tuple[FeatureRef, str, Weights]]:
     """Yield (feature, model, weights). None selects all features or all models."""
-    names = [feature] if feature else registry.installed()
+    names: Sequence[FeatureRef] = [feature] if feature else registry.installed()
     for name in names:
         try:
             family = registry.family(name)

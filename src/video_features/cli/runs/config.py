@@ -23,6 +23,7 @@ from ...messages import Hint, Message, Setting, shell_quote, to_message
 from ...model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from ...models import registry
 from ...models.custom.arguments import open_features
+from ...models.custom.base import FeatureRef
 from ...models.custom.model_file import check_not_a_model_file, is_model_file
 from ...models.lookup import Selection, format_config_command, is_input_path, resolve_settings, select_all
 from ...runner.request import Request, check_setting_name, merge_settings
@@ -145,7 +146,7 @@ class ParsedConfig:
                 merged["device"] = str(choose_available_device(str(merged["device"])))
         return ParsedConfig(self.features, paths, list_files, merged)
 
-    def to_request(self, features: Sequence[str], defaults: Mapping[str, Any]) -> Request:
+    def to_request(self, features: Sequence[FeatureRef], defaults: Mapping[str, Any]) -> Request:
         """Validate the settings and build the request. Its videos are `paths`, then the entries of the list files."""
         settings = {**defaults, **self.settings}
         video_root = settings.pop("video_root", None)
@@ -183,7 +184,7 @@ class ParsedConfig:
         return replace(request, videos=chain(self.paths, videos))
 
 
-def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
+def load_config_file(file: str, features: Sequence[FeatureRef] = ()) -> ParsedConfig:
     """Read a config file and check its setting names. `features` defaults to the features that the file names."""
     where = f"{CONFIG_OPTION} {file}"
     values = read_config_values(file, where, features)
@@ -197,7 +198,7 @@ def load_config_file(file: str, features: Sequence[str] = ()) -> ParsedConfig:
         setting_names_by_prefix[name] = get_setting_names(registry.family(feature).Settings)
         # A setting may also be prefixed with the model's feature: `hf_image.fps` instead of `siglip.fps`.
         if any(key.startswith(f"{feature}.") for key in parsed.settings):
-            setting_names_by_prefix[feature] = setting_names_by_prefix[name]
+            setting_names_by_prefix[str(feature)] = setting_names_by_prefix[name]
     other_keys = (*PATH_KEYS, VIDEO_LIST_KEY, "video_root", "precut", FEATURE_KEY)
     help_command = format_config_command(selections)
     for name in parsed.settings:
@@ -228,10 +229,10 @@ def _warn_if_defaults_override_recipe(request: Request, defaults: Mapping[str, A
             log.warning(Message("recipe {}: its {} has no effect", request.run.recipe, name, hints=[hint]))
 
 
-def read_config_values(file: str, where: str, features: Sequence[str] = ()) -> dict[str, Any]:
+def read_config_values(file: str, where: str, features: Sequence[FeatureRef] = ()) -> dict[str, Any]:
     """Read a YAML file, accepting hyphens in setting names."""
     values = read_config(file, where)
-    names = [*registry.names(), *features]
+    names = [*registry.names(), *map(str, features)]
     with suppress(SettingsError):  # `parse_config` reports it
         names += _list_feature_names(values)
     return {normalize_setting_name(key, names): value for key, value in values.items()}
@@ -278,7 +279,7 @@ def _join_as_argument(features: Sequence[str]) -> str:
     return argument
 
 
-def parse_config(values: Mapping[str, Any], features: Sequence[str] = ()) -> ParsedConfig:
+def parse_config(values: Mapping[str, Any], features: Sequence[FeatureRef] = ()) -> ParsedConfig:
     """Split raw values into features, paths and settings, without checking setting names.
 
     `features` defaults to the features named in `values`. Settings of features that are not extracted are dropped.
@@ -309,7 +310,7 @@ def _drop_inapplicable_keys(
     settings, warnings = {}, []
     for name, value in values.items():
         # A section is None if everything in it is commented out.
-        is_empty_section = name in (*extracted, *extracted_features) and value is None
+        is_empty_section = name in (*extracted, *map(str, extracted_features)) and value is None
         if is_empty_section or name in IGNORED_KEYS:
             continue
         if is_reference and value is None and name in NULL_MEANS_DEFAULT and {"i3d", "s3d"} & {*extracted_features}:
@@ -378,7 +379,7 @@ def _list_feature_names(values: Mapping[str, Any]) -> list[str]:
     return registry.split(",".join(names)) if names else []
 
 
-def _select_named(values: Mapping[str, Any], features: Sequence[str]) -> dict[str, Selection]:
+def _select_named(values: Mapping[str, Any], features: Sequence[FeatureRef]) -> dict[str, Selection]:
     """Resolve the feature and model names in a config.
 
     A model from a Python file is accepted only if the command line also names it, so that it is in `features`.
@@ -405,15 +406,17 @@ def _keep_extracted(
     There is one exception. If the run extracts the same feature under another name, and the config has only one
     extractor of that feature, its settings are kept: `siglip.fps` becomes `hf_image.fps`.
     """
-    named_features = [selection.feature for selection in named.values()]
-    extracted_features = {selection.feature for selection in extracted.values()}
+    named_features = [str(selection.feature) for selection in named.values()]
+    extracted_features = {str(selection.feature) for selection in extracted.values()}
     kept = {}
     for key, value in settings.items():
         prefix, setting = split_setting_name(key, [*named, *extracted])
         if not prefix or prefix in extracted:
             kept[key] = value
-        elif named_features.count(named[prefix].feature) == 1 and named[prefix].feature in extracted_features:
-            kept[f"{named[prefix].feature}.{setting}"] = value
+            continue
+        feature = str(named[prefix].feature)
+        if named_features.count(feature) == 1 and feature in extracted_features:
+            kept[f"{feature}.{setting}"] = value
     return kept
 
 

@@ -24,6 +24,7 @@ from ...errors import SettingsError
 from ...messages import ALIASES, to_message
 from ...models import lookup, registry
 from ...models.custom.arguments import open_features
+from ...models.custom.base import FeatureRef
 from ...outputs.formats import describe_formats
 from ...runner.request import Request, list_run_settings
 from ...runtimes.devices import Device, assign_gpu_processes, available_devices, choose_device
@@ -38,7 +39,7 @@ from ...settings.parsing import (
     get_setting_names,
     is_model_field,
 )
-from ...settings.shared import is_recent, is_shared
+from ...settings.shared import is_shared
 from ...settings.validation import get_type_hints, list_choices, union_members
 from ...settings.vision_language_settings import count_requests, needs_whole_gpu
 from ...settings.visual_settings import has_small_footprint
@@ -196,7 +197,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
     return add_verbose_option(command)
 
 
-def _describe_selection(feature: str, model: str | None) -> str:
+def _describe_selection(feature: FeatureRef, model: str | None) -> str:
     return registry.summary(feature) + (f" Selected model: {model}." if model else "")
 
 
@@ -211,14 +212,14 @@ def _reporting_flags() -> list[click.Option]:
     return [click.Option(names, is_flag=True, help=help) for names, help in flags.items()]
 
 
-def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
+def _feature_options(features: dict[str, FeatureRef]) -> Iterator[click.Option]:
     """Yield `--SETTING` and `--NAME.SETTING` for every setting.
 
     The help lists `--SETTING` if all extractors share the setting, and `--NAME.SETTING` otherwise.
     `--FEATURE.SETTING` is accepted too. `features` maps each extractor's name to its feature.
     """
     taken = _setting_names(features.values())
-    classes = {feature: registry.family(feature).Settings for feature in features.values()}
+    classes = {str(feature): registry.family(feature).Settings for feature in features.values()}
     fields = {feature: {field.name: field for field in get_ordered_fields(cls)} for feature, cls in classes.items()}
     owners_by_setting: dict[str, list[str]] = {}
     for feature, own_fields in fields.items():
@@ -231,7 +232,8 @@ def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
         if all(own_fields.get(setting) is field for own_fields in fields.values()):
             shared.add(setting)
         yield from _setting_options(classes[owner], field, owners, taken, hidden=setting not in shared)
-    feature_by_prefix = features | {feature: feature for feature in classes}
+    feature_by_prefix = {name: str(feature) for name, feature in features.items()}
+    feature_by_prefix |= {feature: feature for feature in classes}
     for name, feature in feature_by_prefix.items():
         for field in fields[feature].values():
             hidden = field.name in shared or name not in features
@@ -243,10 +245,10 @@ def _feature_options(features: dict[str, str]) -> Iterator[click.Option]:
 def _rank_declaration(cls: type, field: dataclasses.Field[Any]) -> tuple[bool, bool]:
     """Return a key that is lowest for the feature whose declaration of a setting should define `--SETTING`.
 
-    A feature's own setting precedes a shared setting that was added later, as it does when the value is assigned. Next
+    A feature's own setting precedes a shared setting, as it does when the value is assigned. Next
     comes a flag that is on by default, because only that has a `--no-` form.
     """
-    return is_shared(cls, field.name) and is_recent(cls, field.name), field.default is not True
+    return is_shared(cls, field.name), field.default is not True
 
 
 def _setting_options(
@@ -336,7 +338,7 @@ def _option_names(setting: str, taken: Container[str], *, is_model: bool = False
     return [*letters, to_option(short_name)]
 
 
-def _setting_names(features: Iterable[str]) -> set[str]:
+def _setting_names(features: Iterable[FeatureRef]) -> set[str]:
     return {name for feature in features for name in get_setting_names(registry.family(feature).Settings)}
 
 
@@ -354,17 +356,18 @@ def _run_extract(
     **options: Any,
 ) -> int:
     """Combine the options with the config file, run the extraction, and return the exit status."""
-    names = lookup.list_selected(selections)
+    names = list(selections)
+    features = lookup.list_selected(selections)
     with handle_errors(as_json=log_json, quiet=quiet):
         settings = drop_empty_values({key: value for key, value in options.items() if value is not None})
         list_files = [file for file in file_with_video_paths if drop_empty_values({VIDEO_LIST_KEY: file})]
         _check_inputs(names, paths, list_files)
-        parsed = ParsedConfig() if config is None else load_config_file(config, names)
+        parsed = ParsedConfig() if config is None else load_config_file(config, features)
         # Errors about settings that only the config file sets should use the file's spelling, not option names.
         config_keys = _strip_prefixes(parsed.settings) - _strip_prefixes(settings)
         settings = lookup.resolve_settings(selections, settings, parsed.settings)
         with _keep_spelling_of(config_keys, parsed.written_keys):
-            request = parsed.with_overrides(settings, paths, list_files, names).to_request(names, CLI_DEFAULTS)
+            request = parsed.with_overrides(settings, paths, list_files, names).to_request(features, CLI_DEFAULTS)
         request = request.with_override_layer(settings)
         if not request.videos and not request.run.retry_failed:
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")

@@ -368,7 +368,7 @@ def _format_speed(outcome: Outcome) -> str:
 def _print_plan(plan: Plan, request: Request, *, with_actions: bool) -> None:
     from ...runner.dry_run import describe_plan
 
-    for line in describe_plan(plan, request.get_feature, with_actions=with_actions):
+    for line in describe_plan(plan, request.get_feature_name, with_actions=with_actions):
         click.echo(line)
     for name, reason in plan.not_applicable.items():
         _print_problem(NOT_APPLICABLE, name, reason)

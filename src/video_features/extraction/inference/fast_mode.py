@@ -15,7 +15,7 @@ from ...messages import Message, Setting, join_messages
 from ...runtimes.base import Placement
 from ...runtimes.devices import Device
 from ...runtimes.model_runner import list_native_formats
-from ...settings.feature_settings import FastFlag, FeatureSettings
+from ...settings.feature_settings import FeatureSettings
 
 # {number format: the settings that select it}, the preferred format first. fp16 is more accurate than bf16.
 FORMAT_SETTINGS: dict[str, dict[str, Any]] = {
@@ -25,23 +25,24 @@ FORMAT_SETTINGS: dict[str, dict[str, Any]] = {
 }
 
 
-def _is_replaceable(settings: FeatureSettings, name: str) -> bool:
+def _is_replaceable(settings: FeatureSettings, name: str, given: Collection[str]) -> bool:
     """Return whether a setting has its default, and was not given by the user."""
-    given = settings.fast.given if isinstance(settings.fast, FastFlag) else ()
     return name not in given and bool(getattr(settings, name) == settings.__dataclass_fields__[name].default)
 
 
-def select_replaceable(settings: FeatureSettings, values: Mapping[str, Any]) -> dict[str, Any]:
+def select_replaceable(settings: FeatureSettings, values: Mapping[str, Any], given: Collection[str]) -> dict[str, Any]:
     """Return the entries of `values` whose setting `fast` may change."""
-    return {name: value for name, value in values.items() if _is_replaceable(settings, name)}
+    return {name: value for name, value in values.items() if _is_replaceable(settings, name, given)}
 
 
-def select_formats(settings: FeatureSettings, tolerated: Collection[str]) -> tuple[str, ...]:
+def select_formats(settings: FeatureSettings, tolerated: Collection[str], given: Collection[str]) -> tuple[str, ...]:
     """Return the tolerated number formats that the user's settings leave to `fast`, the preferred format first."""
-    if not tolerated or not _is_replaceable(settings, "precision"):  # an explicit fp32 also rules out TF32
+    if not tolerated or not _is_replaceable(settings, "precision", given):  # an explicit fp32 also rules out TF32
         return ()
     return tuple(
-        name for name, values in FORMAT_SETTINGS.items() if name in tolerated and select_replaceable(settings, values)
+        name
+        for name, values in FORMAT_SETTINGS.items()
+        if name in tolerated and select_replaceable(settings, values, given)
     )
 
 

@@ -7,17 +7,13 @@ import math
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import numpy as np
-
 from ..._utils.logs import PACKAGE
 from ...errors import SettingsError
 from ...messages import LOGGED_BY_PARENT, Message
-from ...runtimes.base import Array
 from ..extractor import Extractor, create_probe_context
-from ..predictions.zero_shot import to_unit_length
 from ..probing.probe import ModelProbe, ProbeContext
 from ..probing.probe_result import BatchFactory, Shape
-from ..stream import Stream, normalize_embeddings, split_outputs
+from ..stream import Stream, identity
 from .selection import RESERVED_KEYS, OutputSelection, TracedOutputs
 
 if TYPE_CHECKING:
@@ -34,7 +30,7 @@ def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
         WeightsError: Its checkpoint cannot be loaded.
     """
     structure = extractor.streams[0].structure
-    selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
+    selection = OutputSelection.from_settings(extractor.settings)
     # Nothing changes if the default output is wanted, or if the model implements `pool` and `layers` itself.
     if selection.is_default or (structure.selects_layers and not selection.modules):
         return extractor
@@ -57,8 +53,8 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
     probe = SelectionProbe(create_probe_context(extractor), stream, selection, device)
     selected = probe.attach().changed(
         build_model=probe.build_reader,
-        postprocess=probe.postprocess,
-        is_normalized=stream.postprocess is normalize_embeddings,
+        postprocess=identity,  # the family's postprocessing suits only its final embedding
+        is_normalized=False,
         load_text_encoder=None,
     )
     extractor.get_host(stream).stream = selected  # the probe has created the host with the original stream
@@ -125,16 +121,6 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
 
         model = self.stream.build_model(checkpoint)
         return SubmoduleReader(model, self.findings.details, self._selection, predicts=self.stream.labels is not None)
-
-    def postprocess(self, features: Array, item_shape: Shape) -> Array:
-        """Normalize the features if the family does. Its other postprocessing suits only the final embedding."""
-        if self.stream.postprocess is not normalize_embeddings:
-            return features
-        stream = self.fit_to_items(self.stream, item_shape)
-        if not stream.parts:
-            return to_unit_length(features)
-        parts = [part.reshape(*features.shape[:-1], -1) for part in split_outputs(stream, features).values()]
-        return np.concatenate(parts, axis=-1)
 
     def _with_shapes(self, stream: Stream, trace: TracedOutputs) -> Stream:
         """Return the stream with the shapes that the traced tensors have after pooling."""

@@ -8,7 +8,7 @@ from typing import Any, Literal, NamedTuple
 
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message, Setting, either, to_message
-from ...settings.shared import Group, is_shared, list_settings
+from ...settings.shared import Group, get_shared, list_settings
 
 # The other arrays and columns that the output formats store beside the features.
 RESERVED_KEYS = (
@@ -26,17 +26,13 @@ class ModelStructure:
             name to submodule for several feature maps, or `{}` for a model without any. By default, the tensor that
             enters the model's final pooling is used, with a warning.
         published_name: Maps the name of a submodule to its name in the authors' code. `modules` accepts both.
-        space_first: Has no effect, since the order of the tokens is traced.
         selects_layers: Whether the family's model implements `pool` and `layers` itself, so that only `modules` needs
             tracing.
-        redeclared: The settings of `OutputSettings` that the family declares again, with the same meaning.
     """
 
     feature_maps: str | Mapping[str, str] | None = None
     published_name: Callable[[str], str] = str
-    space_first: bool = False
     selects_layers: bool = False
-    redeclared: tuple[str, ...] = ()
 
 
 class Tap(NamedTuple):
@@ -162,14 +158,8 @@ class OutputSelection:
     token_grid: int | None = None
 
     @classmethod
-    def from_settings(cls, settings: Any, *, redeclared: Sequence[str] = ()) -> OutputSelection:
-        """Read the selection from a model's settings.
-
-        A plug-in's own setting named `pool`, for example, may mean something else. It is ignored unless its name is in
-        `redeclared`.
-        """
-        names = [name for name in list_settings(Group.LAYERS) if name in redeclared or is_shared(settings, name)]
-        return cls(**{name: getattr(settings, name) for name in names})
+    def from_settings(cls, settings: Any) -> OutputSelection:
+        return cls(**{name: get_shared(settings, name) for name in list_settings(Group.LAYERS)})
 
     def __post_init__(self) -> None:
         sources = [Setting(name) for name in ("layer", "layers", "modules") if getattr(self, name) is not None]

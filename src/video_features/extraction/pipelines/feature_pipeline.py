@@ -30,8 +30,7 @@ from ...results import Features, LazyArrays, Prediction
 from ...runtimes.devices import is_allocation_failure
 from ...runtimes.timing import add_timing
 from ...settings import FeatureSettings
-from ...settings.feature_settings import get_segmentation_settings
-from ...settings.views import read_raw
+from ...settings.feature_settings import get_segmentation_settings, has_preview
 from ..flow_notices import SMALLER_FRAMES_HINT, FlowNotices, has_side_size
 from ..sampling.audio_sampler import AudioSampler
 from ..sampling.audiovisual_sampler import AudioPairing, share_resamplers
@@ -118,7 +117,7 @@ class FeaturePipeline(Pipeline):
             can_count = segmentation is None and not getattr(source, "is_live", False)
             notices = FlowNotices(self._name, source.location, settings, sampler if can_count else None)
             inference = replace(inference, on_window=notices.add_window)
-        on_frame = staging.show if read_raw(settings).preview else None
+        on_frame = staging.show if has_preview(settings) else None
         self._processor = (
             SegmentProcessor(streams, sampler, inference, on_frame)
             if segmentation is None

@@ -19,7 +19,6 @@ from ...messages import Setting
 from ...results import Features
 from ...results.vectors import SEGMENTING_FEATURES
 from ...settings import FeatureSettings
-from ...settings.views import read_raw, read_shared
 from .feature_pipeline import FeaturePipeline, iter_feeding
 
 READ_AHEAD_SAMPLES = 8
@@ -32,7 +31,7 @@ def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: b
 
     `needs_middle` means that pooling needs to know the midpoint of each segment.
     """
-    shared = read_shared(settings)
+    shared = settings.shared
     if shared.extraction_total is not None:
         return Setting("extraction_total", shared.extraction_total)
     if shared.steps is not None:
@@ -45,7 +44,7 @@ def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: b
     # video may end inside the segment.
     if shared.per is not None and (shared.segments is None or needs_middle):
         return Setting("per", shared.per)
-    if read_raw(settings).channels == "loudest":
+    if settings.shared.channels == "loudest":
         return Setting("channels", "loudest")
     return None
 

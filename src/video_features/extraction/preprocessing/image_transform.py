@@ -14,8 +14,7 @@ import PIL.Image
 from ...errors import MediaError, SettingsError
 from ...media import RGB, Frame
 from ...messages import Hint, Message
-from ...settings import CropSettings, FeatureSettings, SizeSettings, check_covers
-from ...settings.views import read_shared
+from ...settings import CropSettings, FeatureSettings, check_covers
 from ...settings.visual_settings import parse_resize
 from .array_ops import Size, center_offset, channels_first, crop_region, get_array_module, take_crops, to_same_device
 from .resizing import ResizeBackend, resize_region
@@ -221,9 +220,8 @@ def with_sizes(original: ImageTransform, settings: FeatureSettings, *, keeps_siz
     With `keeps_size`, a transform without a crop gets one after `resize`, so that the model's input keeps its size.
     """
     transform = original
-    shared = read_shared(settings)
-    resize = settings.resized if isinstance(settings, SizeSettings) else parse_resize(shared.resize)
-    crop_side = shared.crop_size
+    resize = parse_resize(settings.shared.resize)
+    crop_side = settings.shared.crop_size
     if resize:
         crop = original.output_size if keeps_size else original.crop
         transform = replace(transform, resize=resize, longest=None, crop=crop)

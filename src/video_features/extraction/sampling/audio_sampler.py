@@ -16,7 +16,6 @@ from ...media.timeline.segments import Segment
 from ...media.timeline.windows import AudioWindow
 from ...messages import Hint
 from ...settings import FeatureSettings
-from ...settings.views import read_raw
 from .base import AudioExcerpt, Sampler, read_samples
 
 
@@ -154,5 +153,4 @@ def make_excerpt(window: AudioWindow, index: int, samples: MonoSamples, count: i
 
 
 def create_downmixer(track: AudioTrack, settings: FeatureSettings) -> Downmixer:
-    raw = read_raw(settings)
-    return Downmixer(track, raw.channels, in_16_bits=raw.in_16_bits)
+    return Downmixer(track, settings.shared.channels, in_16_bits=getattr(settings, "in_16_bits", True))

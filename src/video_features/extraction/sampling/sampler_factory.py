@@ -16,7 +16,6 @@ from ...messages import Hint
 from ...settings import FeatureSettings, VisualSettings
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
-from ...settings.views import read_shared
 from ..input_choices import takes_clips
 from ..stream import Stream
 from .adaptive_audio_sampler import AdaptiveAudioSampler, AudioSplitting
@@ -79,7 +78,7 @@ class SamplerFactory:
     def _create_frame_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
         """Return the sampler that selects frames as the settings request: keyframes, a stride, a total or a rate."""
         choices = self._choices
-        shared = read_shared(settings)
+        shared = settings.shared
         max_frames = self._frames_per_embedding if shared.first_clip else sys.maxsize
         if self.audio_rate is not None:  # the model takes audio along with the frames
             audio = self.source.sound_track(self.options)
@@ -107,7 +106,7 @@ class SamplerFactory:
 
     def _get_clip(self, frames: FrameSource) -> ClipLayout:
         choices = self._choices
-        needs_next_frame = read_shared(self.settings).stack_size == self._frames_per_embedding - 1  # for flow
+        needs_next_frame = self.settings.shared.stack_size == self._frames_per_embedding - 1  # for flow
         extra = 1 if needs_next_frame else 0
         fps = get_requested_fps(choices, frames.track)
         return ClipLayout(length=self._frames_per_embedding - extra, extra_frames=extra, fps=fps, choices=choices)
@@ -123,7 +122,7 @@ class SamplerFactory:
     def _create_audio_step_sampler(self, window: AudioWindow, segment: Segment | None) -> Sampler:
         """Return a sampler whose time steps follow the video track, or the audio track if there is no video."""
         source, options, choices = self.source, self.options, self._choices
-        is_continuous = read_shared(self.settings).continuous
+        is_continuous = self.settings.shared.continuous
         try:
             video = source.frame_track(options)
         except NotApplicableError:

@@ -22,7 +22,6 @@ from ...media.video.video_track import VideoFileTrack
 from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
 from ...settings.sampling_choices import SamplingChoices
-from ...settings.views import read_shared
 from ...settings.visual_settings import has_clip_total
 from ..preprocessing.image_transform import pad_to_square, reverse_channels
 from .base import Sampler
@@ -80,7 +79,7 @@ class VisualSampler(Sampler):
         self._has_own_grid = frames.has_own_grid
         self._last: Frame | None = None  # the latest frame that is on screen during the segment
         self._limit = limit
-        shared = read_shared(settings)
+        shared = settings.shared
         self._box = shared.box
         self._pads_to_square = shared.pad_to_square
         self._is_bgr = shared.channel_order == "bgr"

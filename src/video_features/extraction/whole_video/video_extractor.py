@@ -31,7 +31,6 @@ from ...runtimes.thread_pools import limit_torch_threads
 from ...runtimes.timing import timed
 from ...runtimes.triton_overrides import disable_triton_overrides
 from ...settings.video_model_settings import VideoModelSettings
-from ...settings.views import read_shared
 from ...weights import LocalWeights, Weights
 from ...weights.resolve import resolve_weights
 from ..extractor import Extractor, run_or_raise
@@ -159,7 +158,7 @@ class VideoExtractor(Extractor):
     def create_reader(
         self, source: MediaSource, segment: Segment, columns: RowColumns, on_sample: Callable[[Track, Any], object]
     ) -> VideoReader:
-        shared = read_shared(self.settings)
+        shared = self.settings.shared
         return VideoReader(
             source,
             self._read_options,

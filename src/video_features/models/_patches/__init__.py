@@ -10,26 +10,28 @@ from typing import Any, Literal, NamedTuple
 from ...errors import SettingsError
 from ...extraction.layers.selection import ModelStructure, OutputSelection, TokenLayout
 from ...messages import Message
-from ...settings import Bounds, FrameSettings, ResizeSettings, setting
+from ...settings import FrameSettings, ResizeSettings, setting
+from ...settings.shared import Group
 
 log = logging.getLogger(__name__)
 
 PatchPool = Literal["mean", "cls", "tokens"]
-PATCH_STRUCTURE = ModelStructure(selects_layers=True, redeclared=("pool", "layer"))
+PATCH_STRUCTURE = ModelStructure(selects_layers=True)
 
 
 @dataclass(frozen=True, kw_only=True)
-class PatchSettings(ResizeSettings, FrameSettings):
+class PatchSettings(FrameSettings, ResizeSettings):
     pool: PatchPool | None = setting(
         None,
         "What to save for each frame: the mean of the patch tokens (mean), the class token (cls), or the full patch "
         "grid (tokens).  [default: the model's own pooled output]",
+        group=Group.LAYERS,
     )
     layer: int | None = setting(
         None,
         "The layer to take tokens from, starting at 1.  [default: the model's final output]",
         metavar="N",
-        bounds=Bounds(1, 1000, "no model has more layers"),
+        group=Group.LAYERS,
     )
 
     def __post_init__(self) -> None:
@@ -46,7 +48,7 @@ class PatchSettings(ResizeSettings, FrameSettings):
 
     @property
     def selection(self) -> OutputSelection:
-        return OutputSelection.from_settings(self, redeclared=PATCH_STRUCTURE.redeclared)
+        return OutputSelection.from_settings(self)
 
     @property
     def reads_patches(self) -> bool:

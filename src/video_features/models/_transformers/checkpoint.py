@@ -17,12 +17,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import MissingInputError, SettingsError, WeightsError, missing_extra_message, one_line_message
-from ...extraction import StreamFields, identity, normalize_embeddings
+from ...extraction import StreamFields, identity
 from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...settings import FeatureSettings
-from ...settings.views import read_raw, read_shared
 from ...storage.paths.locations import glob_user_files, is_file, is_folder
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter, check_not_distributed, suggest_saved_models
@@ -102,7 +101,7 @@ class TransformersModel(ModelFamily):
                         predicts=self.predicts,
                     )
         applied = list(self.sentence_modules)
-        if self.is_normalized or read_raw(self.settings).normalize:
+        if self.is_normalized or self.settings.shared.normalize:
             applied.append("Normalize")
         for folder in folders:
             warn_about_sentence_modules(folder, applied)
@@ -138,18 +137,14 @@ class TransformersModel(ModelFamily):
         return self.transform  # `configure` has already applied the resize and crop settings
 
     def get_stream_fields(self) -> StreamFields:
-        """Add the checkpoint's digest, normalization, text encoder and zero-shot classes to the `Stream` arguments."""
+        """Add the checkpoint's digest, text encoder and zero-shot classes to the `Stream` arguments."""
         fields = super().get_stream_fields()
         fields["configuration"] = self.checkpoint.digest
         fields["postprocess"] = identity
-        raw = read_raw(self.settings)
-        if raw.normalize:
-            fields["postprocess"] = normalize_embeddings
-            fields["is_normalized"] = True
         if self.has_text_encoder:
             fields["load_text_encoder"] = self.load_text_encoder
-        if self.predicts and raw.accepts_pred_texts:
-            texts = raw.pred_texts
+        if self.predicts and hasattr(self.settings, "pred_texts"):
+            texts = self.settings.pred_texts
             self._check_classes(texts)
             problem_type = None if texts else self.checkpoint.inspect(_read_problem_type)
             fields["is_multi_label"] = problem_type == "multi_label_classification"
@@ -169,7 +164,7 @@ class TransformersModel(ModelFamily):
         if not self.predicts and CLASSIFIER_CLASSES.search(type(model).__name__):
             for name in get_load_options().modules:
                 self._report_head_module(path, name, *modeling.find_submodules(model, name))
-        zero_shot = self.predicts and bool(read_raw(self.settings).pred_texts)
+        zero_shot = self.predicts and bool(getattr(self.settings, "pred_texts", None))
         return getattr(modeling, kind)(model, predict=self.predicts, zero_shot=zero_shot, **options)
 
     def _report_head_module(self, path: Path, name: str, in_head: list[str], in_encoder: list[str]) -> None:
@@ -306,7 +301,7 @@ def open_checkpoint(feature: str, settings: Any, weights: Weights) -> Transforme
         _hash_configs(files),
         settings.runtime,
         settings.weights_key,
-        read_shared(settings).weights_by_order,
+        settings.shared.weights_by_order,
     )
 
 

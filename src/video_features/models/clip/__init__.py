@@ -20,13 +20,12 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, VideoFeaturesError, WeightsError
-from ...extraction import ModelCard, Paper, StreamFields, from_pil, normalize_embeddings
+from ...extraction import ModelCard, Paper, StreamFields, from_pil
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message, either
 from ...settings import setting
 from ...settings.feature_settings import LibrarySettings
 from ...settings.model_kwargs import ModelKwargs
-from ...settings.views import read_shared
 from ...settings.visual_settings import CropRoundingSettings
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.resolve import resolve_weights
@@ -85,8 +84,6 @@ OPEN_CLIP = Paper(
 )
 CUSTOM = "custom"
 HERO_SIDES = {"ViT-B/32": 224, "ViT-B/16": 224, "ViT-L/14": 224, "RN50x4": 288}  # input sizes
-# Models that stay accurate in bf16, as measured with the published weights by benchmarks/fast.py.
-BF16_MODELS = ("ViT-B/32",)
 CARD = ModelCard(
     embedding="One frame: its embedding in the joint image-text space, not normalized.",
     papers=(PAPER, OPEN_CLIP),
@@ -96,7 +93,7 @@ CARD = ModelCard(
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(CropRoundingSettings, PatchSettings, LibrarySettings):
+class Settings(PatchSettings, CropRoundingSettings, LibrarySettings):
     model_name: str = setting(
         "ViT-B/32",
         Message(
@@ -117,7 +114,6 @@ class Settings(CropRoundingSettings, PatchSettings, LibrarySettings):
         metavar="TEXTS",
         changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
     preprocessing: Literal["open_clip", "hero"] = setting(
         "open_clip",
         "How frames are resized and cropped: open_clip (the original preprocessing), or hero (with FFmpeg, as for the "
@@ -127,7 +123,7 @@ class Settings(CropRoundingSettings, PatchSettings, LibrarySettings):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        kwargs = read_shared(self).model_kwargs
+        kwargs = self.model_kwargs
         if kwargs and self.model_name == CUSTOM:
             hint = Hint("name an architecture of open_clip, as in {model_name}", model_name="ViT-B-32-quickgelu")
             raise SettingsError(Message("{model_name} takes no {model_kwargs}", model_name=CUSTOM), hints=[hint])
@@ -149,12 +145,12 @@ class Settings(CropRoundingSettings, PatchSettings, LibrarySettings):
 
     @property
     def is_small(self) -> bool:
-        return self.model_name.startswith("ViT-B") and not read_shared(self).model_kwargs
+        return self.model_name.startswith("ViT-B") and not self.model_kwargs
 
     @property
     def has_few_tokens(self) -> bool:
         """Whether the model is a ViT with patches of 32 pixels, at its own input size."""
-        has_own_size = not self.crop_size and not read_shared(self).model_kwargs
+        has_own_size = not self.crop_size and not self.model_kwargs
         return has_own_size and re.search(r"ViT-[SMB][-/]32", self.model_name) is not None
 
 
@@ -187,14 +183,12 @@ class Clip(FrameModel):
         elif name in OPENAI_MODELS and not self._kwargs:
             self.info = describe_openai_model(name)
         else:
-            self.info = _inspect_model(name, self._kwargs, self.__config_sha256)
+            self.info = _inspect_model(name, self._kwargs, self._config_sha256)
             check_text_library(self.model_name, self.info, predict=False)
         self.dimension = self.info["embedding_size"]
         if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
-            patch_info = _inspect_patches(name, self.__config_sha256, settings, weights)
+            patch_info = _inspect_patches(name, self._config_sha256, settings, weights)
             self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, self.model_name)
-        is_published = not self.is_custom and not self._kwargs
-        self.tolerates_bf16 = name in BF16_MODELS and is_published and settings.pool is None
 
     @property
     def _library_name(self) -> str:
@@ -202,12 +196,12 @@ class Clip(FrameModel):
         return self.model_name if self.folder is None else self.folder.library_name
 
     @property
-    def __config_sha256(self) -> str:
+    def _config_sha256(self) -> str:
         return "" if self.folder is None else self.folder.hash_config()
 
     @property
     def _kwargs(self) -> Mapping[str, Any]:
-        return read_shared(self.settings).model_kwargs or ModelKwargs()
+        return self.settings.model_kwargs or ModelKwargs()
 
     @staticmethod
     @disk_cached("open_clip_torch", unless=lambda: "open_clip" in sys.modules)
@@ -243,7 +237,7 @@ class Clip(FrameModel):
 
     @classmethod
     def check_settings(cls, settings: _Settings, given: Container[str]) -> None:
-        name, kwargs = settings.model_name, read_shared(settings).model_kwargs or ModelKwargs()
+        name, kwargs = settings.model_name, settings.model_kwargs or ModelKwargs()
         if settings.weights is None or name == CUSTOM:
             return
         folder = find_library_folder("clip", str(settings.weights.parent))
@@ -279,10 +273,7 @@ class Clip(FrameModel):
     def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
         if self.folder is not None:
-            fields["configuration"] = self.__config_sha256
-        if self.settings.normalize:
-            fields["postprocess"] = normalize_embeddings
-            fields["is_normalized"] = True
+            fields["configuration"] = self._config_sha256
         if self.settings.pool is None:  # only CLIP's default embedding can be compared with text embeddings
             fields["load_text_encoder"] = self.load_text_encoder
         prompts = _get_prompts(self.settings.pred_texts) if self.predicts else {}  # {class label: prompt}
@@ -298,8 +289,7 @@ class Clip(FrameModel):
         from .modeling_clip import build_image_encoder, read_clip_maps, remove_text_encoder
 
         clip, _ = self._load_clip(checkpoint)
-        # `modules` may name any submodule, and a plug-in's subclass may use the text encoder.
-        if type(self) is Clip and not self.settings.selection.modules:
+        if not self.settings.modules:  # which may name any submodule
             remove_text_encoder(clip)
         patches = None
         if self.settings.reads_patches:
@@ -309,7 +299,7 @@ class Clip(FrameModel):
     def load_text_encoder(self, path: Path) -> TextEncoder:
         self._check_tokenizer()
         load_tower = partial(self._load_text_tower, path)
-        variant = f"{self.model_name} {self.is_custom} {self._kwargs} {self.__config_sha256}"
+        variant = f"{self.model_name} {self.is_custom} {self._kwargs} {self._config_sha256}"
         return TextEncoder(
             self.model_name,
             load_tower,
@@ -317,7 +307,7 @@ class Clip(FrameModel):
             variant=variant,
             runtime=self.settings.runtime,
             weights_key=self.settings.weights_key,
-            weights_by_order=read_shared(self.settings).weights_by_order,
+            weights_by_order=self.settings.weights_by_order,
         )
 
     def _check_tokenizer(self) -> None:
@@ -435,7 +425,7 @@ def _inspect_patches(name: str, config_sha256: str, settings: Settings, weights:
         with LoadOptions(key).apply():
             return inspect_clip_patches(name, kwargs, path, all_layers, crop_size)
 
-    kwargs = read_shared(settings).model_kwargs or ModelKwargs()
+    kwargs = settings.model_kwargs or ModelKwargs()
     return patch_shapes(name, kwargs, sha256, settings.weights_key, settings.selection.has_layers, settings.crop_size)
 
 

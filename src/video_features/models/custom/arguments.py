@@ -15,28 +15,28 @@ from typing import Any
 from ...errors import SettingsError, short_repr
 from ...model_info.model_catalog import WELL_KNOWN
 from .. import registry
-from .base import CustomFeature
+from .base import CustomFeature, FeatureRef
 from .model_file import is_model_file, open_model_file
 
 DEFAULT_MODULE_NAME = "module"
 MODULE_KEYWORDS = ("name", "transform")  # keyword arguments that accompany an `nn.Module`, and are not settings
 
 
-def open_feature(argument: str) -> str:
+def open_feature(argument: str) -> FeatureRef:
     """If the argument names a Python file, run it and return its `CustomFeature`. Otherwise return the argument."""
     if not is_model_file(argument):
         return argument
     feature = open_model_file(argument)
-    _check_name(feature, argument)
+    _check_name(feature.name, argument)
     return feature
 
 
-def open_features(argument: str) -> list[str]:
+def open_features(argument: str) -> list[FeatureRef]:
     """Return the features of a comma-separated argument, such as `clip,my_model.py`."""
-    return registry.split([open_feature(name) for name in registry.split(argument)])
+    return registry.list_features([open_feature(name) for name in registry.split(argument)])
 
 
-def open_models(models: object, keywords: Mapping[str, Any]) -> tuple[list[str], dict[str, Any]]:
+def open_models(models: object, keywords: Mapping[str, Any]) -> tuple[list[FeatureRef], dict[str, Any]]:
     """Convert the models given to the Python API to features, and return them with the remaining settings.
 
     `models` is a name, a file, a class, an `nn.Module`, or a list of these. For an `nn.Module`, the `keywords` "name"
@@ -59,11 +59,11 @@ def open_models(models: object, keywords: Mapping[str, Any]) -> tuple[list[str],
             # off, and may not be traceable.
             settings = {f"{feature}.runtime": "torch", **settings}
         features.append(feature)
-    return registry.split(features), settings
+    return registry.list_features(features), settings
 
 
 def _open_class_or_file(model: Any) -> Any:
-    """Return the feature of a class or a model file. Any other value is returned for `registry.split` to check."""
+    """Return the feature of a class or a model file. Other values are returned for `list_features` to check."""
     if isinstance(model, type):
         return _open_class(model)
     if isinstance(model, str | os.PathLike) and is_model_file(os.fspath(model)):
@@ -82,7 +82,7 @@ def _is_module(value: object) -> bool:
     return module_class is not None and isinstance(value, module_class)
 
 
-def _open_module(module: Any, keywords: Mapping[str, Any]) -> str:
+def _open_module(module: Any, keywords: Mapping[str, Any]) -> FeatureRef:
     """Return the feature of an `nn.Module`. The settings decide whether the module gets frames, clips or audio."""
     from .torch_module import wrap_module
 
@@ -98,7 +98,7 @@ def _open_module(module: Any, keywords: Mapping[str, Any]) -> str:
     return wrap_module(module, name, keywords.get("transform"), takes_clips=takes_clips, takes_audio=takes_audio)
 
 
-def _open_class(cls: type) -> str:
+def _open_class(cls: type) -> FeatureRef:
     """Return the feature of a `ModelFamily` subclass: its plain name if it is registered, or else a `CustomFeature`."""
     from ..base import ModelFamily  # keeps --help fast
     from .object_digest import identify_model

@@ -1,4 +1,4 @@
-"""`CustomFeature`: the name of a feature, together with the model that it stands for."""
+"""`CustomFeature`: a user's own model, with its name and its identity."""
 
 from __future__ import annotations
 
@@ -50,8 +50,9 @@ class ModelIdentity:
     covers_weights: bool = False
 
 
-class CustomFeature(str):
-    """The name of a user's own model, as a string that also holds the model's family.
+@dataclass(frozen=True)
+class CustomFeature:
+    """A user's own model, which takes the place of a feature's name. `str` gives the name.
 
     The name is not registered anywhere, so two different models may have the same name.
 
@@ -63,26 +64,18 @@ class CustomFeature(str):
         file: The argument that named the model's file, such as `models.py:Small`, or "" for a model in memory.
     """
 
-    load_family: FamilyLoader
+    name: str
+    load_family: FamilyLoader = field(compare=False, repr=False)
     digest: str
-    file: str
-    identity: ModelIdentity
+    file: str = field(default="", compare=False)
+    identity: ModelIdentity = field(default_factory=ModelIdentity, compare=False, repr=False)
 
-    def __new__(
-        cls, name: str, load_family: FamilyLoader, digest: str, file: str = "", identity: ModelIdentity | None = None
-    ) -> CustomFeature:
-        feature = super().__new__(cls, name)
-        feature.load_family = load_family
-        feature.digest = digest
-        feature.file = file
-        feature.identity = identity or ModelIdentity()
-        return feature
+    def __str__(self) -> str:
+        return self.name
 
     @cached_property
     def family(self) -> type[ModelFamily]:
-        from .added_settings import add_settings  # keeps --help fast
-
-        return add_settings(self.load_family())
+        return self.load_family()
 
     def __reduce__(self) -> tuple[Any, ...]:
         from .pickling import pickle_model  # keeps --help fast
@@ -97,7 +90,11 @@ class CustomFeature(str):
                 ],
             ) from error
         identity = replace(self.identity, containers=[], rehash=None)
-        return CustomFeature, (str(self), partial(_unpickle_family, pickled), self.digest, self.file, identity)
+        return CustomFeature, (self.name, partial(_unpickle_family, pickled), self.digest, self.file, identity)
+
+
+# The name of an installed family, or a user's own model.
+FeatureRef = str | CustomFeature
 
 
 def _unpickle_family(pickled_loader: bytes) -> type[ModelFamily]:

@@ -66,17 +66,9 @@ def _read_array(arrays: LazyArrays, key: str) -> object:
 
 def _describe_extractor(extractor: Extractor) -> list[object]:
     provenance = extractor.provenance()
-    defaults = {field.name: _get_default(field) for field in fields(extractor.settings)}
-    if extractor.segmenter is not None:
-        prefix = extractor.segmenter.feature
-        defaults |= {f"{prefix}.{field.name}": _get_default(field) for field in fields(extractor.segmenter.settings)}
-    chosen = []
-    for name, value in sorted(provenance.get_compared_settings().items()):
-        default = defaults.get(name)
-        if value != (list(default) if isinstance(default, tuple) else default):  # the values are JSON
-            chosen.append((name, value))
+    settings = sorted(provenance.get_compared_settings().items())  # which a new setting does not change
     results = [signature.cache_key for signature in provenance.signatures.values()]
-    return [str(extractor.feature), chosen, provenance.fast is None, extractor.predicts, results]
+    return [extractor.feature, settings, provenance.fast is None, extractor.predicts, results]
 
 
 def _list_chosen_arguments(value: Any) -> list[tuple[str, object]]:

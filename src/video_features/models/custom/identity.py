@@ -105,7 +105,7 @@ def _describe_other_checkpoints(extractor: Extractor, feature: CustomFeature) ->
         is_first = name in ("", family.list_models()[0])
         path = Path(weights.source)
         if not is_first and weights not in stream_weights and (is_file(path) or is_folder(path)):
-            local = resolve_weights(weights, model=feature, allows_folder=True)
+            local = resolve_weights(weights, model=feature.name, allows_folder=True)
             checkpoints[f"{feature}/{name}"] = WeightsMetadata.from_weights(local)
     return checkpoints
 

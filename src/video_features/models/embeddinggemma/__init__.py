@@ -18,8 +18,9 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from ...errors import SettingsError, WeightsError
-from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window, normalize_embeddings
+from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window
 from ...extraction.layers.selection import ModelStructure
+from ...extraction.predictions.zero_shot import to_unit_length
 from ...extraction.preprocessing.array_ops import single_item
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, Setting, either
@@ -59,7 +60,7 @@ FRAMES_PER_AUDIO_TOKEN = 4  # spectrogram frames, not video frames
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(FrameSettings, ClipSettings, AudioSettings):
+class Settings(FrameSettings, ClipSettings, AudioSettings, without=["first_clip"]):
     model_name: str = setting(
         next(iter(CHECKPOINTS)),
         "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",
@@ -182,7 +183,7 @@ class EmbeddingGemma2(TransformersModel):
         return self.checkpoint.wrap_text_tower(_load_text_tower, path)
 
     def _truncate_and_normalize(self, embeddings: Array, input_shape: tuple[int, ...]) -> Array:
-        return normalize_embeddings(embeddings[..., : self.dimension], input_shape)
+        return to_unit_length(embeddings[..., : self.dimension])
 
 
 def _with_defaults(settings: Settings, info: dict[str, Any]) -> Settings:

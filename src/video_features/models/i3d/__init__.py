@@ -34,9 +34,8 @@ from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...extraction.stream import flatten_streams
 from ...messages import Hint, Message, Setting, join_messages
 from ...runtimes.thread_pools import single_threaded_opencv
-from ...settings import Bounds, CropSettings, SizeSettings, setting
-from ...settings.feature_settings import CheckpointDefault
-from ...settings.visual_settings import AddedSizes, FirstClipSettings, check_crop_size
+from ...settings import Bounds, ClipSettings, ResizeSettings, setting
+from ...settings.visual_settings import check_crop_size
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, disk_cached, read_checkpoint, select_weights
 from ...weights.resolve import resolve_weights
 from ...weights.selection import LoadOptions
@@ -92,7 +91,7 @@ REFERENCE = {
 }
 # The digest of `i3d_torchscript.pt`, another conversion of the TF-Hub weights
 TORCHSCRIPT_SHA256 = "bec6519f66ea534e953026b4ae2c65553c17bf105611c746d904657e5860a5e2"
-DEFAULT_EPSILON = CheckpointDefault(1e-5)
+DEFAULT_EPSILON = 1e-5
 ORIGINAL_EPSILON = 1e-3
 STREAMS = ("rgb", "flow")
 FLOW_MODELS = ("raft", "pwc")
@@ -105,9 +104,9 @@ preprocess_rgb = ImageTransform(resize=(256,), crop=CROP_SIZE, rounds_centre_dow
 MAX_FLOW_PIXELS = 20  # the flow is clipped to ±20
 
 
-# In this order of bases, `resize` keeps its released declaration and position, and only `crop_size` is new.
 @dataclass(frozen=True, kw_only=True)
-class Settings(SizeSettings, AddedSizes, CropSettings, FirstClipSettings):
+class Settings(ClipSettings, ResizeSettings):
+    checkpoint_defaults = ("epsilon",)
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # one file per model
         None,
         Message(
@@ -245,8 +244,7 @@ class I3D(ClipModel):
         factories = {"rgb": self._build_rgb_stream, "flow": self._build_flow_stream}
         streams = [factories[key](template) for key in STREAMS if settings.streams in (None, key)]
         _warn_unused_weights(settings, self.files, streams)
-        is_epsilon_given = not isinstance(settings.epsilon, CheckpointDefault)
-        if is_epsilon_given and settings.epsilon == DEFAULT_EPSILON:
+        if "epsilon" in self.given_settings and settings.epsilon == DEFAULT_EPSILON:
             # Checkpoints of pytorch-i3d use an epsilon of 0.001 unless the user gives one, so an explicit 0.00001
             # changes their features. The metadata and the model cache would miss that change, because 0.00001 is also
             # the setting's default value. Record it in the stream's `configuration` instead.
@@ -262,10 +260,11 @@ class I3D(ClipModel):
         settings = self.settings
         is_tfhub = channels == 3 and settings.checkpoint == "tfhub"
         # Unless the user has set the batch norm epsilon, a checkpoint in pytorch-i3d's format gets its original value.
-        follows_checkpoint = isinstance(settings.epsilon, CheckpointDefault) and not is_tfhub
+        is_default = settings.epsilon == DEFAULT_EPSILON and "epsilon" not in self.given_settings
+        follows_checkpoint = is_default and not is_tfhub
         return load(
             channels,
-            float(settings.epsilon),
+            settings.epsilon,
             checkpoint,
             logits=settings.logits,
             tf_padding=is_tfhub or settings.checkpoint == "deepmind",

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
 from ...messages import Message
-from ...settings import ClipSettings, CropSettings, setting
-from ...settings.visual_settings import AddedSizes, check_crop_size
+from ...settings import ClipSettings, ResizeSettings, setting
+from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from .. import i3d
 from .._kinetics import get_kinetics_400_labels
@@ -66,7 +66,7 @@ class I3DResNet50(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(AddedSizes, CropSettings, ClipSettings):
+    class Settings(ClipSettings, ResizeSettings):
         model_name: str = setting("baseline", "Model: baseline, or nonlocal (with non-local blocks).", metavar="NAME")
         stack_size: int = setting(16, f"Frames per clip, at least {MIN_FRAMES}.", metavar="N")
         step_size: int = setting(16, "Stride between consecutive clips, in frames.", metavar="N")

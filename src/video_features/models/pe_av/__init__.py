@@ -24,9 +24,8 @@ from ...extraction.preprocessing.array_ops import get_array_module, single_item
 from ...extraction.preprocessing.image_transform import FrameAndAudioTransform, with_sizes
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, either
-from ...settings import AudioSettings, ClipSettings, setting
-from ...settings.views import read_shared
-from ...settings.visual_settings import AddedSizes, check_crop_size
+from ...settings import AudioSettings, ClipSettings, ResizeSettings, setting
+from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from .._text.text_encoder import TextEncoder
 from .._transformers.checkpoint import TransformersCheckpoint, TransformersModel, locate_weights
@@ -65,7 +64,7 @@ FPS = 1.6  # 16 frames in 10 s
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AddedSizes, ClipSettings, AudioSettings):
+class Settings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "first_clip"]):
     model_name: str = setting(
         "facebook/pe-av-base-16-frame",
         "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder. `video-features models pe_av` lists "
@@ -89,7 +88,6 @@ class Settings(AddedSizes, ClipSettings, AudioSettings):
         metavar="TEXTS",
         changes_model=False,
     )
-    normalize: bool = setting(False, "L2-normalize the embeddings.", changes_model=False)
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
@@ -164,8 +162,8 @@ def _get_input_functions(
 ) -> tuple[Callable[[Any], Floats], Callable[[Sequence[Floats]], Any]]:
     """Return the `preprocess` and `collate` functions of the stream."""
     transform = build_processor_transform(info["transform"], checkpoint.load_video_processor)
-    modality, shared = settings.modality, read_shared(settings)
-    if shared.resize or shared.crop_size:
+    modality = settings.modality
+    if settings.resize or settings.crop_size:
         if modality == "audio" or not isinstance(transform, ImageTransform):
             raise SettingsError(Message("{resize} and {crop_size} do not apply to this model and {modality}"))
         check_crop_size(settings, "pe_av", info["size"][0], is_fixed=True)

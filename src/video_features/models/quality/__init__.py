@@ -26,7 +26,7 @@ from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import VisualSettings, setting
 from ...settings.feature_settings import check_stream_selector
-from ...settings.shared import SAMPLING_GROUPS, list_settings
+from ...settings.shared import SAMPLING_GROUPS, Group, list_settings
 from ...weights import Weights
 from ..base import ModelFamily
 
@@ -60,6 +60,7 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
         "default, or else the stream with the most channels, as in ffmpeg]",
         metavar="INDEX|LANGUAGE",
         changes_model=False,
+        group=Group.DECODING,
     )
     # Redeclaring these inherited settings as ClassVar turns them into constants that users cannot set for this feature.
     # The frame rate is fixed, so that a threshold on a measure means the same in every run.

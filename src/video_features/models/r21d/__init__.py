@@ -81,7 +81,7 @@ class R2Plus1D(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ResizeSettings, ClipSettings):
+    class Settings(ClipSettings, ResizeSettings):
         is_small = True
         model_name: str = setting("r2plus1d_18_16_kinetics", f"Model: {', '.join(URLS)}.", metavar="NAME")
         stack_size: int | None = setting(

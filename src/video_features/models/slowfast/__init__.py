@@ -27,9 +27,8 @@ from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import repeat_last
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
-from ...settings import ClipSettings, CropSettings, setting
-from ...settings.views import read_shared
-from ...settings.visual_settings import AddedSizes, check_crop_size
+from ...settings import ClipSettings, ResizeSettings, setting
+from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
@@ -146,7 +145,7 @@ class SlowFastFamily(ClipModel):
     }
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(AddedSizes, CropSettings, ClipSettings):
+    class Settings(ClipSettings, ResizeSettings):
         model_name: str = setting("slowfast_r50", f"Model: {', '.join(URLS)}.", metavar="NAME")
         extraction_fps: float | None = setting(
             30.0, "Frames sampled per second, as by FFmpeg's fps filter. Use null for every frame.", metavar="FPS"
@@ -174,8 +173,7 @@ class SlowFastFamily(ClipModel):
         def __post_init__(self) -> None:
             super().__post_init__()
             check_crop_size(self, "slowfast", MIN_CROP)
-            shared = read_shared(self)
-            if self.preprocessing == HERO and (shared.resize or shared.crop_size):
+            if self.preprocessing == HERO and (self.resize or self.crop_size):
                 cause = Message("{preprocessing} has its own frame size", preprocessing=HERO)
                 raise SettingsError(cause, hints=[Hint("remove it, or remove {resize} and {crop_size}")])
 

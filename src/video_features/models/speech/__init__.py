@@ -75,7 +75,7 @@ WORDS_PER_SECOND = Fraction(5, 2)  # in a typical talk
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings, without=(*list_settings(Group.LAYERS, Group.STEPS), "normalize")):
+class Settings(AudioSettings, without=(*list_settings(Group.LAYERS, Group.STEPS), "normalize", "tail")):
     model_name: str = setting(
         "openai/whisper-small",
         "Whisper checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",

@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ...extraction import ImageTransform, ModelCard, Paper
-from ...settings import FrameSettings
-from ...settings.visual_settings import AddedSizes
+from ...settings import FrameSettings, ResizeSettings
 from ...weights import Weights
 from ..base import FrameModel
 
@@ -47,7 +46,7 @@ class SSCD(FrameModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(AddedSizes, FrameSettings):
+    class Settings(FrameSettings, ResizeSettings, without=["crops"]):
         is_small = True
 
     settings: Settings

@@ -19,8 +19,8 @@ from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper
 from ...extraction.layers.selection import ModelStructure
 from ...messages import Hint, Message
-from ...settings import ClipSettings, CropSettings, setting
-from ...settings.visual_settings import AddedSizes, check_crop_size
+from ...settings import ClipSettings, ResizeSettings, setting
+from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from ..base import ClipModel
 
@@ -75,7 +75,7 @@ class Synchformer(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(AddedSizes, CropSettings, ClipSettings):
+    class Settings(ClipSettings, ResizeSettings):
         extraction_fps: float | None = setting(
             25.0, "Frames sampled per second, as by FFmpeg's fps filter. Use null for every frame.", metavar="FPS"
         )

@@ -26,7 +26,6 @@ from ...extraction import ModelCard, Paper, StreamFields, from_pil
 from ...messages import Message
 from ...settings import setting, unknown_name_message
 from ...settings.feature_settings import LibrarySettings
-from ...settings.views import read_shared
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.resolve import fetch_command, find_packaged_file, resolve_weights
@@ -89,7 +88,7 @@ class Settings(PatchSettings, LibrarySettings):
 
     @property
     def is_small(self) -> bool:
-        return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None and not read_shared(self).model_kwargs
+        return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None and not self.model_kwargs
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
@@ -129,7 +128,7 @@ class Timm(FrameModel):
 
     @property
     def _architecture(self) -> _Architecture:
-        return _Architecture(self.timm_name, read_shared(self.settings).model_kwargs or {}, self.configuration)
+        return _Architecture(self.timm_name, self.settings.model_kwargs or {}, self.configuration)
 
     @staticmethod
     @disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
@@ -166,7 +165,7 @@ class Timm(FrameModel):
             return
         with log_and_ignore(VideoFeaturesError, log, "Ignoring the config in %s", folder.path):
             saved = _inspect_model(_Architecture(folder.library_name, {}, folder.hash_config()))
-            used = _inspect_model(_Architecture(settings.model_name, read_shared(settings).model_kwargs or {}, ""))
+            used = _inspect_model(_Architecture(settings.model_name, settings.model_kwargs or {}, ""))
             if saved["data"] != used["data"]:
                 folder.warn_about_unused_config(settings.model_name, "preprocessing")
             elif saved["pooling"] != used["pooling"]:

@@ -29,6 +29,7 @@ from ...extraction.layers.selection import OutputSelection
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Message
 from ...settings import AudioSettings, Bounds, setting
+from ...settings.shared import Group
 from ...weights import Weights, select_weights, sha256_prefix_from_url
 from ..base import AudioModel
 
@@ -88,6 +89,7 @@ class Settings(AudioSettings):
         "drop",
         "Audio after the last full window: drop it, or pad it with silence. If you choose pad, an extra output array, "
         "padded_frames, counts the padded spectrogram frames in each window.",
+        group=Group.CLIPS,
     )
 
 

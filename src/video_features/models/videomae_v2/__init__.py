@@ -22,9 +22,8 @@ from ...extraction import ImageTransform, ModelCard, Paper
 from ...extraction.preprocessing.image_transform import with_sizes
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
-from ...settings import CropSettings, setting
-from ...settings.views import read_shared
-from ...settings.visual_settings import AddedSizes, FirstClipSettings, check_crop_size
+from ...settings import ClipSettings, ResizeSettings, setting
+from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from .._kinetics import KINETICS_710_LABELS, get_kinetics_710_labels
 from ..base import ClipModel
@@ -81,7 +80,7 @@ MIN_CROP = 16  # one patch
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AddedSizes, FirstClipSettings):
+class Settings(ClipSettings, ResizeSettings, without=["crops"]):
     model_name: str = setting(
         GIANT, f"Model: {', '.join(VARIANTS)}. The giant models are slow without a GPU.", metavar="NAME"
     )
@@ -101,7 +100,7 @@ class VideoMaeV2(ClipModel):
     name = "videomae_v2"
     card = CARD
     # Scales to [0, 1], and ignores the aspect ratio.
-    transform = ImageTransform(resize=(SIDE, SIDE), interpolation=BILINEAR_WITHOUT_ANTIALIASING)
+    transform: ImageTransform = ImageTransform(resize=(SIDE, SIDE), interpolation=BILINEAR_WITHOUT_ANTIALIASING)
     weights: ClassVar = {
         name: Weights(
             repository="OpenGVLab/VideoMAE2",
@@ -123,9 +122,7 @@ class VideoMaeV2(ClipModel):
         return VARIANTS[self.model_name].width
 
     def get_transform(self) -> Callable[[Any], Any]:
-        if isinstance(self.transform, ImageTransform) and not isinstance(self.settings, CropSettings):
-            return with_sizes(self.transform, self.settings, keeps_size=True)
-        return super().get_transform()  # a subclass has its own preprocessing or crop settings
+        return with_sizes(self.transform, self.settings, keeps_size=True)
 
     def get_labels(self) -> list[str]:
         if self.model_name.endswith(SSV2):
@@ -138,5 +135,5 @@ class VideoMaeV2(ClipModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_videomae_v2 import load
 
-        name, side = self.model_name.removesuffix(SSV2), read_shared(self.settings).crop_size or SIDE
+        name, side = self.model_name.removesuffix(SSV2), self.settings.crop_size or SIDE
         return load(name, self.settings.stack_size, checkpoint, predict=self.predicts, side=side)

@@ -15,7 +15,6 @@ from ...inputs.tasks import Task
 from ...media import MediaSource, ReadOptions, open_source
 from ...outputs.provenance import DECODER_VERSION
 from ...results import Features
-from ...settings.views import read_raw, read_shared
 from ...storage.paths.locations import is_remote
 from .time_ranges import find_changed_range, has_legacy_ranges
 from .video_probe import VideoProbe
@@ -80,7 +79,7 @@ def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Map
         # A gap in the timestamps yields no embeddings, so the count is predictable only without gaps. Image sequences
         # have no `gaps` attribute, and need no check because their decoding has not changed.
         gaps = getattr(track, "gaps", None)
-        is_length_known = bool(read_raw(extractor.settings).extraction_fps and gaps and not gaps.may_exist)
+        is_length_known = bool(extractor.settings.shared.extraction_fps and gaps and not gaps.may_exist)
     if not is_length_known:
         return None
     stored = min(shape[0] for shape in metadata["shapes"].values())
@@ -105,7 +104,7 @@ def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
     if is_remote(probe.task.video.path) or "fps" not in features.record["source"]:
         return False
     with open_source(probe.task.video.source, identity=probe.task.identity) as source:
-        track = source.frame_track(ReadOptions.of(probe.extractor.settings))
+        track = source.frame_track(ReadOptions.from_settings(probe.extractor.settings))
         if not isinstance(track, VideoFileTrack):
             return False
         return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
@@ -124,7 +123,7 @@ def had_collapsed_times(probe: VideoProbe, features: Features) -> bool:
     from ...media.video.video_track import VideoFileTrack, is_placeholder_duration
 
     with probe.task.open(probe.source_fps) as source:
-        track = source.frame_track(ReadOptions.of(probe.extractor.settings))
+        track = source.frame_track(ReadOptions.from_settings(probe.extractor.settings))
         if not isinstance(track, VideoFileTrack) or not track.needs_source_fps:
             return False
         ends = [end for _, end in features.record["source"].get("segments") or []] or [probe.task.video.end_seconds]
@@ -145,7 +144,7 @@ def lost_shared_palette(probe: VideoProbe, features: Features) -> bool:
 
 
 def applies_container_crop(extractor: Extractor) -> bool:
-    return ReadOptions.of(extractor.settings).container_crop
+    return ReadOptions.from_settings(extractor.settings).container_crop
 
 
 def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
@@ -156,7 +155,7 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
     from ...media.rendering.container_crop import choose_crop
     from ...media.video.video_track import VideoFileTrack
 
-    options = ReadOptions.of(probe.extractor.settings)
+    options = ReadOptions.from_settings(probe.extractor.settings)
     with probe.task.open(probe.source_fps) as source:
         track = source.frame_track(options)
         if not isinstance(track, VideoFileTrack):
@@ -172,7 +171,7 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
 def could_seek(extractor: Extractor) -> bool:
     """Return whether older releases seeked in the video for this extractor."""
     takes_audio = extractor.audio is not None or extractor.audio_rate is not None
-    return not takes_audio and not ReadOptions.of(extractor.settings).deinterlace
+    return not takes_audio and not ReadOptions.from_settings(extractor.settings).deinterlace
 
 
 def may_skip_first_keyframe(metadata: Mapping[str, Any]) -> bool:
@@ -194,10 +193,10 @@ def skipped_first_keyframe(probe: VideoProbe, features: Features) -> bool:
     if is_remote(probe.task.video.path):
         return False
     with open_source(probe.task.video.source, identity=probe.task.identity) as source:
-        track = source.frame_track(ReadOptions.of(probe.extractor.settings))
+        track = source.frame_track(ReadOptions.from_settings(probe.extractor.settings))
         if not isinstance(track, VideoFileTrack):
             return False
-        if not is_seekable(track) and not read_shared(probe.extractor.settings).keyframes:
+        if not is_seekable(track) and not probe.extractor.settings.shared.keyframes:
             return False  # seeking in other formats has always begun with the first keyframe
         seconds = find_first_dependent_keyframe(track)
     return seconds is not None and bool(seconds < features.end_seconds[0])

@@ -19,8 +19,6 @@ from ...outputs.provenance import Provenance
 from ...results import Features
 from ...results.quality_measures import QUALITY
 from ...runtimes.memory_budget import get_memory_budget
-from ...settings.feature_settings import CheckpointDefault
-from ...settings.views import read_shared
 from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
@@ -89,7 +87,10 @@ def may_follow_i3d_checkpoint(extractor: Extractor) -> bool:
     settings: Any = extractor.settings
     if extractor.feature != "i3d" or not settings.weights or not hasattr(settings, "epsilon"):
         return False
-    return isinstance(settings.epsilon, CheckpointDefault) or settings.stack_size % 4 != 0  # see `InceptionI3d`
+    has_given_epsilon = settings.epsilon != type(settings).epsilon or any(
+        one.configuration for one in extractor.streams
+    )
+    return not has_given_epsilon or settings.stack_size % 4 != 0  # see `InceptionI3d`
 
 
 def has_pytorch_i3d_checkpoint(probe: VideoProbe, features: Features) -> bool:
@@ -155,7 +156,7 @@ def has_gray_bars(probe: VideoProbe, features: Features) -> bool:
         return False
     settings = probe.extractor.settings
     source = probe.task.open(probe.source_fps)
-    options, box, max_bytes = ReadOptions.of(settings), read_shared(settings).box, get_memory_budget().limit
+    options, box, max_bytes = ReadOptions.from_settings(settings), settings.shared.box, get_memory_budget().limit
     with VideoReader(source, options, segment=source.segment, columns={}, max_bytes=max_bytes, box=box) as video:
         (frame,) = video.get_frames_played_at([features.start_seconds[len(features) // 2]])
     return shows_gray_bars(to_small_gray(frame))

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from ...errors import MediaError
-from ...extraction import Extractor, ImageTransform, normalize_embeddings
+from ...extraction import Extractor, ImageTransform
 from ...extraction.input_choices import takes_clips
 from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
 from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
@@ -24,10 +24,9 @@ from ...media.timeline.segments import make_segment
 from ...models import registry
 from ...models.base import ModelFamily
 from ...results import Features
-from ...settings import ResizeSettings, SizeSettings
+from ...settings import ResizeSettings
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
-from ...settings.views import read_shared
 from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
@@ -36,7 +35,7 @@ MAX_END_ERROR_SECONDS = 0.25  # a declared duration may be this inexact
 # For each saved dtype, how far the norm of a unit vector may be from 1 because of rounding.
 NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
 # The built-in families that older releases resized and cropped through `ModelFamily`. The others had their own code.
-LEGACY_CLASS_FAMILIES = ("i3d_resnet50", "r21d", "s3d", "slowfast", "sscd", "synchformer")
+LEGACY_CLASS_FAMILIES = ("r21d", "s3d")
 
 
 def returns_integers(extractor: Extractor) -> bool:
@@ -66,7 +65,7 @@ def had_wrong_sizes(extractor: Extractor) -> bool:
     """
     settings = extractor.settings
     transform = extractor.streams[0].preprocess
-    if not isinstance(settings, SizeSettings) or not isinstance(transform, ImageTransform) or not transform.crop:
+    if not isinstance(settings, ResizeSettings) or not isinstance(transform, ImageTransform) or not transform.crop:
         return False
     is_square = transform.crop[0] == transform.crop[1]
     if is_square and not settings.resized:
@@ -80,18 +79,15 @@ def had_wrong_sizes(extractor: Extractor) -> bool:
     if getattr(family, "get_transform", None) is not ModelFamily.get_transform:
         return False
     default_transform: ImageTransform = family(settings).transform
-    # A family without `crop_size` is affected only if the user's `resize` differs from the default. `()` means unset.
-    if not isinstance(settings, ResizeSettings):
-        return settings.resized not in ((), default_transform.resize)
-    # Other families are affected if their crop is not square, or if they may resize by the longer side.
+    # A family is affected if its crop is not square, or if it may resize by the longer side.
     return not is_square or default_transform.longest is not None
 
 
 def pools_unit_vectors(extractor: Extractor) -> bool:
-    """Whether unit vectors are averaged. Older releases renormalized the mean only with `normalize_embeddings`."""
+    """Whether unit vectors are averaged. Older releases renormalized the mean only with `normalize`."""
     takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
-    streams = (stream for stream in extractor.streams if stream.postprocess is not normalize_embeddings)
-    return takes_mean and any(stream.is_normalized for stream in streams)
+    is_normalized = any(stream.is_normalized for stream in extractor.streams)
+    return takes_mean and is_normalized and not extractor.settings.shared.normalize
 
 
 def lacks_unit_length(probe: VideoProbe, features: Features) -> bool:
@@ -119,7 +115,7 @@ def took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
 
 
 def pools_frames_with_audio(extractor: Extractor) -> bool:
-    return extractor.audio_rate is not None and read_shared(extractor.settings).per == "video"
+    return extractor.audio_rate is not None and extractor.settings.shared.per == "video"
 
 
 def has_other_end(probe: VideoProbe, features: Features) -> bool:
@@ -147,7 +143,7 @@ def pools_predictions(extractor: Extractor) -> bool:
 
 
 def compares_pixels(extractor: Extractor) -> bool:
-    min_change = read_shared(extractor.settings).min_change
+    min_change = extractor.settings.shared.min_change
     return min_change is not None and 0 < min_change <= PIXEL_WEIGHT
 
 

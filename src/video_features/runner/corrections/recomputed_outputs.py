@@ -43,8 +43,8 @@ def _list_deciding_streams(extractor: Extractor) -> Sequence[Stream]:
 
 def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
     """Whether an older release had to guess this model's output tensor or axes, or may have mixed up its batches."""
-    structure, probe = stream.structure, get_probe(stream)
-    selection = OutputSelection.from_settings(extractor.settings, redeclared=structure.redeclared)
+    probe = get_probe(stream)
+    selection = OutputSelection.from_settings(extractor.settings)
     if probe is not None:  # the model's output is found by running it on test inputs
         # Recomputing proves something only if the model has accepted the test inputs, and its results are not random.
         return probe.is_repeatable and not (selection.is_default and probe.test_result.is_batch_independent)
@@ -130,7 +130,7 @@ def _without_loaded_model(stream: Stream) -> Stream:
 def _extract_first_steps(source: MediaSource, extractor: Extractor) -> Features | Exception:
     if extractor.segmenter is not None:
         return run_extractors(source, [extractor])[0]
-    pipeline = extractor.create_feature_pipeline(source, PipelineContext(Staging(), Batcher()))
+    pipeline = extractor.create_feature_pipeline(source, PipelineContext(Staging(), Batcher()), None)
 
     def stop_if_enough(seconds: float) -> None:
         if pipeline.num_steps >= NUM_COMPARED_STEPS:

@@ -91,7 +91,7 @@ def find_changed_range(source: MediaSource, extractor: Extractor, metadata: Mapp
             elif legacy.has_rate:
                 rule = _LegacySampledRange
             legacy.frame_range = rule(legacy.segment, legacy.track.fps)
-            times = get_times(ReadOptions.of(extractor.settings))
+            times = get_times(ReadOptions.from_settings(extractor.settings))
             if _used_frame_indices(extractor, current, times) != _used_frame_indices(extractor, legacy, times):
                 return segment
     return None

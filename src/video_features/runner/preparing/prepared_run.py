@@ -114,7 +114,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
     """
     request, folders = resolve_folders(request.with_segmenting_features().without_unused_gpu())
     run = request.run
-    features = list(dict.fromkeys(map(request.get_feature, request.features)))
+    features = list(dict.fromkeys(map(request.get_feature_name, request.features)))
     config = WorkerConfig(request.features, run, feature_by_name=request.feature_by_name, origins=request.origins)
     log.info("%s", _describe_run(request))
     warn_if_unsupported("av")

@@ -18,7 +18,6 @@ from ...messages import Message, Setting
 from ...outputs.former_defaults import get_version_1_defaults
 from ...results import Features
 from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS
-from ...settings.views import read_shared
 from ..corrections import VideoProbe
 
 # These settings can be checked without metadata: they affect the file names, the frame rate or the array length.
@@ -62,7 +61,7 @@ def find_other_clip_count(num_saved: int, extractor: Extractor, video: Video, so
     if extractor.feature not in UNTIMED_CLIP_FEATURES or find_foreign_setting(extractor) is not None:
         return None
     count_clips = extractor.streams[0].count_embeddings
-    shared = read_shared(extractor.settings)
+    shared = extractor.settings.shared
     with open_source(video.source, fps=source_fps, segment=video.segment) as source:
         num_frames = extractor.sampler(source).expected_count()
     if num_saved == count_clips(num_frames):
@@ -87,7 +86,7 @@ def find_other_clip_count(num_saved: int, extractor: Extractor, video: Video, so
 
 
 def _has_constant_rate(probe: VideoProbe, fps: float) -> bool:
-    if read_shared(probe.extractor.settings).extraction_fps:
+    if probe.extractor.settings.shared.extraction_fps:
         return True
     with open_video(probe.task.video.source, source_fps=probe.source_fps) as video:
         return np.allclose(video.frame_seconds * fps, np.arange(len(video)), atol=0.5)
