@@ -632,10 +632,17 @@ FAULTS = [
     ),
     Fault(
         "a failed rename of an edited file is ignored",
-        "outputs/edited_files.py",
-        "if storage.size(name) is not None:",
+        "storage/owned_files.py",
+        "if storage.has_entry(name):",
         "if False:",
         "outputs/test_edited_files.py -k cannot_be_renamed",
+    ),
+    Fault(
+        "a text stays beside other footage",
+        "cutting/clip_folder.py",
+        "self.texts.release(name)",
+        "pass",
+        "cutting/test_random_edits.py",
     ),
     Fault(
         "a changed episode keeps its cached length",

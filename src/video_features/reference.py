@@ -32,6 +32,7 @@ from .extraction.stream import list_outputs
 from .media.video_spec import Video
 from .messages import Message
 from .models import registry
+from .outputs.edited_files import can_open
 from .outputs.file_names import OutputPaths
 from .outputs.formats import Format, check_format, numpy, pickle
 from .outputs.readers.layouts.array_files import read_array, translate_read_errors
@@ -46,6 +47,8 @@ from .settings import reference_config
 from .storage import Storage, open_storage
 from .storage.atomic_write import write_file_atomically
 from .storage.caches.disk_cache import cache_folder
+from .storage.journal import UnsavedJournal
+from .storage.owned_files import OwnedFiles, Policy
 from .storage.paths.locations import is_remote, parse_location
 from .storage.text_files import read_text_file
 from .storage.write_guard import PathLike, WriteGuard
@@ -252,11 +255,11 @@ class BaseExtractor:
         storage, paths, format = self._locate_outputs(video_path)
         paths.check_no_collision(storage)
         self._warn_if_folder_is_reencoded(storage, format)
+        policy = Policy(is_disposable=lambda name: not can_open(storage, name))
+        files = OwnedFiles(storage, UnsavedJournal(storage), policy=policy, is_input=WriteGuard(video_path).is_input)
         with ExitStack() as stack:  # no file is renamed into place before all are written
             for key, array in feats_dict.items():
-                temporary = stack.enter_context(
-                    WriteGuard(video_path).write(storage.location(paths.array(key, format)))
-                )
+                temporary = stack.enter_context(files.write(paths.array(key, format)))
                 with temporary.open("wb") as file:
                     format.dump(array, file)
 

@@ -23,6 +23,7 @@ from support.media.media_files import write_video
 from video_features import extract
 from video_features.cli.demo import demo_runner, demo_videos, figure
 from video_features.cli.main import cli
+from video_features.storage.write_guard import WriteGuard
 
 LITE0 = "tf_efficientnet_lite0"
 HIT_LINE = re.compile(r"^(.+?) {2,}(\w+\.mp4) +([\d.]+) to ([\d.]+) s +[\d.]+ s +[\d.]+$", re.MULTILINE)
@@ -215,10 +216,11 @@ def test_videos_that_cannot_be_installed_are_named_in_one_line(tmp_path, monkeyp
     assert not (tmp_path / "out").exists()
 
 
-def test_another_file_in_place_of_the_figure_is_kept(tmp_path):
+def test_edited_figure_is_kept(tmp_path):
+    WriteGuard().open_folder(tmp_path, "demo").write_bytes("demo.png", b"an earlier figure")
     (tmp_path / "demo.png").write_text("my own image")
     run = run_demo(tmp_path)
-    assert run.exit_code == 1 and "demo.png was not written by `demo`" in run.output
+    assert run.exit_code == 1 and "demo.png has changed since it was written" in run.output
     assert (tmp_path / "demo.png").read_text() == "my own image"
 
 

@@ -21,7 +21,7 @@ from plugins import colour
 from support.media.media_files import write_video
 from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import write_features
-from support.running import run_line
+from support.running import check_line, run_line
 from video_features import OutputError, SegmentRow, SegmentTable, SettingsError
 from video_features.cli.main import cli
 
@@ -112,7 +112,7 @@ def test_every_option_is_classified() -> None:
 @pytest.mark.slow
 @pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(("line", "name"), FILES.values(), ids=map(" ".join, FILES))
-def test_a_named_file_is_replaced_unless_it_is_an_input(line: str, name: str) -> None:
+def test_a_named_file_is_refused_if_it_is_an_input(line: str, name: str) -> None:
     inputs = ["model.pth"]
     if " run " in line:
         inputs += ["d.mp4", "run/clip/ViT-B_32/b_clip.npy", "run/clip/ViT-B_32/b_clip.json"]
@@ -128,9 +128,22 @@ def test_a_named_file_is_replaced_unless_it_is_an_input(line: str, name: str) ->
                 assert done.exit_code == 2 and "is an input" in done.output, (file, done.output)
             assert read_files() == before
             Path(name).unlink()
-    Path(name).write_text("old")
-    assert run_line(line.format(name)).exit_code == 0
-    assert Path(name).read_bytes() != b"old"
+
+
+@pytest.mark.parametrize(("line", "name"), [*FILES.values(), ("config colour -o {}", "x.yaml")])
+def test_a_named_file_never_destroys_the_users_bytes(line: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
+    file, command = Path(name), line.format(name)
+    file.write_text("mine")
+    check_line(command)
+    assert f"kept as {name}.edited" in caplog.text
+    check_line(command)
+    file.write_bytes(b"")
+    check_line(command)
+    assert [path.read_text() for path in Path().glob("*.edited*")] == ["mine"]
+    file.write_bytes(edited := file.read_bytes() + b"\n")
+    shutil.rmtree("run")  # the work would fail with another message
+    assert f"{name} has changed since it was written" in check_line(command, exit_code=1)
+    assert file.read_bytes() == edited
 
 
 @pytest.mark.parametrize(("line", "name"), FILES.values(), ids=map(" ".join, FILES))
@@ -143,15 +156,18 @@ def test_the_destination_is_checked_before_the_work(line: str, name: str) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("line", "names"), FOLDERS.values(), ids=map(" ".join, FOLDERS))
-def test_in_a_folder_only_own_files_are_replaced(line: str, names: str) -> None:
+def test_in_a_folder_only_own_files_are_replaced(line: str, names: str, caplog: pytest.LogCaptureFixture) -> None:
     for name in names.split():
         file = Path("out", name)
         file.parent.mkdir(parents=True)
         file.write_text("path,start_seconds,end_seconds,id\nmine.mp4,1,2,x\n")
         before = read_files()
         done = run_line(line)
-        assert done.exit_code == 1 and f"{file} was not written by" in done.output
-        assert read_files() == before
+        assert f"{file} was not written by" in done.output + caplog.text
+        if line.startswith("cut"):  # trainers find its files by their names
+            assert done.exit_code == 1 and read_files() == before
+        else:
+            assert done.exit_code == 0 and Path(f"{file}.edited").read_bytes() == before[file]
         shutil.rmtree("out")
     assert [run_line(line).exit_code, run_line(line).exit_code] == [0, 0]
     edited = Path("out", names.split()[0])
@@ -169,12 +185,12 @@ def test_in_a_folder_only_own_files_are_replaced(line: str, names: str) -> None:
         *(f"convert run --format {format} --per word -o out" for format in ("csv", "json", "parquet", "edl", "otio")),
     ],
 )
-def test_folders_without_a_journal_are_recognized_by_their_content(line: str) -> None:
+def test_equal_files_need_no_journal(line: str) -> None:
     assert run_line(line).exit_code == 0
     (journal,) = Path("out").glob(".*.jsonl")
     journal.unlink()
     done = run_line(line)
-    assert done.exit_code == 0, done.output
+    assert done.exit_code == 0 and not list(Path("out").rglob("*.edited")), done.output
 
 
 @pytest.mark.slow
@@ -223,11 +239,6 @@ def test_a_frame_of_a_folder_of_images_is_an_input() -> None:
 def test_two_outputs_cannot_share_a_file() -> None:
     Path("x.csv").symlink_to("x.png")
     assert "two outputs" in run_line("search run --like a.mp4@1 --output x.csv --contact-sheet x.png").output
-
-
-def test_config_replaces_nothing() -> None:
-    before = read_files()
-    assert run_line("config colour -o labels.csv").exit_code == 1 and read_files() == before
 
 
 def test_extract_keeps_other_files_in_the_folder_of_a_recipe() -> None:

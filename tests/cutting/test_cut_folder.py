@@ -95,7 +95,9 @@ def test_metadata_lists_all_clips_of_the_folder() -> None:
     assert [line["file_name"] for line in lines] == ["a_3_3.2.mp4", "a_0.99_1.2.mp4", "a_2_2.2.mp4"]
     assert [(line["caption"], line["score"]) for line in lines] == [("", ""), ("", "0.5"), ("new", "")]
     assert [lines[1][f"actual_{name}"] for name in ("start_seconds", "end_seconds", "frames")] == ["1.0", "1.2", "5"]
-    assert read_segment_table("clips/metadata.csv")[1].to_video().key() == row(0.99, 1.2).to_video().key()
+    assert (
+        read_segment_table("clips/metadata.csv", video_root=".")[1].to_video().key() == row(0.99, 1.2).to_video().key()
+    )
 
 
 @pytest.mark.parametrize(("name", "where"), [("dog", {"data_dir": "clips"}), ("test_1", {"data_files": "clips/*"})])
@@ -149,9 +151,9 @@ def test_video_root_never_substitutes_another_video() -> None:
 def test_resuming_survives_moved_sources() -> None:
     statuses(row(), row(id="dog"))
     Path("new").mkdir()
-    moved = Path("a.mp4").rename("new/a.mp4")
+    Path("a.mp4").rename("new/a.mp4")
     assert statuses(row(), row(id="dog"), video_root="new") == ["skipped", "skipped"]
-    assert [line["path"] for line in read_metadata()] == [str(moved.resolve())] * 2
+    assert [line["path"] for line in read_metadata()] == ["a.mp4"] * 2
 
 
 @pytest.mark.parametrize(("table", "advice"), [(".", "--format csv"), ("a.mp4", "start_seconds")])

@@ -1,5 +1,7 @@
 """`cut --text-column`, and the rule for text files that it shares with `convert`."""
 
+import csv
+import os
 import signal
 import subprocess
 import sys
@@ -12,7 +14,7 @@ from support.outputs.saved_captions import write_captions
 from support.platforms import skip_on_windows
 from support.running import check_line
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import SegmentRow, SettingsError, convert, cut, plan
+from video_features import SegmentRow, SettingsError, convert, cut, plan, table
 
 
 @pytest.fixture(autouse=True)
@@ -80,10 +82,10 @@ def test_edited_file_is_kept_until_overwrite_sets_it_aside():
     assert cut_texts("New cat.", "New dog.") == ["failed", "skipped"]
     assert read_texts() == {"a.txt": "A lion.", "b.txt": "New dog.\n"}
     assert "a.mp4" in Path("clips/metadata.csv").read_text()
-    for text in (b"A lion.", b"A tiger."):
+    for text, cell in [(b"A lion.", "New cat."), (b"A tiger.", "Newer cat.")]:
         Path("clips/a.txt").write_bytes(text)
-        assert cut_texts("New cat.", "New dog.", overwrite=True) == ["skipped", "skipped"]
-    assert sorted(read_texts().values()) == ["A lion.", "A tiger.", "New cat.\n", "New dog.\n"]
+        assert cut_texts(cell, "New dog.", overwrite=True) == ["skipped", "skipped"]
+    assert sorted(read_texts().values()) == ["A lion.", "A tiger.", "New dog.\n", "Newer cat.\n"]
     assert read_texts()["a.txt.edited"] == "A lion."
 
 
@@ -91,7 +93,112 @@ def test_older_text_that_the_user_restores_is_an_edit():
     cut_texts("Old.")
     cut_texts("New.")
     Path("clips/a.txt").write_bytes(b"Old.\n")
-    assert cut_texts("New.") == ["failed"]
+    assert cut_texts("Newer.") == ["failed"]
+
+
+def read_captions(folder="clips"):
+    with Path(folder, "metadata.csv").open(encoding="utf-8", newline="") as file:
+        return [row["caption"] for row in csv.DictReader(file)]
+
+
+@pytest.mark.parametrize("text_column", ["caption", None])
+@pytest.mark.parametrize("change", [{}, {"size": 16}, {"box": (0, 0, 16, 16)}, {"copy": True}])
+def test_edit_stays_with_its_footage(change, text_column, caplog):
+    cut_texts("A cat.", "A dog.")
+    Path("clips/a.txt").write_bytes("Ein Löwe.\r\n".encode("utf-8-sig"))
+    statuses = cut_texts("A cat.", "A dog.", overwrite=True, text_column=text_column, **change)
+    assert statuses == ["done" if change else "skipped"] * 2
+    assert read_texts() == {"a.txt": "\ufeffEin Löwe.\r\n", "b.txt": "A dog.\n"}
+    assert read_captions() == ["Ein Löwe.", "A dog."]
+    assert not get_warnings(caplog)
+
+
+def test_edit_stays_if_only_the_time_of_the_source_changes():
+    cut_texts("A cat.")
+    Path("clips/a.txt").write_text("A lion.")
+    os.utime("film.mp4", (0, 0))
+    assert cut_texts("A cat.", overwrite=True) == ["done"]
+    assert read_texts() == {"a.txt": "A lion."}
+
+
+def test_edit_is_set_aside_if_the_source_is_another_video():
+    cut_texts("A cat.")
+    Path("clips/a.txt").write_text("A lion.")
+    write_video(Path("film.mp4"), list(gray_frames(15))[::-1])
+    assert cut_texts("A cat.", overwrite=True) == ["done"]
+    assert read_texts() == {"a.txt": "A cat.\n", "a.txt.edited": "A lion."}
+
+
+def test_edit_returns_with_its_pruned_clip():
+    cut_texts("A cat.", "A dog.")
+    Path("clips/b.txt").write_text("A wolf.")
+    for _ in range(2):
+        cut_texts("A cat.", prune=True)
+    assert cut_texts("A cat.", "A dog.") == ["skipped", "done"]
+    assert read_captions() == ["A cat.", "A wolf."]
+
+
+@pytest.mark.parametrize("text_column", ["caption", None])
+def test_edit_of_a_clip_that_an_older_release_has_pruned_is_set_aside(text_column):
+    cut_texts("A cat.")
+    Path("clips/a.txt").write_text("A lion.")
+    for name in ("a.mp4", "metadata.csv", ".cut.jsonl"):
+        Path("clips", name).unlink()
+    rows = [SegmentRow("film.mp4", 0.4, 0.6, {"id": "a", "caption": "A cow."})]
+    cut(rows, output="clips", text_column=text_column, progress=False)
+    assert read_texts() == {"a.txt.edited": "A lion."} | ({"a.txt": "A cow.\n"} if text_column else {})
+
+
+def test_edit_that_is_copied_into_its_cell_ends_the_conflict():
+    cut_texts("A cat.")
+    Path("clips/a.txt").write_text("A lion.")
+    assert cut_texts("New cat.") + cut_texts("A lion.") + cut_texts("A lion.") == ["failed", "skipped", "skipped"]
+
+
+@pytest.mark.parametrize(
+    ("caption", "expected"),
+    [
+        ("A man walks. He opens the", "A man walks."),
+        ("A man walks. He stops.", "A man walks. He stops."),
+        ('He says "Stop!" Then he', 'He says "Stop!"'),
+        ("A man walks. He meets Dr. Smith and", "A man walks."),
+        ("A man walks. He meets Dr.", "A man walks."),
+        ("A man walks. It weighs 3.5 kg and", "A man walks."),
+        ("Steps:\n1. He walks.\n2.", "Steps: 1. He walks."),
+        ("a man walks. he opens the", "a man walks."),
+        ("一只狗在跑。它看到", "一只狗在跑。"),
+        ("A man walks to example.com and", None),
+    ],
+)
+def test_cut_off_caption_ends_at_its_last_full_sentence(caption, expected, caplog):
+    write_captions(Path("run"), Path("film.mp4").absolute(), [(0, 0.6)], [caption], truncated=[1])
+    check_line("convert run --format txt -o texts")
+    check_line("convert run --format csv -o tables")
+    check_line("table run -o keep.csv")
+    check_line("cut keep.csv -o clips --text-column caption")
+    check_line("cut tables/caption.csv -o converted --text-column text")
+    for folder in ("texts", "clips", "converted"):
+        assert list(read_texts(folder).values()) == ([f"{expected}\n"] if expected else [])
+    assert [text.replace("\n", " ") for text in read_captions()] == [expected or ""]
+    assert caplog.text.count("1 left out") == (0 if expected else 3)
+
+
+def test_only_marked_captions_are_shortened():
+    texts = ["A cat sits. It", "A dog runs. It", "A cow without a period"]
+    write_captions(Path("run"), Path("film.mp4").absolute(), [(0, 0.2), (0.2, 0.4), (0.4, 0.6)], texts, [1, 0, 0])
+    check_line("convert run --format txt -o texts")
+    assert read_texts("texts") == {"film.txt": "A cat sits.\nA dog runs. It\nA cow without a period\n"}
+    assert table("run")[0].caption == "A cat sits. A dog runs. It A cow without a period"
+
+
+def test_edit_of_a_cut_off_caption_that_was_written_in_full_stays():
+    def cut_marked(flag):
+        rows = [SegmentRow("film.mp4", 0, 0.2, {"id": "a", "caption": "A cat. It", "caption_truncated": flag})]
+        return cut(rows, output="clips", text_column="caption", progress=False)[0].status
+
+    cut_marked(0)
+    Path("clips/a.txt").write_text("A cat. It sits.")
+    assert cut_marked(1) == "skipped" and read_captions() == ["A cat. It sits."]
 
 
 @pytest.mark.parametrize("text_column", ["caption", None])
@@ -153,12 +260,13 @@ def test_renewed_files_are_counted(caplog):
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
-def test_text_file_about_other_footage_gets_a_warning(is_deleted, caplog):
+def test_text_file_about_other_footage_is_removed(is_deleted, caplog):
     cut_texts("A cat.")
     if is_deleted:
         Path("clips/a.mp4").unlink()
     cut([SegmentRow("film.mp4", 0.4, 0.6, {"id": "a"})], output="clips", overwrite=True, progress=False)
     assert_warnings(get_warnings(caplog), "a.txt is about the footage that its clip showed before")
+    assert not read_texts()
 
 
 def test_files_that_were_set_aside_are_no_inputs(caplog):

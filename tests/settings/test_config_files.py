@@ -68,7 +68,7 @@ def test_a_template_has_every_setting_with_its_default(features: str, tmp_path: 
     assert names == expected | set(RunSettings.__dataclass_fields__)
 
 
-def test_a_template_is_written_once(tmp_path: Path) -> None:
+def test_an_edited_template_is_kept(tmp_path: Path) -> None:
     file = tmp_path / "run.yaml"
     first = run_cli("config", "r21d", "--output", file)
     assert (
@@ -76,8 +76,9 @@ def test_a_template_is_written_once(tmp_path: Path) -> None:
         and "extract --config" in first.stderr
         and file.read_text(encoding="utf-8").startswith("# video-features config")
     )
+    file.write_text("fps: 1")
     again = run_cli("config", "r21d", "--output", file)
-    assert again.exit_code != 0 and f"{file}: already exists; remove it, or give another --output" in again.stderr
+    assert again.exit_code != 0 and f"{file} has changed since it was written" in again.stderr
     assert "unknown feature 'r21': did you mean r21d?" in run_cli("config", "r21").stderr
 
 

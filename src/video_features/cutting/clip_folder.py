@@ -1,7 +1,8 @@
 """The output folder of `cut`: names the clips, tracks which clips are up to date, and replaces them safely.
 
 A journal lists the files that `cut` wrote, so that no other file is touched. `metadata.csv` is a segment table of the
-clips, in the form of Hugging Face's `videofolder`. Names are valid and unique on Linux, macOS and Windows.
+clips, in the form of Hugging Face's `videofolder`. Neither has an absolute path. Names are valid and unique on Linux,
+macOS and Windows.
 """
 
 from __future__ import annotations
@@ -9,49 +10,45 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
-import os
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from .._utils.logs import log_and_ignore
 from .._utils.signals import signals_blocked
-from ..errors import escape_unprintable, pluralize
+from ..errors import OutputError, escape_unprintable, pluralize
 from ..inputs.tables.root_listing import CUT_JOURNAL_NAME
-from ..media import Identity
-from ..media.sources.source_paths import source_exists
 from ..messages import to_message
-from ..outputs.export.editable_files import EditableFiles
-from ..outputs.segments import SEGMENT_COLUMNS, parse_cell
+from ..outputs.export.text_files import TEXT_JOURNAL_NAME, open_text_files
+from ..outputs.segments import SEGMENT_COLUMNS, SegmentRow, parse_cell
 from ..outputs.segments.csv import escape_formula, format_csv_row
 from ..settings.column_map import NO_ID_HINT
 from ..storage import open_storage
 from ..storage.atomic_write import (
-    atomic_replace,
-    fsync_path,
     remove_file,
     remove_stale_temporaries,
     short_hash,
     temporary_path,
     translate_write_errors,
-    write_file_atomically,
 )
+from ..storage.journal import Journal
 from ..storage.links import is_broken_link
 from ..storage.locks.file_lock import file_lock
-from ..storage.paths.locations import canonical_location, is_remote
+from ..storage.owned_files import OwnedFiles, Policy
 from ..storage.paths.spellings import fold_name
-from ..storage.write_guard import Journal, WriteGuard, WrittenFile, warn_if_named_like_a_file
+from ..storage.write_guard import WriteGuard, warn_if_named_like_a_file
 from .clip import ClipTask
+from .clip_sources import ClipSources, FileEntry
 from .clip_texts import ClipTexts, name_text_file
 
 log = logging.getLogger(__name__)
 
 JOURNAL_NAME, LOCK_NAME = CUT_JOURNAL_NAME, ".cut.lock"
-SOURCE_VERSION = "version of the source"  # the key of [size, modification time] in `FileEntry.inputs`
 
 METADATA_NAME = "metadata.csv"
 CLIP_COLUMNS = ("file_name", "actual_start_seconds", "actual_end_seconds", "actual_frames")
@@ -63,27 +60,7 @@ FORBIDDEN = re.compile(r'[<>:"/\\|?*\x00-\x1f\x7f\ud800-\udfff]|^[. ]')
 WINDOWS_DEVICE = re.compile(r"^(con|prn|aux|nul|conin\$|conout\$|(com|lpt)[0-9¹²³]) *(?=\.|$)", re.IGNORECASE)
 MAX_NAME_BYTES = 200  # file systems allow 255; this leaves room for a hash and a suffix
 HASH_DIGITS = 8
-
-
-@dataclass(frozen=True)
-class FileEntry(WrittenFile):
-    """What `cut` records about a file that it wrote. For metadata.csv, only the fields of `WrittenFile` are set.
-
-    Attributes:
-        origin: [source path or URL, start, end].
-        inputs: The settings that the clip was cut with, and the source's size and modification time.
-        content: The clip's actual times and number of frames, named as the fields of `Clip`.
-        rows: For each table row that led to this clip, its cells other than the path and times.
-    """
-
-    origin: list[Any] = field(default_factory=list)
-    inputs: dict[str, Any] = field(default_factory=dict)
-    content: dict[str, Any] = field(default_factory=dict)
-    rows: list[dict[str, Any]] = field(default_factory=list)
-
-    @property
-    def key(self) -> str:
-        return fold_name(self.file.rpartition(".")[0])
+APPENDED_HASH = re.compile(rf"-[0-9a-f]{{{HASH_DIGITS}}}_*$")
 
 
 class ClipFolder:
@@ -92,96 +69,102 @@ class ClipFolder:
     Attributes:
         clips: {case-folded name: entry} for the clips that `cut` wrote and that are unchanged, in the order of
             metadata.csv.
-        deleted: Like `clips`, for the clips that the user has deleted. Each is remembered while its text file exists.
+        former: Like `clips`, for the clips that were deleted or changed. Each is remembered while its text file
+            exists, because it says which footage that text is about.
         texts: The text files beside the clips.
     """
 
-    def __init__(self, path: Path, guard: WriteGuard, texts: ClipTexts) -> None:
+    def __init__(self, path: Path, guard: WriteGuard, texts: ClipTexts, sources: ClipSources) -> None:
         self.path = path
         self.texts = texts
         self.clips: dict[str, FileEntry] = {}
-        self.deleted: dict[str, FileEntry] = {}
-        self._guard = guard
-        self._journal = Journal(path / JOURNAL_NAME, FileEntry)
-        self._metadata: FileEntry | None = None
-        # The journal lists every version of each file that `cut` has written. Keep the latest version that matches the
-        # file on disk.
-        for name, versions in self._journal.read().items():
-            if Path(name).name != name:  # ignore an entry that points outside the folder
-                continue
-            entry = next((entry for entry in reversed(versions) if entry.matches(path / name)), None)
-            if name == METADATA_NAME:
-                self._metadata = entry
-            elif entry is not None:
-                self.clips[entry.key] = entry
-            elif is_broken_link(path / name):  # not fetched, which is no reason to drop its row from metadata.csv
-                self.clips[versions[-1].key] = versions[-1]
-            elif not os.path.lexists(path / name):
-                self.deleted[versions[-1].key] = versions[-1]
+        self.former: dict[str, FileEntry] = {}
+        self._sources = sources
+        storage = open_storage(path)
+        journal = Journal(storage, JOURNAL_NAME, FileEntry)
+        # A user's file keeps its name: a trainer would not find it under another.
+        policy = Policy(set_aside=(), command="`cut`")
+        self._files = OwnedFiles(storage, journal, policy=policy, is_input=guard.is_input, records_times=True)
         self.check_writable(METADATA_NAME)
+        self._had_metadata = storage.has_entry(METADATA_NAME)
+        self._read_clips()
+        self._names = sources.name_sources(self.clips.values(), with_current=True)
+        text_files = [path / name_text_file(name) for name in journal.versions]
+        remove_stale_temporaries(path / JOURNAL_NAME, path / TEXT_JOURNAL_NAME, *text_files)
+
+    def _read_clips(self) -> None:
+        """The journal lists every version of each clip. Keep the latest version that matches the file on disk."""
+        entries, present = {}, set()
+        for name, versions in self._files.journal.versions.items():
+            if name == METADATA_NAME or Path(name).name != name:  # ignore an entry that points outside the folder
+                continue
+            entry = None
+            with log_and_ignore(OutputError, log, "%s counts as changed", name):
+                entry = self._files.find_entry(name, trusts_time=True)
+            # A clip that was not fetched keeps its row in metadata.csv.
+            if entry is not None or is_broken_link(self.path / name):
+                present.add(name)
+            entries[name] = entry or versions[-1]
+        for name, entry in self._sources.locate(entries).items():
+            group = self.clips if name in present else self.former
+            group[entry.key] = entry
 
     def create_temporary_path(self) -> Path:
-        return temporary_path(self._journal.path)
+        return temporary_path(self.path / JOURNAL_NAME)
 
     def check_writable(self, name: str) -> None:
-        """Raise OutputError if a file of this name exists, and is an input or was not written by `cut`."""
-        path = self.path / name
-        entry = self._metadata if name == METADATA_NAME else self.clips.get(FileEntry(name).key)
-        self._guard.check_replaceable(path, "cut", lambda: entry is not None and entry.matches(path))
+        """Raise OutputError if a file of this name exists, and is an input or is not what `cut` wrote."""
+        self._files.check(name)
 
-    def add(self, temporary: Path, entry: FileEntry) -> FileEntry:
-        """Move a finished clip into place, replacing our earlier clip of that name."""
-        earlier = self.clips.get(entry.key)
+    def add(self, temporary: Path, entry: FileEntry, rows: Sequence[SegmentRow]) -> FileEntry:
+        """Move a finished clip into place, replacing our earlier clip of that name.
+
+        Texts about other footage go first, so that the new clip is never beside them, even after a kill.
+        """
+        replaced = self.clips.get(entry.key)
+        earlier = replaced or self.former.get(entry.key)
+        is_same_footage = earlier is not None and earlier.has_same_footage(entry)
+        if earlier is not None and (is_same_footage or replaced is not None):  # the stems may differ in letter case
+            entry = replace(entry, file=earlier.stem + entry.file.removeprefix(entry.stem))
+        self.check_writable(entry.file)
+        if earlier is None:
+            self.texts.release_unknown(entry.file, rows)
+        elif is_same_footage:
+            entry = replace(entry, text_column=entry.text_column or earlier.text_column)
+        else:
+            self._files.remove_if_ours(METADATA_NAME)  # it has the old captions too, and `save` writes it again
+            for name in dict.fromkeys([earlier.file, entry.file]):
+                self.texts.release(name)
         with signals_blocked():
-            if earlier is not None and earlier.file != entry.file:  # the names differ in suffix or case
-                self.remove(earlier, keeps_text=name_text_file(earlier.file) == name_text_file(entry.file))
-            entry = self.clips[entry.key] = self._commit(temporary, entry)
-        earlier = earlier or self.deleted.get(entry.key)
-        if earlier is not None and earlier.origin != entry.origin:
-            self.texts.warn_if_outdated(entry.file)
+            if replaced is not None and replaced.file != entry.file:  # the suffixes differ
+                self._remove_clip(replaced)
+            saved = self._files.publish(self._sources.make_public(entry, self._names), temporary)
+            entry = replace(entry, size_bytes=saved.size_bytes, modified_ns=saved.modified_ns, sha256=saved.sha256)
+            self.clips[entry.key] = entry
         return entry
 
-    def remove(self, entry: FileEntry, *, keeps_text: bool = False) -> None:
-        self.check_writable(entry.file)
-        if not keeps_text:  # first, because a rerun after a kill finds the text file only through its clip
-            self.texts.remove(entry.file)
+    def remove(self, entry: FileEntry) -> None:
+        """Remove a clip, and its text file unless that is the user's."""
+        self._remove_clip(entry)
+        if not self.texts.remove(entry.file) and self.texts.exists(entry.file):
+            path = escape_unprintable(str(self.path / name_text_file(entry.file)))
+            log.warning("%s has your own text, so it was kept", path)
+
+    def _remove_clip(self, entry: FileEntry) -> None:
+        if self._files.find_entry(entry.file, trusts_time=True) is None:
+            self.check_writable(entry.file)
         with translate_write_errors(self.path / entry.file):
             remove_file(self.path / entry.file)
-        del self.clips[entry.key]
+        self.former[entry.key] = self.clips.pop(entry.key)
 
-    def remove_orphaned_texts(self, deleted: Sequence[FileEntry]) -> None:
-        """Remove the text files of deleted clips, unless another file has the clip's stem and may need the text."""
-        if not deleted:
+    def remove_orphaned_texts(self, former: Sequence[FileEntry]) -> None:
+        """Remove our text files of deleted clips, unless another file has the clip's stem and may need the text."""
+        if not former:
             return
         stems = {fold_name(path.stem) for path in self.path.iterdir() if path.suffix != ".txt"}
-        for entry in deleted:
-            if entry.key in stems:
-                continue
-            if self.texts.remove(entry.file):
+        for entry in former:
+            if entry.key not in stems and self.texts.remove(entry.file):
                 log.warning("removed: %s", escape_unprintable(str(self.path / name_text_file(entry.file))))
-            del self.deleted[entry.key]
-
-    def follow_moved_sources(self, sources: Iterable[Identity]) -> None:
-        """Update the saved source path of clips whose source video has moved, so that they are not cut again.
-
-        A source has moved if its old path is gone, and exactly one of `sources` has the same file name and size.
-        """
-        paths_by_name_and_size = defaultdict(set)
-        for source in sources:
-            address = canonical_location(source.address)
-            paths_by_name_and_size[Path(address).name, source.size_bytes].add(address)
-        for entries in (self.clips, self.deleted):
-            for key, entry in entries.items():
-                old_path, *times = entry.origin
-                size_bytes, _ = entry.inputs[SOURCE_VERSION]
-                new_paths = paths_by_name_and_size[Path(old_path).name, size_bytes]
-                if (
-                    len(new_paths) == 1
-                    and not is_remote(old_path)
-                    and not (os.path.lexists(old_path) or source_exists(old_path))
-                ):
-                    # `origin` is [source path, start, end], and `new_paths` has exactly one path.
-                    entries[key] = replace(entry, origin=[*new_paths, *times])
 
     def move_to_end(self, name: str) -> None:
         """Make a clip the last one in metadata.csv, if it exists."""
@@ -191,35 +174,41 @@ class ClipFolder:
 
     def save(self) -> None:
         """Update metadata.csv, and drop the outdated lines of the journal."""
-        content = _render_metadata(self.clips.values())
-        is_outdated = self._metadata is None or self._metadata.sha256 != hashlib.sha256(content).hexdigest()
-        # `_metadata` is the journal's entry for the existing metadata.csv. Without clips, no new file is created.
-        if is_outdated and (self.clips or self._metadata):
-            with translate_write_errors(self.path / METADATA_NAME):
-                temporary = self.create_temporary_path()
-                temporary.write_bytes(content)
-            self._metadata = self._commit(temporary, FileEntry(METADATA_NAME))
-        entries = list(self.clips.values())
-        for key, entry in self.deleted.items():
-            if key not in self.clips and self.texts.exists(entry.file):
-                entries.append(entry)
-        if self._metadata is not None:
-            entries.append(self._metadata)
-        write_file_atomically(self._journal.path, lambda file: file.writelines(entry.to_line() for entry in entries))
+        former = [
+            entry for key, entry in self.former.items() if key not in self.clips and self.texts.exists(entry.file)
+        ]
+        names = self._sources.name_sources([*self.clips.values(), *former], with_current=False)
+        entries = [self._sources.make_public(entry, names) for entry in self.clips.values()]
+        if entries or self._had_metadata:  # without clips, no new file is created
+            entries.append(self._save_metadata(_render_metadata(map(self._apply_edited_text, entries))))
+        entries += (self._sources.make_public(entry, names) for entry in former)
+        self._files.journal.rewrite(entries)
 
-    def _commit(self, temporary: Path, entry: FileEntry) -> FileEntry:
-        """Record a file in the journal, then move it into place. In this order, a crash leaves no unrecorded file."""
-        with translate_write_errors(self.path / entry.file):
-            fsync_path(temporary)
-            self.check_writable(entry.file)
-            entry = self._journal.add(entry, temporary)
-            atomic_replace(temporary, self.path / entry.file)
-        return entry
+    def _save_metadata(self, content: bytes) -> FileEntry:
+        entry = self._files.find_entry(METADATA_NAME)
+        if entry is not None and entry.sha256 == hashlib.sha256(content).hexdigest():
+            return entry
+        temporary = self.create_temporary_path()
+        with translate_write_errors(self.path / METADATA_NAME):
+            temporary.write_bytes(content)
+        return self._files.publish(FileEntry(METADATA_NAME), temporary)
+
+    def _apply_edited_text(self, entry: FileEntry) -> FileEntry:
+        """Return an entry with the user's text file in place of the cells that the file was written from."""
+        column = entry.text_column or self.texts.column
+        if column is None or not any(column in row for row in entry.rows):
+            return entry
+        lines = self.texts.read_users_lines(entry.file)
+        if lines is None:
+            return entry
+        if len(lines) != len(entry.rows):  # otherwise each row has its own line
+            lines = ["\n".join(lines)] * len(entry.rows)
+        return replace(entry, rows=[{**row, column: line} for row, line in zip(entry.rows, lines, strict=True)])
 
 
 @contextmanager
 def open_clip_folder(
-    path: Path, guard: WriteGuard, *, text_column: str | None, overwrite: bool
+    path: Path, guard: WriteGuard, sources: ClipSources, *, text_column: str | None, overwrite: bool
 ) -> Iterator[ClipFolder]:
     """Create and lock a folder. `text_column` and `overwrite` apply to its text files.
 
@@ -231,26 +220,24 @@ def open_clip_folder(
         with translate_write_errors(path):
             path.mkdir(parents=True, exist_ok=True)
             stack.enter_context(file_lock(path / LOCK_NAME, lambda: log.info("Waiting for another `cut` in %s", path)))
-            remove_stale_temporaries(path / JOURNAL_NAME)
-            text_files = stack.enter_context(closing(EditableFiles(open_storage(path), guard, overwrite=overwrite)))
-            folder = ClipFolder(path, guard, ClipTexts(text_files, text_column))
+            text_files = stack.enter_context(closing(open_text_files(open_storage(path), guard, overwrite=overwrite)))
+            folder = ClipFolder(path, guard, ClipTexts(text_files, text_column), sources)
         stack.callback(remove_stale_temporaries, path / JOURNAL_NAME)
         yield folder
 
 
-def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -> None:
+def assign_names(tasks: Sequence[ClipTask], folder: ClipFolder) -> None:
     """Set each task's file name: its id, or else its source and times. If that name is taken, a hash is appended.
 
-    `existing` is {case-folded name: [source, start, end]} for the clips already in the folder. These clips keep their
-    names, so reordering the table renames nothing. A task whose id matches an existing clip gets that clip's name even
-    if its source or times have changed.
+    The clips of the folder keep their names, so reordering the table renames nothing. A task whose id matches an
+    existing clip gets that clip's name even if its source or times have changed.
     """
     choices = {task: _propose_names(task) for task in tasks}
-    taken = _reuse_existing_names(choices, existing)
+    taken = _reuse_existing_names(choices, (folder.former | folder.clips).values())
     for task in tasks:
         if not task.name:
             plain, hashed = choices[task]
-            is_taken = fold_name(plain) in taken or (task.id is None and fold_name(plain) in existing)
+            is_taken = fold_name(plain) in taken or (task.id is None and fold_name(plain) in folder.clips)
             task.name = hashed if is_taken else plain
             while fold_name(task.name) in taken:
                 task.name += "_"
@@ -263,15 +250,20 @@ def assign_names(tasks: Sequence[ClipTask], existing: Mapping[str, list[Any]]) -
         log.warning(to_message(cause, hints=[NO_ID_HINT]))
 
 
-def _reuse_existing_names(choices: Mapping[ClipTask, tuple[str, str]], existing: Mapping[str, list[Any]]) -> set[str]:
+def _reuse_existing_names(choices: Mapping[ClipTask, tuple[str, str]], existing: Iterable[FileEntry]) -> set[str]:
     """Give each task whose clip already exists that clip's name. Return the assigned names, case-folded."""
+    by_origin = defaultdict(list)
+    for entry in existing:
+        by_origin[tuple(entry.origin)].append(entry)
     taken: set[str] = set()
-    for task, names in choices.items():
-        for name in names:
-            if existing.get(fold_name(name)) == task.origin and fold_name(name) not in taken:
-                task.name = name
-                taken.add(fold_name(name))
-                break
+    for task, (plain, _) in choices.items():
+        entries = [entry for entry in by_origin[tuple(task.origin)] if entry.key not in taken]
+        matches = [entry for entry in entries if entry.key == fold_name(plain)]
+        # Any hash fits, because the hash changes when the source moves.
+        matches += [entry for entry in entries if APPENDED_HASH.sub("", entry.key) == fold_name(plain)]
+        if matches:
+            task.name = plain + matches[0].key.removeprefix(fold_name(plain))
+            taken.add(matches[0].key)
     return taken
 
 

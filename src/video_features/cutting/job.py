@@ -27,6 +27,7 @@ from ..media.encoding.video_encoder import DISK_ERRNOS
 from ..media.timeline.timestamps import DEFAULT_FPS
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, either, to_message
+from ..outputs.export.text_files import CutOffCaptions
 from ..outputs.readers.videos.video_names import list_stems
 from ..outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
 from ..results import Outcome
@@ -37,8 +38,9 @@ from ..storage.paths.locations import display_location, is_remote, parse_locatio
 from ..storage.paths.spellings import fold_name
 from ..storage.write_guard import WriteGuard
 from .clip import DEFAULT_CRF, DEFAULT_PRESET, Clip, ClipStatus, ClipTask, CutSettings, TooShort, WrittenClip
-from .clip_folder import SOURCE_VERSION, ClipFolder, FileEntry, assign_names, open_clip_folder
-from .clip_texts import check_text_column
+from .clip_folder import ClipFolder, assign_names, open_clip_folder
+from .clip_sources import SOURCE_VERSION, ClipSources, FileEntry
+from .clip_texts import check_text_column, shorten_cut_off_captions
 from .report import format_clips
 from .source_cutter import SourceCutter
 from .table_input import TableInput, read_rows, suggest_video_root
@@ -104,9 +106,10 @@ def cut(
         box: Keep only this region of the displayed frame: (left, top, width, height) in pixels. It comes before `size`.
         tone_map: Convert HDR frames to 8-bit SDR with this curve, as `extract` does. By default, HDR stays HDR.
         text_column: Write each row's cell in this column as a text file beside its clip, with the clip's stem. A file
-            that you have edited is kept, and its row fails.
+            that you have edited is kept, and `metadata.csv` gets its text. Its row fails only if the cell changes too.
         overwrite: Replace clips that were cut from another source or range, or with other settings. Clips that `cut`
-            did not write are never replaced. An edited text file is first renamed to `NAME.txt.edited`.
+            did not write are never replaced. An edited text file is renamed to `NAME.txt.edited` if its clip gets other
+            footage, or its cell has changed.
         prune: Remove the clips that `cut` wrote into the folder and that the table no longer has, with their text files
             unless you have edited those, and log their names. Without `prune`, a warning counts such clips.
         source_fps: The frame rate of image folders and of raw streams that declare none, such as MJPEG. It also
@@ -209,6 +212,7 @@ class CutJob:
         self._by_source: defaultdict[str, list[ClipTask]] = defaultdict(list)
         for task in sort_by_archive(self._tasks, lambda task: task.video.path):
             self._by_source[task.source_key].append(task)
+        self._sources = ClipSources(task.identity for task in self._tasks)
         self._guard = WriteGuard(table, *self._by_source)  # keeps clips from overwriting the table or a source
 
     @property
@@ -219,9 +223,7 @@ class CutJob:
         """Yield (row index, outcome) as each row finishes. metadata.csv is updated even if the run is interrupted."""
         raise_on_interrupt()  # from here on, Ctrl-C must run the cleanup instead of exiting at once
         with closing(observer), self._open_folder() as folder:
-            folder.follow_moved_sources({task.identity for task in self._tasks})
-            # Set each task's file name, given the source and time range of the clips that the folder already has.
-            assign_names(self._tasks, {key: entry.origin for key, entry in folder.clips.items()})
+            assign_names(self._tasks, folder)
             observer.ready(WORKER, "Cutting")
             try:
                 yield from self._unreadable.items()  # rows that have already failed: invalid times or no source
@@ -236,7 +238,9 @@ class CutJob:
                 folder.save()
 
     def _open_folder(self) -> AbstractContextManager[ClipFolder]:
-        return open_clip_folder(self.folder, self._guard, text_column=self._text_column, overwrite=self._overwrite)
+        return open_clip_folder(
+            self.folder, self._guard, self._sources, text_column=self._text_column, overwrite=self._overwrite
+        )
 
     def _iter_prunable(self, folder: ClipFolder, clips: Mapping[str, FileEntry]) -> Iterator[FileEntry]:
         """Yield the `clips` that belong to no row of the table, and that are not inputs of this run."""
@@ -256,7 +260,7 @@ class CutJob:
     def _handle_unlisted(self, folder: ClipFolder) -> None:
         """Remove the clips that the table no longer has if `prune` is set, or else warn about them."""
         if self._prune:
-            folder.remove_orphaned_texts(list(self._iter_prunable(folder, folder.deleted)))
+            folder.remove_orphaned_texts(list(self._iter_prunable(folder, folder.former)))
         for entry in self._iter_prunable(folder, folder.clips):
             if self._prune:
                 folder.remove(entry)
@@ -291,7 +295,13 @@ class CutJob:
                 del finished[task]
         for task, entry in finished.items():
             # Mark the clip as checked by this release, and refresh its table columns, which may have been edited.
-            folder.clips[entry.key] = replace(entry, inputs={**entry.inputs, **REVISION}, rows=_list_columns(task))
+            folder.clips[entry.key] = replace(
+                entry,
+                source_digest=entry.source_digest or self._sources.get_digest(entry.source),
+                inputs={**entry.inputs, **REVISION},
+                rows=_list_columns(task),
+                text_column=self._text_column or entry.text_column,
+            )
             yield from _finish_clip(task, "skipped", folder, entry)
         yield from self._cut_pending(pending, tasks[0].video.shown, folder, observer)
 
@@ -396,11 +406,14 @@ class CutJob:
             entry = FileEntry(
                 task.name + result.suffix,
                 origin=task.origin,
+                source_digest=self._sources.get_digest(task.origin[0]),
+                text_column=self._text_column,
                 inputs={**self._describe_inputs(task), **REVISION},
                 content=clip_properties,
                 rows=_list_columns(task),
             )
-            return _finish_clip(task, "done", folder, folder.add(result.temporary, entry))
+            entry = folder.add(result.temporary, entry, list(task.rows.values()))
+            return _finish_clip(task, "done", folder, entry)
         except WriteError:  # a subclass of OutputError, but it ends the whole run
             raise
         except OutputError as error:
@@ -471,13 +484,13 @@ def _to_cells(row: SegmentRow) -> dict[str, Any]:
 
 
 def _list_columns(task: ClipTask) -> list[dict[str, Any]]:
-    return [_to_cells(row) for row in task.rows.values()]
+    return [_to_cells(row) for row in shorten_cut_off_captions(task.rows.values(), CutOffCaptions())]
 
 
 def _finish_clip(task: ClipTask, status: ClipStatus, folder: ClipFolder, entry: FileEntry) -> IndexedClips:
     """Bring the text file of a finished clip up to date, and return the outcomes of its rows."""
     try:
-        folder.texts.update(entry.file, task.rows.values())
+        folder.texts.update(entry.file, list(task.rows.values()))
     except WriteError:  # a subclass of OutputError, but it ends the whole run
         raise
     except (OutputError, SettingsError) as error:

@@ -3,62 +3,36 @@
 Before a command replaces or removes such a file, it renames the file to `NAME.edited`, with a warning.
 
     kind of file                   what shows that we wrote it
-    the files of a recipe          the size, time and SHA-256 in the recipe's journal
     a video's files and copies     the size and checksum in the sidecar
     shards                         the videos, arrays and checksums in the shard's own index
-    text and subtitle files        the SHA-256 in the folder's journal; see export/editable_files.py
+    any other file                 the SHA-256 in a journal; see storage/owned_files.py
 """
 
 from __future__ import annotations
 
 import json
-import logging
 import zipfile
 from pathlib import PurePosixPath
 from posixpath import basename
 
-from ..errors import DamagedError, WriteError
+from ..errors import DamagedError
 from ..storage import Storage
-from ..storage.paths.locations import display_location
+from ..storage.owned_files import EDITED_SUFFIX, choose_free_suffix, set_aside_edited, warn_about_set_aside
 from .checksums import checksum_file
 from .formats import list_array_formats, pt
 from .integrity import check_array_file
 from .provenance import OutputMetadata
 from .readers.layouts.array_files import open_stored_file, translate_read_errors
 
-log = logging.getLogger(__name__)
-
-EDITED_SUFFIX = ".edited"
-
-
-def set_aside_edited(storage: Storage, name: str) -> None:
-    """Rename an edited file that is about to be replaced or removed, and warn. Raises WriteError."""
-    suffix = choose_free_suffix(storage, name, EDITED_SUFFIX)
-    storage.add_suffix(name, suffix)
-    if storage.size(name) is not None:
-        location = display_location(storage.location(name))
-        raise WriteError(
-            f"{location}: has changed since it was written, and cannot be renamed",
-            hints=["close programs that use it, or move it"],
-        )
-    warn_about_set_aside(storage, name, suffix)
-
-
-def warn_about_set_aside(storage: Storage, name: str, suffix: str) -> None:
-    log.warning(
-        "%s has changed since it was written, so it is kept as %s; copy your changes from there, or delete it",
-        display_location(storage.location(name)),
-        basename(name) + suffix,
-    )
-
-
-def choose_free_suffix(storage: Storage, name: str, suffix: str) -> str:
-    """Return `suffix`, with a number if an earlier version of the file or folder already has that suffix."""
-    candidate, number = suffix, 1
-    while storage.size(name + candidate) is not None or storage.stat_files(name + candidate):
-        number += 1
-        candidate = f"{suffix}-{number}"
-    return candidate
+__all__ = [
+    "EDITED_SUFFIX",
+    "can_open",
+    "choose_free_suffix",
+    "is_edited",
+    "set_aside_edited",
+    "set_aside_if_extended",
+    "warn_about_set_aside",
+]
 
 
 def can_open(storage: Storage, name: str) -> bool:

@@ -47,6 +47,8 @@ CUE_PAUSE_SECONDS = 1.0  # ends a cue within a sentence
 
 CLOSERS = "\"'”’»›)]}」』）】》 \u00a0\u202f"  # may follow the punctuation that ends a sentence
 SENTENCE_ENDS = tuple("!?。！？｡؟۔।॥։።။។")  # periods are ambiguous, see `_ends_sentence`
+POSSIBLE_SENTENCE_END = re.compile(f"[.…{''.join(SENTENCE_ENDS)}]+[{re.escape(CLOSERS)}]*")
+LIST_NUMBER = re.compile(r"\W*\d+\.")  # at the start of a line
 CLAUSE_ENDS = tuple(",;:…—–、，；：،؛")
 
 # A period after these never ends a sentence: titles, which precede a capitalized name, and the likes of "e.g.".
@@ -273,6 +275,25 @@ def _break_lines(words: Sequence[str], indices: range) -> list[str]:
         return score >= 0, max(top, bottom) <= MAX_LINE_WIDTH, score - imbalance
 
     return break_before(max(indices[1:], key=rank))
+
+
+def drop_unfinished_sentence(text: str) -> str:
+    """Return a text that was cut off up to the end of its last full sentence, or "" if it has none."""
+    for end in reversed(list(POSSIBLE_SENTENCE_END.finditer(text))):
+        head, rest = text[: end.end()].rstrip(), text[end.end() :]
+        if LIST_NUMBER.fullmatch(head.splitlines()[-1]):
+            continue
+        is_attached = rest[:1].isalnum() and not end[0][-1].isspace()
+        if is_attached and end[0][0].isascii():  # as in "3.5" or "example.com"
+            continue
+        # At the very end, any capitalized word stands for what would have followed.
+        next_word = next(iter(rest.strip(CLOSERS).split()), "Next")
+        if text[:1].islower():  # the model writes no capital letters
+            next_word = next_word.capitalize()
+        last_words = " ".join(head.split()[-CONTEXT_WORDS:])
+        if _ends_sentence(last_words, next_word, pause_seconds=0):
+            return head
+    return ""
 
 
 def _ends_sentence(text: str, next_word: str, pause_seconds: float) -> bool:

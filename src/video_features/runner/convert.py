@@ -69,8 +69,8 @@ def convert(
             Outputs of the reference tool, v-iashin/video_features, are supported.
         format: Any format that `extract` saves, such as "parquet", "numpy" or that of a plug-in. Shots and texts
             (speech, captions or those of your model) can be exported as segment tables ("csv", "json"), texts as
-            subtitles ("srt", "vtt") or one text file per video ("txt"), and shots as timelines ("edl", "otio"). An
-            existing table or timeline is rewritten only if `convert` wrote it.
+            subtitles ("srt", "vtt") or one text file per video ("txt"), and shots as timelines ("edl", "otio"). A
+            table or timeline that you have edited is not rewritten.
         output: The folder or URL to write to.
         overwrite: Replace outputs in `output` that come from other settings or another video, and subtitle or text
             files that you have edited or written. Such a file, or an edited copy, is first renamed to `NAME.edited`.

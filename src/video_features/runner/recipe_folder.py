@@ -2,28 +2,26 @@
 
 from __future__ import annotations
 
-import filecmp
 import json
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 from .._utils.logs import log_and_ignore
 from ..errors import DamagedError, WriteError, describe_os_error, pluralize
 from ..messages import Message
-from ..outputs.edited_files import can_open, set_aside_edited
+from ..outputs.edited_files import can_open
 from ..outputs.readers.layouts.array_files import translate_read_errors
 from ..settings import RunSettings
 from ..settings.recipes import Recipe
 from ..storage import open_storage
-from ..storage.atomic_write import hash_files
 from ..storage.caches.disk_cache import read_cache_entry, write_cache_entry
+from ..storage.journal import Journal, WrittenFile
 from ..storage.locks.claims import hold_claim
-from ..storage.write_guard import Journal, WriteGuard, WrittenFile
+from ..storage.owned_files import USERS_FILES, OwnedFiles, Policy
 
 log = logging.getLogger(__name__)
 
@@ -36,8 +34,8 @@ MAX_NAMED_FILES = 3
 class RecipeFolder:
     """The folder `root / recipe.name`. An edited file stays in place while it is up to date, and is then set aside.
 
-    The journal identifies each version of a file that we wrote. Legacy files are only in the index, until a run has
-    confirmed their content.
+    The index tracks which files are up to date, and `OwnedFiles` which are ours. Legacy files are only in the index,
+    until a run has confirmed their content.
 
     Attributes:
         index: {file name: [digest of the inputs, size in bytes, ...]}. If each crop has its own file, the key is the
@@ -51,15 +49,15 @@ class RecipeFolder:
         self._name = recipe.name
         self._run = run
         self._index_path = root / ".video_features" / "recipes" / f"{recipe.name}.json"
-        self._journal = Journal(self._index_path.with_suffix(".jsonl"), WrittenFile)
         self._edited = set[str]()  # the edited files that stay in place
         self._touched: list[WrittenFile] = []  # unedited files whose time the journal lacks, as in a copied folder
         self._read()
 
     def _read(self) -> None:
         self.index: dict[str, list[Any]] = json.loads(read_cache_entry(self._index_path, self._name) or "{}")
-        with translate_read_errors(open_storage(self._journal.path.parent), self._journal.path.name):
-            self._versions = self._journal.read()
+        journal = Journal(open_storage(self._index_path.parent), f"{self._name}.jsonl", WrittenFile)
+        self._files = OwnedFiles(self.storage, journal, records_times=True)
+        self._versions = journal.versions
 
     @contextmanager
     def lock(self) -> Iterator[None]:
@@ -97,40 +95,43 @@ class RecipeFolder:
         if status.st_size == size and name not in self._versions:  # a legacy file
             if not can_open(self.storage, name):
                 return False
-            version = WrittenFile(name, size_bytes=size, modified_ns=status.st_mtime_ns, sha256=self._hash(name))
+            with translate_read_errors(self.storage, name):
+                version = self._files.describe(WrittenFile(name), self.path / name)
             has_our_content = _try_to_compare(compare, self.path / name)
             if has_our_content:
                 self._touched.append(version)
             if has_our_content is not False:
                 return True
-        elif status.st_size == size:
-            latest = self._versions[name][-1]
-            if status.st_mtime_ns == latest.modified_ns:
-                return True
-            if self._hash(name) == latest.sha256:
-                self._touched.append(replace(latest, modified_ns=status.st_mtime_ns))
-                return True
-        if self._run.overwrite or not can_open(self.storage, name) or self._is_in_journal(name):
-            return False  # a version in the journal is ours, but a kill has kept it out of the index
+        elif status.st_size == size and self._versions[name][-1].has_size_and_time(status):
+            return True
+        entry = self._files.find_entry(name)
+        if entry is not None:
+            # Another version is ours too, but a kill has kept it out of the index.
+            is_latest = entry.size_bytes == size and entry.has_same_content(self._versions[name][-1])
+            if is_latest:
+                self._touched.append(replace(entry, modified_ns=status.st_mtime_ns))
+            return is_latest
+        if self._run.overwrite or not can_open(self.storage, name):
+            return False
         self._edited.add(name)
         return True
 
-    def _is_in_journal(self, name: str) -> bool:
-        size = self.storage.size(name)
-        digests = {version.sha256 for version in self._versions.get(name, ()) if version.size_bytes == size}
-        return bool(digests) and self._hash(name) in digests
+    def _choose_policy(self, name: str, old_size: int | None, compare: Comparison) -> Policy:
+        """Return the policy for a file whose size in the index is `old_size`."""
+        if old_size is None and name not in self._versions:  # such as the benchmark's published file
+            return Policy(set_aside=USERS_FILES if self._run.overwrite else (), command="`extract`")
 
-    def _hash(self, name: str) -> str:
-        with translate_read_errors(self.storage, name):
-            return hash_files([self.path / name])
+        def is_disposable(name: str) -> bool:
+            if not can_open(self.storage, name):
+                return True
+            return name not in self._versions and self._is_legacy_file_unedited(self.path / name, old_size, compare)
 
-    def set_aside_if_edited(self, name: str, old_size: int | None, compare: Comparison) -> None:
+        return Policy(set_aside=USERS_FILES, is_disposable=is_disposable)
+
+    def set_aside_if_edited(self, name: str, old_size: int, compare: Comparison) -> None:
         """Rename a file that still opens and is not what we wrote. `old_size` is its size in the index."""
         self._edited.discard(name)
-        if not can_open(self.storage, name) or self._is_in_journal(name):
-            return
-        if name in self._versions or not self._is_legacy_file_unedited(self.path / name, old_size, compare):
-            set_aside_edited(self.storage, name)
+        self._files.protect_users_file(name, self._choose_policy(name, old_size, compare))
 
     def _is_legacy_file_unedited(self, path: Path, old_size: int | None, compare: Comparison) -> bool:
         status = path.stat()
@@ -141,25 +142,13 @@ class RecipeFolder:
             return bool(status.st_mtime_ns <= self.index[LEGACY_TIME_KEY][0])  # the index was written last
         return has_our_content
 
-    @contextmanager
-    def write(self, name: str, old_size: int | None, compare: Comparison) -> Iterator[Path]:
+    def write(self, name: str, old_size: int | None, compare: Comparison) -> AbstractContextManager[Path]:
         """Yield a temporary path, and rename it to `name` if the block succeeds.
 
         Raises OutputError if a file that we never wrote is in the way, such as the benchmark's published file.
         """
-        path = self.path / name
-        with WriteGuard().write(path) as temporary:
-            yield temporary
-            is_same = partial(filecmp.cmp, temporary, path, shallow=False)
-            if old_size is None and name not in self._versions and not self._run.overwrite:
-                WriteGuard().check_replaceable(path, "extract", is_same)
-            elif self.storage.size(name) is not None and not is_same():  # `Path.exists` hides errors since Python 3.14
-                self.set_aside_if_edited(name, old_size, compare)
-            self._journal.path.parent.mkdir(parents=True, exist_ok=True)
-            versions = self._versions.setdefault(name, [])
-            if not versions and path.exists():  # a legacy file must still be recognized if the rename fails
-                versions.append(self._journal.add(WrittenFile(name), path))
-            versions.append(self._journal.add(WrittenFile(name), temporary))
+        self._edited.discard(name)
+        return self._files.write(name, self._choose_policy(name, old_size, compare))
 
     def remove(self, name: str) -> None:
         try:
@@ -170,8 +159,8 @@ class RecipeFolder:
     def finish(self) -> None:
         """Warn about the edited files that stay in place, and save the new times of unedited files."""
         if self._touched:
-            with log_and_ignore(OSError, log, "The next run hashes the files of %s again", self._name):
-                self._journal.append(self._touched)
+            with log_and_ignore(WriteError, log, "The next run hashes the files of %s again", self._name):
+                self._files.journal.add(*self._touched)
         if not self._edited:
             return
         names = ", ".join(sorted(self._edited)[:MAX_NAMED_FILES])

@@ -6,6 +6,7 @@ import errno
 import hashlib
 import logging
 import os
+import re
 import shutil
 import time
 import uuid
@@ -22,6 +23,7 @@ log = logging.getLogger(__name__)
 IN_USE_ERRORS = (5, 32)  # Windows: ERROR_ACCESS_DENIED, ERROR_SHARING_VIOLATION
 IN_USE_PAUSES_SECONDS = tuple(0.01 * 2**k for k in range(10))  # 10 s in total: a virus scan of a checkpoint is slow
 HASH_BLOCK_BYTES = 1 << 20
+TEMPORARY_NAME = re.compile(r"\.[0-9a-f]+-[0-9a-f]+\.tmp")
 
 
 def short_hash(text: str, digits: int = 32) -> str:
@@ -135,11 +137,13 @@ def write_file_atomically(path: Path, dump: Callable[[IO[bytes]], object]) -> No
 
 @contextmanager
 def translate_write_errors(path: Path) -> Iterator[None]:
-    """Convert OSError to WriteError. The message names `path` unless the error has a file name."""
+    """Convert OSError to WriteError. The message names `path` unless the error names a lasting file."""
     try:
         yield
     except OSError as error:
         where = error.filename2 or error.filename or path
+        if TEMPORARY_NAME.fullmatch(os.path.basename(str(where))):  # noqa: PTH119  # it will be gone
+            where = path
         hint = "; is it open in another program?" if _is_in_use(error) else ""
         if error.errno in (errno.ESPIPE, errno.ENOTSUP, errno.EPERM):
             hint = "; if this is a cloud drive, mount it with a write cache, or use its URL, such as s3://bucket/folder"

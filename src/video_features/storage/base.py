@@ -125,7 +125,7 @@ class Storage(ABC):
         folder = posixpath.dirname(name)
         path = self.temporary_path(f"{folder}/{PACKING_LOCK_NAME}" if packed_bytes else name)
         try:
-            with translate_write_errors(path):
+            with translate_write_errors(self.local_path(name) or path):
                 path.parent.mkdir(parents=True, exist_ok=True)
                 # The HDF5 library aborts the process if the disk fills up.
                 if packed_bytes and shutil.disk_usage(path.parent).free < packed_bytes:

@@ -1,38 +1,28 @@
-"""Keeps commands from overwriting their own inputs or unrelated files.
+"""The guarded write: keeps commands from overwriting their own inputs or the user's files.
 
-What happens to an existing file at the destination depends on what that file is:
-
-    an input, by any spelling or link        refused
-    any other file that the user names       replaced           `WriteGuard`
-    in a folder, a file that we wrote        replaced           `GuardedFolder`
-    in a folder, any other file              refused
-
+`WriteGuard` knows a command's inputs, and opens its destinations. `OwnedFiles` has the rule for other existing files.
 Commands check their destinations before the work starts. Each write checks again, and is atomic.
 """
 
 from __future__ import annotations
 
-import json
 import logging
 import mimetypes
 import os
-from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, replace
-from functools import cached_property, partial
+from collections.abc import Callable, Hashable, Iterable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
-from typing import Generic, TypeVar
 
-from ..errors import OutputError, SettingsError, WriteError
+from ..errors import SettingsError, WriteError
 from ..messages import Hint, Message
-from . import Storage, open_storage
-from .atomic_write import fsync_path, hash_files, remove_file, translate_write_errors
-from .links import open_log
+from . import open_storage
+from .journal import Journal, SingleFileJournal, WrittenFile
+from .owned_files import OwnedFiles, Policy, describe_input
 from .paths.locations import (
     EMPTY_PATH_MESSAGE,
     Location,
-    absolute_path,
     display_location,
     is_remote,
     parse_location,
@@ -50,9 +40,9 @@ FILE_SUFFIXES = (
     *(".h5", ".hdf5", ".npy", ".npz", ".pkl", ".pt", ".safetensors", ".tar"),
     *(".html", ".mp4", ".png"),
 )
+NAMED_FILE_POLICY = Policy(hint="save under another name, or move or delete that file")
 
 PathLike = str | os.PathLike[str]
-Entry = TypeVar("Entry", bound="WrittenFile")
 
 
 @dataclass
@@ -99,7 +89,7 @@ class LazyInputs:
 
 
 class WriteGuard:
-    """Writes files without ever replacing one of a command's inputs.
+    """Writes files without ever replacing one of a command's inputs, or losing a file of the user's.
 
     Args:
         inputs: The files to protect: paths, URLs, `LazyInputs` and other guards. A folder protects the images in it.
@@ -121,32 +111,35 @@ class WriteGuard:
 
         Raises:
             SettingsError: A destination is an input, is not a file, or is given twice.
-            WriteError: A destination's folder is not writable.
+            OutputError: We wrote a destination and the user has changed it, or its folder is not writable.
         """
         seen = set()
         for destination in destinations:
             if destination is None:
                 continue
-            location = _parse_destination(destination)
-            if isinstance(location, Path):
-                cause = why_not_a_file(location) if os.path.exists(location) else ""  # noqa: PTH110  # never raises
-                if cause:
-                    raise SettingsError(f"{location}: {cause}; give a file name")
-                _check_folder_is_writable(location.parent)
-            if self.is_input(location):
-                raise SettingsError(f"{_describe_input(location)}; save under another name")
+            location = self._check_location(destination)
             resolved = os.path.realpath(location) if isinstance(location, Path) else location
             if resolved in seen:
                 raise SettingsError(f"{display_location(location)} is given for two outputs; give each its own name")
             seen.add(resolved)
+            files, name = _open_named_file(location)
+            files.check(name)
 
-    @contextmanager
-    def write(self, destination: PathLike) -> Iterator[Path]:
+    def _check_location(self, destination: PathLike) -> Location:
+        location = _parse_destination(destination)
+        if isinstance(location, Path):
+            cause = why_not_a_file(location) if os.path.exists(location) else ""  # noqa: PTH110  # never raises
+            if cause:
+                raise SettingsError(f"{location}: {cause}; give a file name")
+            _check_folder_is_writable(location.parent)
+        if self.is_input(location):
+            raise SettingsError(f"{describe_input(location)}; save under another name")
+        return location
+
+    def write(self, destination: PathLike) -> AbstractContextManager[Path]:
         """Check a destination, yield a temporary path, and rename the file into place if the block succeeds."""
-        self.check(destination)
-        folder, name = split_location(parse_location(destination))
-        with open_storage(folder).atomic_write(name) as temporary:
-            yield temporary
+        files, name = _open_named_file(self._check_location(destination))
+        return files.write(name)
 
     def write_bytes(self, destination: PathLike, content: bytes) -> None:
         with self.write(destination) as temporary:
@@ -162,168 +155,24 @@ class WriteGuard:
             candidates.append(Path(os.path.realpath(location)).parent)
         return any(inputs.includes(candidate) for inputs in self._inputs for candidate in candidates)
 
-    def check_replaceable(self, location: Location, command: str, is_ours: Callable[[], bool]) -> None:
-        """Raise OutputError if writing to `location` would replace an input, or a file that `command` did not write."""
-        if not _exists(location):
-            return
-        if self.is_input(location):
-            raise OutputError(f"the output {_describe_input(location)}; choose another folder")
-        if not is_ours():
-            raise OutputError(
-                f"the output {display_location(location)} was not written by `{command}`, or has changed since; "
-                "move or delete it, or choose another folder"
-            )
+    def open_folder(self, root: PathLike, command: str) -> OwnedFiles[WrittenFile]:
+        """Return the files of an output folder or URL. The journal is named after `command`.
 
-
-@dataclass(frozen=True)
-class WrittenFile:
-    """An entry of a `Journal`: a file's name, with the size, modification time and SHA-256 that it was written with."""
-
-    file: str
-    size_bytes: int = 0
-    modified_ns: int = 0
-    sha256: str = ""
-
-    def matches(self, path: Path) -> bool:
-        """Return whether the file at `path` is unchanged since it was written.
-
-        If only the time differs, as it does after copying the folder, the digests are compared. A link to the same
-        content matches too: replacing or removing a link leaves its target as it is.
-        """
-        try:
-            status = path.stat()
-            if status.st_size != self.size_bytes:
-                return False
-            return status.st_mtime_ns == self.modified_ns or hash_files([path]) == self.sha256
-        except OSError:
-            return False
-
-    def to_line(self) -> bytes:
-        return f"{json.dumps(asdict(self), default=str)}\n".encode()
-
-
-@dataclass(frozen=True)
-class Journal(Generic[Entry]):
-    """A hidden file that lists what a command wrote into a folder.
-
-    An entry is appended just before each file is renamed into place. So after a crash at any point, the file on disk
-    matches either its previous entry or its new entry.
-    """
-
-    path: Path
-    entry_type: type[Entry]
-
-    def read(self) -> dict[str, list[Entry]]:
-        """Return {file name: its entries, oldest first}. A file has one entry for each time that it was written."""
-        try:
-            with self.path.open("rb") as file:
-                return self.parse(file)
-        except FileNotFoundError:
-            return {}
-
-    def parse(self, lines: Iterable[bytes]) -> dict[str, list[Entry]]:
-        versions = defaultdict(list)
-        for line in lines:
-            with suppress(ValueError, TypeError):  # a line that a crash left unfinished
-                entry = self.entry_type(**json.loads(line))
-                versions[entry.file].append(entry)
-        return dict(versions)
-
-    def add(self, entry: Entry, finished: Path) -> Entry:
-        """Add the size, modification time and hash of the file `finished` to an entry, and append it to the journal."""
-        status = finished.stat()
-        digest = hash_files([finished])
-        entry = replace(entry, size_bytes=status.st_size, modified_ns=status.st_mtime_ns, sha256=digest)
-        self.append([entry])
-        return entry
-
-    def append(self, entries: Iterable[Entry]) -> None:
-        lines = b"".join(entry.to_line() for entry in entries)
-        with open_log(self.path) as file:
-            file.write(b"\n" + lines)  # a crash may have left the previous line unfinished
-        fsync_path(self.path)
-
-
-class GuardedFolder:
-    """An output folder or URL in which a command may replace and remove only the files that it wrote itself.
-
-    Args:
-        command: The command's name, for messages. Its first word also names the journal that lists the written files.
-        recognize: Returns whether the command wrote a file that is not in the journal, judging by its content.
-            Legacy folders and object storage have no journal.
-
-    Raises:
-        WriteError: The folder is not writable.
-    """
-
-    def __init__(
-        self, root: PathLike, command: str, guard: WriteGuard, recognize: Callable[[Storage, str], bool]
-    ) -> None:
-        """Open the folder `root` and, if it is local, read its journal: the list of files that `command` wrote.
-
-        `recognize` returns whether the command wrote a file that is not in the journal, judging by its content.
+        Raises:
+            WriteError: The folder is not writable.
         """
         location = _parse_destination(root)
         warn_if_named_like_a_file(location)
-        self.storage = open_storage(location)
-        self._command = command
-        self._guard = guard
-        self._recognize = recognize
-        self._journal: Journal[WrittenFile] | None = None
-        self._written: dict[str, list[WrittenFile]] = {}
         if isinstance(location, Path):
             _check_folder_is_writable(location)
-            self._journal = Journal(absolute_path(location) / f".{command.split()[0]}.jsonl", WrittenFile)
-            with translate_write_errors(location):
-                self._written = self._journal.read()
+        storage = open_storage(location)
+        return OwnedFiles(storage, Journal(storage, f".{command}.jsonl", WrittenFile), is_input=self.is_input)
 
-    def check(self, *names: str) -> None:
-        """Raise OutputError if one of these files exists, and is an input or was not written by the command."""
-        for name in names:
-            self._guard.check_replaceable(self.storage.location(name), self._command, partial(self._is_ours, name))
 
-    @contextmanager
-    def write(self, name: str) -> Iterator[Path]:
-        """Yield a temporary path, and rename it to `name` if the block succeeds.
-
-        Raises an error if `name` may not be overwritten. The new file is recorded in the folder's journal, so that
-        later runs know that they may replace it.
-        """
-        self.check(name)
-        with self.storage.atomic_write(name) as temporary:
-            yield temporary
-            self.check(name)  # writing may have taken a long time
-            if self._journal is not None:
-                versions = self._written.setdefault(name, [])
-                path = self._journal.path.parent / name
-                # The file predates the journal. Record it too, so that it is still recognized if the rename fails.
-                if not versions and path.exists():
-                    versions.append(self._journal.add(WrittenFile(name), path))
-                versions.append(self._journal.add(WrittenFile(name), temporary))
-
-    def write_bytes(self, name: str, content: bytes) -> None:
-        with self.write(name) as temporary:
-            temporary.write_bytes(content)
-
-    def remove_if_ours(self, name: str) -> None:
-        """Remove a local file that an earlier run wrote, unless it has become an input."""
-        path = self.storage.local_path(name)
-        if path is not None and self._is_ours(name) and not self._guard.is_input(path):
-            with translate_write_errors(path):
-                remove_file(path)
-
-    def _is_ours(self, name: str) -> bool:
-        """Return whether the command wrote a file. A file that is not in the journal is judged by its content."""
-        path = self.storage.local_path(name)
-        if path is not None:
-            if name in self._written:
-                return any(entry.matches(path) for entry in reversed(self._written[name]))
-            if path.is_symlink() or why_not_a_file(path):
-                return False
-        try:
-            return self._recognize(self.storage, name)
-        except OSError:
-            return False
+def _open_named_file(location: Location) -> tuple[OwnedFiles[WrittenFile], str]:
+    folder, name = split_location(location)
+    storage = open_storage(folder)
+    return OwnedFiles(storage, SingleFileJournal(storage, name), policy=NAMED_FILE_POLICY), name
 
 
 def warn_if_named_like_a_file(folder: Location, *, hints: Iterable[Hint] = ()) -> None:
@@ -374,7 +223,3 @@ def _identify(location: Location) -> Hashable:
     if not status.st_ino:  # some network drives have no inodes
         return os.path.realpath(location).casefold()
     return status.st_dev, status.st_ino
-
-
-def _describe_input(location: Location) -> str:
-    return f"{display_location(location)} is an input, and is never overwritten"

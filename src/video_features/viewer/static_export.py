@@ -21,9 +21,10 @@ from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
 from ..outputs.readers.guard_inputs import folder_inputs
 from ..results.vectors import SPEECH
-from ..storage import Storage
+from ..storage.journal import WrittenFile
+from ..storage.owned_files import OwnedFiles
 from ..storage.paths.locations import display_location, is_system_file
-from ..storage.write_guard import GuardedFolder, WriteGuard
+from ..storage.write_guard import WriteGuard
 from .extracted_ranges import WHOLE_VIDEO, list_extracted_ranges
 from .folder_contents import FolderContents
 from .payloads import ViewerApi, lanes_payload, video_summary
@@ -56,13 +57,13 @@ def export_viewer(
 
     `name` is the video's path, the end of its path or its ID. It is optional if there is only one video.
     A lane is a track on the viewer's timeline, and each of the `segments` files adds one.
-    Raises OutputError if the export would overwrite a file in `output` that no previous export wrote.
+    Raises OutputError if the export would overwrite an input, or an exported file that has been edited.
     """
     api = ViewerApi(FolderContents(folder), segments, column_map)
     video = _find_video(api.contents, name)
     static_files = [path for path in sorted(STATIC.iterdir()) if path.is_file() and not is_system_file(path.name)]
     assets = [f"static/{path.name}" for path in static_files if path.name != PAGE_FILE]
-    target = GuardedFolder(output, "view --output", WriteGuard(folder_inputs(folder), *segments), _is_exported)
+    target = WriteGuard(folder_inputs(folder), *segments).open_folder(output, "view")
     target.check(VIDEO_FILE, STRIP_FILE, PAGE_FILE, RESPONSES_FILE, *assets)
 
     ranges = list_extracted_ranges(video)
@@ -128,7 +129,7 @@ def _remove_folders(value: Any, may_be_path: bool = False) -> Any:
     return value
 
 
-def _write_page(target: GuardedFolder, responses: dict[str, Any]) -> None:
+def _write_page(target: OwnedFiles[WrittenFile], responses: dict[str, Any]) -> None:
     """Write the responses as a script, and an `index.html` that loads this script first."""
     # Escape "<", so that no text in the data can be read as an HTML tag.
     text = json.dumps(_remove_folders(responses)).replace("<", "\\u003c")
@@ -137,7 +138,7 @@ def _write_page(target: GuardedFolder, responses: dict[str, Any]) -> None:
     target.write_bytes(PAGE_FILE, html.replace("<script defer", f"{RESPONSES_TAG}\n    <script defer", 1).encode())
 
 
-def _write_filmstrip(video: VideoItem, ranges: Sequence[Segment], target: GuardedFolder) -> bool:
+def _write_filmstrip(video: VideoItem, ranges: Sequence[Segment], target: OwnedFiles[WrittenFile]) -> bool:
     """Write the video's filmstrip. Returns False if the video is unreadable."""
     strip = None
     with log_and_ignore(VideoFeaturesError, log, "Exporting without a filmstrip"):
@@ -148,7 +149,7 @@ def _write_filmstrip(video: VideoItem, ranges: Sequence[Segment], target: Guarde
     return True
 
 
-def _write_video(video: VideoItem, ranges: Sequence[Segment], target: GuardedFolder) -> bool:
+def _write_video(video: VideoItem, ranges: Sequence[Segment], target: OwnedFiles[WrittenFile]) -> bool:
     """Write the time ranges of the video. Returns False if the video is unreadable."""
     try:
         with target.write(VIDEO_FILE) as temporary:
@@ -162,22 +163,6 @@ def _write_video(video: VideoItem, ranges: Sequence[Segment], target: GuardedFol
         log.warning("The viewer is exported without its video: %s", error)
         return False
     return True
-
-
-def _is_exported(storage: Storage, name: str) -> bool:
-    """Return whether an earlier export wrote a file.
-
-    `index.html` and `saved.js` are recognized by their content. Any other file must be referenced by one of the two.
-    """
-    if name == RESPONSES_FILE:  # saved.js
-        return storage.read(name, len(RESPONSES_PREFIX)) == RESPONSES_PREFIX.encode()
-    if not _is_exported(storage, RESPONSES_FILE):
-        return False
-    if name in MEDIA_FILES:
-        pattern = rf'"(media/\d+|previews/\d+|strips/\d+\.jpg)": "{re.escape(name)}"'  # an entry "URL": "file name"
-        return re.search(pattern.encode(), storage.read(RESPONSES_FILE)) is not None
-    page = storage.read(PAGE_FILE)
-    return RESPONSES_TAG.encode() in page and (name == PAGE_FILE or f'"{name}"'.encode() in page)
 
 
 def _find_video(contents: FolderContents, name: str | None) -> VideoItem:

@@ -109,13 +109,14 @@ def test_tables_have_the_exact_texts_beside_the_shots(video: Path) -> None:
     assert first == {"path": str(video), "start_seconds": 0, "end_seconds": 1, "text": "=1+1"}
 
 
-@pytest.mark.parametrize("problem", ["two outputs", "not written by"])
+@pytest.mark.parametrize("problem", ["two outputs", "has changed"])
 def test_problem_with_the_texts_leaves_the_shots(video: Path, problem: str, caplog: pytest.LogCaptureFixture) -> None:
     write_shots(RUN, video, RANGES)
-    Path("notes.csv").write_text("my own notes")
     for number in range(2 if problem == "two outputs" else 1):
         values = np.zeros((2, 1), np.float32)
         write_steps(RUN / str(number), video, "notes", values, RANGES, settings={"size": number}, texts=["a", "b"])
+    list(convert(RUN, "csv", "."))
+    Path("notes.csv").write_text("my own notes")
 
     assert [outcome.status for outcome in convert(RUN, "csv", ".")] == ["done"]
     assert len(read_segment_table("shots.csv")) == 2

@@ -11,10 +11,11 @@ from ..._utils.hints import make_plain, render
 from ..._utils.text_tables import format_full_table
 from ...errors import escape_unprintable, pluralize
 from ...media.video_spec import Video
-from ...outputs.segments import SEGMENT_COLUMNS, SegmentRow, peek_table, write_segments
-from ...storage import Storage
+from ...outputs.segments import SegmentRow, write_segments
+from ...storage.journal import WrittenFile
+from ...storage.owned_files import OwnedFiles
 from ...storage.paths.locations import display_location
-from ...storage.write_guard import GuardedFolder, PathLike, WriteGuard
+from ...storage.write_guard import PathLike, WriteGuard
 
 REPORT_FORMATS = ("csv", "parquet")
 # The columns of the table of pairs, in the order of the fields of `Pair`.
@@ -132,14 +133,14 @@ class Duplicates:
         }
 
 
-def open_report_folder(root: PathLike, format: str, guard: WriteGuard) -> GuardedFolder:
+def open_report_folder(root: PathLike, format: str, guard: WriteGuard) -> OwnedFiles[WrittenFile]:
     """Return the report's folder. Raises OutputError if the table of pairs or the keep list cannot be written."""
-    folder = GuardedFolder(root, "duplicates", guard, _is_report_file)
+    folder = guard.open_folder(root, "duplicates")
     folder.check(f"pairs.{format}", KEEP_FILE)
     return folder
 
 
-def write_report(result: Duplicates, folder: GuardedFolder, format: str) -> tuple[str, ...]:
+def write_report(result: Duplicates, folder: OwnedFiles[WrittenFile], format: str) -> tuple[str, ...]:
     """Write the table of pairs and the keep list, and return their locations."""
     pairs_file = f"pairs.{format}"
     pairs = (SegmentRow(pair.path, pair.start_seconds, pair.end_seconds, pair.to_columns()) for pair in result.pairs)
@@ -148,17 +149,6 @@ def write_report(result: Duplicates, folder: GuardedFolder, format: str) -> tupl
         write_segments(pairs, pairs_path, PAIR_COLUMNS, format=format, range_names=PAIR_RANGE)
         write_segments(kept, keep_path, KEEP_COLUMNS, format="csv")
     return tuple(display_location(folder.storage.location(name)) for name in (pairs_file, KEEP_FILE))
-
-
-def _is_report_file(storage: Storage, name: str) -> bool:
-    """Return whether an existing file was written by `duplicates`, so that it is safe to replace."""
-    columns = list(peek_table(storage, name))
-    if name != KEEP_FILE:
-        return columns == [*PAIR_RANGE, *PAIR_COLUMNS]
-    # A user's own list may have the same columns, but a keep list from `duplicates` is always beside a table of pairs.
-    pairs_files = (f"pairs.{format}" for format in REPORT_FORMATS)
-    has_pairs = any(storage.size(file) and _is_report_file(storage, file) for file in pairs_files)
-    return has_pairs and columns == [*SEGMENT_COLUMNS, *KEEP_COLUMNS]
 
 
 def _to_dicts(pairs: tuple[Pair, ...]) -> list[dict[str, Any]]:

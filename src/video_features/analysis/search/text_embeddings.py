@@ -5,10 +5,9 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import closing, nullcontext
 from pathlib import PurePath
 from typing import Any
-from zipfile import BadZipFile, ZipFile
 
 import numpy as np
 
@@ -29,7 +28,7 @@ from ...runtimes.devices import CPU, choose_device
 from ...storage import Storage
 from ...storage.mounts import find_forbidden_characters
 from ...storage.paths.locations import display_location
-from ...storage.write_guard import GuardedFolder, LazyInputs, PathLike, WriteGuard
+from ...storage.write_guard import LazyInputs, PathLike, WriteGuard
 from .query_parsing import find_option_for_file
 
 log = logging.getLogger(__name__)
@@ -128,16 +127,17 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
         folder: Receives `qid1.npz` and so on, with `last_hidden_state` (tokens, width) and `pooler_output` (D,).
     """
     queries = _read_queries(file)
-    target = GuardedFolder(folder, "embed-text", WriteGuard(file, checkpoint_inputs(extractor)), _is_query_file)
+    target = WriteGuard(file, checkpoint_inputs(extractor)).open_folder(folder, "embed-text")
     _check_file_names(queries, target.storage)
     target.check(*(f"qid{qid}.npz" for qid in queries))
     embedder = TextEmbedder(extractor)
-    for start in range(0, len(queries), TEXT_BATCH_SIZE):
-        qids = list(queries)[start : start + TEXT_BATCH_SIZE]
-        texts = [queries[qid] for qid in qids]
-        for qid, (embedding, tokens) in zip(qids, embedder.embed_with_tokens(texts), strict=True):
-            with target.write(f"qid{qid}.npz") as temporary, temporary.open("xb") as output:
-                np.savez(output, last_hidden_state=tokens, pooler_output=embedding)
+    with closing(target):
+        for start in range(0, len(queries), TEXT_BATCH_SIZE):
+            qids = list(queries)[start : start + TEXT_BATCH_SIZE]
+            texts = [queries[qid] for qid in qids]
+            for qid, (embedding, tokens) in zip(qids, embedder.embed_with_tokens(texts), strict=True):
+                with target.write(f"qid{qid}.npz") as temporary, temporary.open("xb") as output:
+                    np.savez(output, last_hidden_state=tokens, pooler_output=embedding)
     return len(queries)
 
 
@@ -152,12 +152,6 @@ def _check_has_tokens(extractor: Extractor, encode: Any) -> None:
     if not hasattr(encode, "tokens"):
         model = extractor.streams[0].model if extractor.streams else extractor.name
         raise SettingsError(f"{model} has no per-token text features; use clip")
-
-
-def _is_query_file(storage: Storage, name: str) -> bool:
-    with suppress(BadZipFile), storage.open(name) as file, ZipFile(file) as archive:
-        return archive.namelist() == ["last_hidden_state.npy", "pooler_output.npy"]
-    return False
 
 
 def _read_queries(file: str) -> dict[str, str]:

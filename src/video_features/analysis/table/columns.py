@@ -16,13 +16,14 @@ import numpy.typing as npt
 from ...errors import SettingsError
 from ...inputs.segment_tables import read_segment_table
 from ...messages import Hint, Message, name_choices
+from ...outputs.export.text_files import list_truncated
 from ...outputs.readers.index import OutputIndex
 from ...outputs.segments import SEGMENT_COLUMNS
 from ...results import Features
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.selectors import name_model
 from ...results.time_ranges import ROUNDING_TOLERANCE_SECONDS, Indices, TimeRanges, Times, find_steps, find_words
-from ...results.transcript import get_words, join_words
+from ...results.transcript import drop_unfinished_sentence, get_words, join_words
 from ...results.vectors import NON_EMBEDDING_FEATURES, l2_normalize
 from ...storage import open_storage
 from ...storage.paths.locations import Location, display_location, join_location, parse_location, split_location
@@ -273,10 +274,15 @@ class ModelTextColumn:
         if features is None or not video.saved_video.outputs[self._label].has_model_texts:
             return {}
         texts = get_words(features)
+        is_truncated = list_truncated(features)
         cells = []
         for steps, _ in _iter_row_steps(features, ranges):
             distinct_steps = dict.fromkeys(steps.tolist())  # a long step may be listed once for each of its seconds
-            cells.append(" ".join(texts[step] for step in distinct_steps if texts[step]))
+            parts = [texts[step] for step in distinct_steps]
+            for index, step in enumerate(list(distinct_steps)[:-1]):
+                if is_truncated[step]:  # once joined, its unfinished sentence would run into the next caption
+                    parts[index] = drop_unfinished_sentence(parts[index])
+            cells.append(" ".join(filter(None, parts)))
         return dict.fromkeys(self.types, cells)
 
 

@@ -91,8 +91,8 @@ if TYPE_CHECKING:
 @click.option(
     "--overwrite",
     is_flag=True,
-    help="Replace clips whose row, source or settings have changed, and text files that you have edited, after "
-    "renaming those to NAME.txt.edited.",
+    help="Replace clips whose row, source or settings have changed. A text file that you have edited is renamed to "
+    "NAME.txt.edited if its footage or its cell has changed.",
 )
 @click.option(
     "--prune", is_flag=True, help="Remove previously cut clips that TABLE no longer lists, with their text files."

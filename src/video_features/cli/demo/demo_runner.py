@@ -18,13 +18,13 @@ from ...errors import WeightsError, missing_extra_message
 from ...messages import Message, shell_quote
 from ...runner.lazy_run import Run
 from ...storage.caches.disk_cache import cache_folder, code_digest, read_cache_entry, write_cache_entry
-from ...storage.write_guard import GuardedFolder, WriteGuard
+from ...storage.write_guard import WriteGuard
 from ...weights.resolve import DownloadError
 from ..error_handling import EXIT_FAILED, EXIT_OK
 from ..runs.run_job import print_outcome
 from .demo_search import EXAMPLE_SEARCH, TEXT_SEARCH, DemoSearch, QueryResult, run_query
 from .demo_videos import VIDEOS, ensure_videos, is_installed, packaged_video
-from .figure import draw_figure, is_demo_figure
+from .figure import draw_figure
 
 log = logging.getLogger(__name__)
 
@@ -39,10 +39,10 @@ def run_demo(output: Path) -> int:
     """Run the demo, writing its files to `output`, and return the exit status."""
     ensure_videos(cache_folder() / "demo")
     videos = [packaged_video(name) for name in VIDEOS]
-    folder = GuardedFolder(output, "demo", WriteGuard(), is_demo_figure)
+    folder = WriteGuard().open_folder(output, "demo")
     can_draw = is_installed("matplotlib")
     if can_draw:
-        folder.check(FIGURE_NAME)  # fail early if the figure would overwrite a user's file
+        folder.check(FIGURE_NAME)  # fail early if the figure has been edited
 
     demo, run = _prepare_extraction(videos, output)
     summary = run.run()

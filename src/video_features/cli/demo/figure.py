@@ -17,7 +17,6 @@ import numpy as np
 
 from ...inputs.open_video import open_video
 from ...media import RGB
-from ...storage import Storage
 from .demo_search import QueryResult
 
 if TYPE_CHECKING:
@@ -87,12 +86,6 @@ def draw_figure(results: Sequence[QueryResult], model_title: str, path: Path) ->
         color = QUERY_COLORS[index % len(QUERY_COLORS)]
         _draw_query(canvas, columns, result, rows_top + index * ROW_HEIGHT + GAP, color)
     canvas.figure.savefig(path, format="png")
-
-
-def is_demo_figure(storage: Storage, name: str) -> bool:
-    """Return whether an existing file is a figure from an earlier demo, judging by its PNG header."""
-    header = storage.read(name, 200)
-    return b"IHDR" + (WIDTH * SCALE).to_bytes(4, "big") in header and b"Matplotlib" in header
 
 
 def _arrange_videos(result: QueryResult) -> list[VideoColumn]:

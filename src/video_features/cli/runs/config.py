@@ -7,7 +7,6 @@ accepted too, and keys that do not apply here are dropped.
 from __future__ import annotations
 
 import logging
-import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -18,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..._utils.hints import render
-from ...errors import OutputError, SettingsError, VideoFeaturesError
+from ...errors import SettingsError, VideoFeaturesError
 from ...messages import Hint, Message, Setting, shell_quote, to_message
 from ...model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from ...models import registry
@@ -39,7 +38,6 @@ from ...settings.parsing import coerce, get_setting_names, list_item_to_str, par
 from ...settings.recipes import find_recipe
 from ...settings.reference_config import MODEL_KEYS, list_gpus
 from ...settings.yaml_values import QuotedString
-from ...storage.paths.locations import parse_location
 from ...storage.write_guard import WriteGuard
 
 if TYPE_CHECKING:
@@ -91,8 +89,6 @@ def config(features: str, output: str | None) -> None:
     if output is None:
         click.echo(text, nl=False)
         return
-    if os.path.lexists(parse_location(output)):  # probably edited by hand
-        raise OutputError(f"{output}: already exists; remove it, or give another --output")
     WriteGuard().write_bytes(output, text.encode())
     # A config file may not load a model from a Python file, so such a model must also be named in the command.
     has_model_file = any(map(is_model_file, registry.split(features)))

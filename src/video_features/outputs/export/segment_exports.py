@@ -24,26 +24,27 @@ from ...media.identification.identity import get_stem
 from ...messages import Hint, Message, name_choices, to_message
 from ...results import Features, LazyFeatures, Outcome
 from ...results.transcript import Phrase, get_words, make_phrase, split_cues, split_sentences
-from ...results.vectors import SHOTS, SPEECH
+from ...results.vectors import CAPTION, SHOTS, SPEECH, TRUNCATED_MEASURE
 from ...settings import unknown_name_message
 from ...storage import Storage
+from ...storage.atomic_write import remove_stale_temporaries
+from ...storage.journal import WrittenFile
+from ...storage.owned_files import OwnedFiles
 from ...storage.paths.locations import Location, display_location
 from ...storage.paths.member_paths import split_member_path
-from ...storage.write_guard import GuardedFolder, WriteGuard
+from ...storage.write_guard import WriteGuard
 from ..formats import SEGMENT_FORMATS, SUBTITLE_FORMATS, TABLE_FORMATS, TEXT_FORMATS, TIMELINE_FORMATS
 from ..readers.base import SavedOutput
 from ..readers.feature_set import name_text_models, report_other_texts
 from ..readers.videos.saved_videos import get_file_key
-from ..segments import SEGMENT_COLUMNS, SegmentRow, peek_table, render_segments, write_segments
+from ..segments import SegmentRow, render_segments, write_segments
 from ..segments.edl import MAX_EDL_EVENTS, render_edls
-from .editable_files import EditableFiles, render_text_file
+from .text_files import CutOffCaptions, list_truncated, open_text_files, render_text_file, write_text_file
 
 log = logging.getLogger(__name__)
 Key = TypeVar("Key")
 
 Per = Literal["shot", "sentence", "word"]
-TIMELINE_TITLES = {"edl": b"TITLE: video_features", "otio": b'"name": "video_features"'}
-TITLE_BYTES = 1024  # the title is within this many bytes of the file's start
 MAX_SEARCHED_FOLDERS = 100  # for videos in the output folder, which may be a whole disk
 SPEECH_COLUMNS = {"text": str, "probability": float}
 
@@ -83,8 +84,15 @@ def _split_words(speech: Features) -> Iterator[Phrase]:
 
 def _iter_text_rows(path: str, features: Features) -> Iterator[SegmentRow]:
     starts, ends = features.start_seconds.clip(0).round(6).tolist(), features.end_seconds.round(6).tolist()
-    for start, end, text in zip(starts, ends, get_words(features), strict=True):
-        yield SegmentRow(path, start, end, {"text": text})
+    flags = list_truncated(features)
+    for start, end, text, is_truncated in zip(starts, ends, get_words(features), flags, strict=True):
+        yield SegmentRow(path, start, end, {"text": text, TRUNCATED_MEASURE: int(is_truncated)})
+
+
+def _has_truncated_captions(output: SavedOutput) -> bool:
+    with log_and_ignore(VideoFeaturesError, log, "Exporting %s will fail", output.source):
+        return output.feature == CAPTION and any(list_truncated(output.load()))
+    return False
 
 
 UNITS = {
@@ -122,8 +130,11 @@ def export_segments(
         return start(outputs, units)
     name = with_texts[0].feature
     shot_units = [unit for unit in units if unit.feature == SHOTS]
+    columns: dict[str, type] = {"text": str}
+    if format in TABLE_FORMATS and any(map(_has_truncated_captions, with_texts)):
+        columns[TRUNCATED_MEASURE] = int  # for `cut`
     try:
-        return start(outputs + with_texts, [*shot_units, _Unit(name, name, _iter_text_rows, {"text": str})])
+        return start(outputs + with_texts, [*shot_units, _Unit(name, name, _iter_text_rows, columns)])
     except (SettingsError, OutputError) as error:
         if not outputs:
             raise
@@ -143,9 +154,7 @@ def _start_export(
 ) -> Iterator[Outcome]:
     """Check that the outputs can be exported, and return an iterator that writes their files."""
     _check_single_texts(outputs)
-    # The videos' current and former paths help to recognize the files of a previous export, which may be replaced.
-    sources = {path for output in outputs for path in (output.source, *(output.metadata.source.former_paths or ()))}
-    folder = GuardedFolder(target, "convert", guard, partial(_is_exported_file, units=units, sources=sources))
+    folder = guard.open_folder(target, "convert")
     if format in TABLE_FORMATS:
         saved_features = {output.feature for output in outputs}
         units = [unit for unit in units if unit.feature in saved_features]
@@ -153,10 +162,10 @@ def _start_export(
         return _write_tables(outputs, units, format, folder)
     groups = _group_by(outputs, lambda output: _name_text_file(output, target) if format == "txt" else output.name)
     if format not in TEXT_FORMATS:
-        return _write_video_files(groups, units[0], format, folder.storage, folder.write_bytes)
+        return _write_video_files(groups, units[0], format, folder)
     if format == "txt":
         _warn_if_no_video_gets_a_file(folder.storage, groups)
-    return _write_editable_files(groups, units[0], format, folder.storage, guard, overwrite=overwrite)
+    return _write_video_files(groups, units[0], format, open_text_files(folder.storage, guard, overwrite=overwrite))
 
 
 def _takes_model_texts(format: str, per: str | None) -> bool:
@@ -207,21 +216,6 @@ def _nothing_to_export_error(format: str, per: str | None, features: list[str], 
         f"`video-features extract {features[0]}` computes them",
         hints=hints,
     )
-
-
-def _is_exported_file(storage: Storage, name: str, units: Sequence[_Unit], sources: Collection[str]) -> bool:
-    """Return whether an existing file is from an earlier export, so that it is safe to replace.
-
-    A timeline must have our title. A table must have our columns, and be empty or start with a video in `sources`.
-    """
-    stem, _, format = name.rpartition(".")
-    if format in TIMELINE_TITLES:
-        return TIMELINE_TITLES[format] in storage.read(name, TITLE_BYTES)
-    columns = next(unit.columns for unit in units if unit.name == stem)
-    first_row = peek_table(storage, name)
-    if not first_row:  # compare with the empty table that an export would write
-        return storage.read(name, TITLE_BYTES) == render_segments([], format, columns)
-    return list(first_row) == [*SEGMENT_COLUMNS, *columns] and first_row["path"] in (None, *sources)
 
 
 def _choose_units(format: str, per: str | None) -> list[_Unit]:
@@ -311,7 +305,7 @@ def _warn_if_no_video_gets_a_file(storage: Storage, stems: Collection[str]) -> N
 
 
 def _write_tables(
-    outputs: Sequence[SavedOutput], units: Sequence[_Unit], format: str, folder: GuardedFolder
+    outputs: Sequence[SavedOutput], units: Sequence[_Unit], format: str, folder: OwnedFiles[WrittenFile]
 ) -> Iterator[Outcome]:
     """Write one table of all videos for each unit, such as shots or sentences, then yield each output's outcome."""
     errors: dict[SavedOutput, VideoFeaturesError] = {}  # filled by `_load_rows`
@@ -324,46 +318,57 @@ def _write_tables(
         with folder.write(name) as temporary:
             write_segments(rows, temporary, unit.columns, format=format)
         files.setdefault(unit.feature, []).append(folder.storage.location(name))
+    folder.close()
     yield from (_make_outcome(output, files[output.feature], errors.get(output)) for output in outputs)
 
 
-def _write_editable_files(
-    outputs_by_stem: Mapping[str, Sequence[SavedOutput]],
-    unit: _Unit,
-    format: str,
-    storage: Storage,
-    guard: WriteGuard,
-    *,
-    overwrite: bool,
-) -> Iterator[Outcome]:
-    with closing(EditableFiles(storage, guard, overwrite=overwrite)) as files:
-        yield from _write_video_files(outputs_by_stem, unit, format, storage, files.write)
-
-
 def _write_video_files(
-    outputs_by_stem: Mapping[str, Sequence[SavedOutput]],
-    unit: _Unit,
-    format: str,
-    storage: Storage,
-    write: Callable[[str, bytes], None],
+    outputs_by_stem: Mapping[str, Sequence[SavedOutput]], unit: _Unit, format: str, folder: OwnedFiles[WrittenFile]
 ) -> Iterator[Outcome]:
     """Write separate subtitle, text or timeline files for each video, and yield each output's outcome."""
-    for name, group in outputs_by_stem.items():
-        errors: dict[SavedOutput, VideoFeaturesError] = {}  # filled by `_load_rows`
-        rows = _load_rows(group, unit, errors)
-        files: dict[str, bytes] = {}
-        try:
-            if format == "txt":
-                _check_complete_text(name, group, errors)
-            if len(errors) < len(group):  # at least one output was readable
-                files = _render_files(name, rows, format)
-            for file, content in files.items():
-                write(file, content)
-            if format == "txt":
-                _warn_about_refused_steps(name, group, rows)
-        except VideoFeaturesError as error:
-            errors = dict.fromkeys(group, error)
-        yield from (_make_outcome(output, map(storage.location, files), errors.get(output)) for output in group)
+    paths = (folder.storage.local_path(f"{stem}.{format}") for stem in outputs_by_stem)
+    remove_stale_temporaries(*filter(None, paths))
+    cut_off = CutOffCaptions()
+    with closing(folder):
+        for stem, group in outputs_by_stem.items():
+            errors: dict[SavedOutput, VideoFeaturesError] = {}  # filled by `_load_rows`
+            rows = _load_rows(group, unit, errors)
+            names: list[str] = []
+            try:
+                if format == "txt":
+                    _check_complete_text(stem, group, errors)
+                    names = _write_trainer_file(stem, rows, folder, cut_off)
+                    _warn_about_refused_steps(stem, group, rows)
+                elif len(errors) < len(group):  # at least one output was readable
+                    for name, content in _render_files(stem, rows, format).items():
+                        if format in TEXT_FORMATS:
+                            write_text_file(folder, name, content)
+                        else:
+                            folder.write_bytes(name, content)
+                        names.append(name)
+            except VideoFeaturesError as error:
+                errors = dict.fromkeys(group, error)
+            locations = [folder.storage.location(name) for name in names]
+            yield from (_make_outcome(output, locations, errors.get(output)) for output in group)
+    cut_off.warn("for whole captions, run `video-features extract caption` with a higher limit")
+
+
+def _write_trainer_file(
+    stem: str, rows: Sequence[SegmentRow], folder: OwnedFiles[WrittenFile], cut_off: CutOffCaptions
+) -> list[str]:
+    """Write a video's texts in order of time, and return the file's name unless no caption has a full sentence."""
+    name = f"{stem}.txt"
+    texts = []
+    for row in sorted(rows, key=lambda row: row.start_seconds or 0):
+        if not row.columns.get(TRUNCATED_MEASURE):
+            texts.append(row.columns["text"])
+        elif text := cut_off.shorten(row.columns["text"]):
+            texts.append(text)
+    if rows and not texts:
+        folder.remove_if_ours(name)
+        return []
+    write_text_file(folder, name, render_text_file(texts))
+    return [name]
 
 
 def _warn_about_refused_steps(stem: str, outputs: Sequence[SavedOutput], rows: Sequence[SegmentRow]) -> None:
@@ -413,9 +418,6 @@ def _load_rows(
 
 def _render_files(stem: str, rows: list[SegmentRow], format: str) -> dict[str, bytes]:
     """Return {file name: content}."""
-    if format == "txt":  # not the segment table's format of this name, which lists paths
-        in_order = sorted(rows, key=lambda row: row.start_seconds or 0)
-        return {f"{stem}.txt": render_text_file(row.columns["text"] for row in in_order)}
     if format != "edl":
         return {f"{stem}.{format}": render_segments(rows, format)}
     texts = render_edls(rows)

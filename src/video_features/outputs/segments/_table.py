@@ -4,24 +4,20 @@ from __future__ import annotations
 
 import copy
 import io
-import json
 import logging
 import os
 import pkgutil
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
-from itertools import chain, islice, zip_longest
+from itertools import chain, islice
 from pathlib import Path, PurePath
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, overload
 
-from ..._utils.csv_parser import load_csv_parser
 from ..._utils.data_frames import reject_data_frame
-from ..._utils.logs import log_and_ignore
 from ..._utils.text_tables import ELLIPSIS, format_full_table, format_html_table, shorten_rows
 from ...errors import SettingsError, missing_extra_message, pluralize
-from ...storage import Storage
 from ...storage.paths.locations import display_location, parse_location, split_location
 from ...storage.write_guard import LazyInputs, WriteGuard
 from ._row import SEGMENT_COLUMNS, Header, SegmentRow
@@ -102,7 +98,7 @@ class SegmentTable(Sequence[Row]):
 
         Raises:
             SettingsError: The suffix is unknown, the format needs an extra, or the file is an input.
-            OutputError: The file cannot be written.
+            OutputError: The file cannot be written, or you have edited it since it was saved.
         """
         videos = LazyInputs(lambda: (str(row.path) for row in self))
         save_segments(self, location, self.columns, WriteGuard(*self._inputs, videos))
@@ -178,31 +174,6 @@ def render_segments(rows: Iterable[SegmentRow], format: str, columns: Columns = 
     file = io.BytesIO()
     _load_format(format).write(*_with_header(rows, columns, SEGMENT_COLUMNS), file)
     return file.getvalue()
-
-
-def peek_table(storage: Storage, name: str) -> dict[str, Any]:
-    """Return the first row of a CSV, JSON or Parquet file, with None in each column if it has no rows.
-
-    Returns {} for a file that cannot be parsed.
-    """
-    parser = load_csv_parser()
-    with (
-        log_and_ignore((ValueError, LookupError, TypeError, ImportError, parser.Error), log, "%s is not a table", name),
-        storage.open(name) as file,
-    ):
-        if name.endswith(".json"):
-            return dict(json.load(file)[0])
-        if name.endswith(".csv"):
-            records = parser.reader(io.TextIOWrapper(file, "utf-8", "surrogateescape", newline=""))
-            names: list[str] = next(records, [])
-            cells: list[str] = next(filter(None, records), [])
-            return dict(zip_longest(names, cells))
-        import pyarrow.parquet as pq
-
-        table = pq.ParquetFile(file)
-        rows = (row for batch in table.iter_batches(1) for row in batch.to_pylist())
-        return next(rows, dict.fromkeys(table.schema_arrow.names))
-    return {}
 
 
 def _format_cell(value: object) -> str:
