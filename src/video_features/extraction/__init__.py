@@ -1,50 +1,37 @@
-"""The extraction pipeline (sampling, preprocessing, batching), and the building blocks for adding a model."""
+"""The extraction pipeline (sampling, preprocessing, batching), and the building blocks for adding a model.
+
+`__all__` is the public API for model authors. The names imported as `X as X` are for this package's own code.
+"""
 
 from typing import TYPE_CHECKING, Any
 
-from ..media import RGB
-from ..media.timeline.windows import AudioWindow, Window
-from ..model_info.model_card import ModelCard, Paper
-from .extractor import Extractor
+from ..media import RGB as RGB
+from ..media.timeline.windows import AudioWindow as AudioWindow
+from ..media.timeline.windows import Window
+from ..model_info.model_card import ModelCard as ModelCard
+from ..model_info.model_card import Paper as Paper
+from .extractor import Extractor as Extractor
 from .layers.selection import ModelStructure
-from .preprocessing.array_ops import as_clip, channels_first, take_crops
-from .preprocessing.image_transform import ImageTransform, Resize, from_pil, resize_bilinear, resized_crops, unit_range
-from .stream import Stream, StreamFields, identity
+from .preprocessing.array_ops import as_clip as as_clip
+from .preprocessing.array_ops import channels_first as channels_first
+from .preprocessing.array_ops import take_crops as take_crops
+from .preprocessing.image_transform import ImageTransform, from_pil
+from .preprocessing.image_transform import resize_bilinear as resize_bilinear
+from .preprocessing.image_transform import unit_range as unit_range
+from .stream import Stream, StreamFields
+from .stream import identity as identity
 from .time_steps import TimeSteps
 
 if TYPE_CHECKING:
-    from .predictions.heads import PointwiseHead, WithHead
+    from .predictions.heads import WithHead
 
-__all__ = [
-    "RGB",
-    "AudioWindow",
-    "Extractor",
-    "ImageTransform",
-    "ModelCard",
-    "ModelStructure",
-    "Paper",
-    "PointwiseHead",
-    "Resize",
-    "Stream",
-    "StreamFields",
-    "TimeSteps",
-    "Window",
-    "WithHead",
-    "as_clip",
-    "channels_first",
-    "from_pil",
-    "identity",
-    "resize_bilinear",
-    "resized_crops",
-    "take_crops",
-    "unit_range",
-]
+__all__ = ["ImageTransform", "ModelStructure", "Stream", "StreamFields", "TimeSteps", "Window", "WithHead", "from_pil"]
 
 
-# The heads are imported lazily, because they import PyTorch.
+# `WithHead` is imported lazily, because it imports PyTorch.
 def __getattr__(name: str) -> Any:
-    if name not in ("PointwiseHead", "WithHead"):
+    if name != "WithHead":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from .predictions import heads
+    from .predictions.heads import WithHead
 
-    return getattr(heads, name)
+    return WithHead

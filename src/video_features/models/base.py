@@ -53,6 +53,8 @@ from ..weights import Weights, select_weights
 if TYPE_CHECKING:
     from torch import nn
 
+__all__ = ["AudioModel", "ClipModel", "FrameModel", "ModelFamily", "VideoModel"]
+
 
 class _Required:
     """The default of an attribute that a model must define. Reading it raises an error that names the attribute."""
