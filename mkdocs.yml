@@ -61,6 +61,7 @@ nav:
           - reference/captions.md
       - Your own code:
           - reference/model-api.md
+          - reference/model-classes.md
           - reference/model-changes.md
           - reference/python.md
       - Outputs:

@@ -1,76 +1,112 @@
-"""Generates the reference of all public Python names from their signatures and docstrings."""
+"""Generates the references of the public Python names from their signatures and docstrings."""
 
 from __future__ import annotations
 
+import importlib
 import re
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Literal, get_origin
 
 import griffe
+from family_info import format_table
+from public_names import CONSTRUCTED_CLASSES, MEMBERS, MODEL_MODULES
 
 import video_features
 
 SOURCE = Path(__file__).parents[2] / "src"
 LINE_LENGTH = 88  # a longer signature gets one line per parameter
-# Classes of which only some members are public.
-MEMBERS = {
-    "Extractor": ["extract", "iter_extract"],
-    "Run": ["run"],
-    "SavedOutput": ["name", "model_name", "digest", "version", "load"],
-    "Video": ["location"],
-    "OutputIndex": ["videos", "features", "outputs", "find", "load"],
-}
-INTERNAL_MEMBERS = ("with_name", "with_warnings", "file_key", "get_spellings", "find_changed_path")
-CONSTRUCTED_CLASSES = ("Video", "SegmentRow", "SegmentTable")  # by users; the others are only returned
 STARS = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}
+ITEM_SECTIONS = ("parameters", "attributes")
 
 
 def render_api() -> str:
-    """Return a section for each public name: functions, then classes, then errors."""
-    package = griffe.load("video_features", search_paths=[SOURCE])
+    """Return a section for each name of `video_features`: functions, then classes, then errors."""
     names = sorted(video_features.__all__, key=lambda name: (name[0].isupper(), name.endswith("Error"), name))
-    blocks = []
-    for name in names:
-        # From its own module, because a name such as `table` may also be that of a submodule.
-        public = getattr(video_features, name)
-        definition = package.modules_collection[f"{public.__module__}.{public.__name__}"]
-        blocks += [f"## {name}", *_describe(definition)]
-        if definition.is_class:
-            blocks += _describe_members(definition)
+    return "\n\n".join(render_name("video_features", name) for name in names)
+
+
+def render_model_api() -> str:
+    """Return a table of the modules that model authors import, and a section for each of their names."""
+    rows = []
+    sections = []
+    for module in MODEL_MODULES:
+        names = importlib.import_module(module).__all__
+        rows.append([f"`{module}`", ", ".join(f"[`{name}`](#{name.lower()})" for name in names)])
+        sections += [render_name(module, name) for name in names]
+    return "\n\n".join([format_table(["module", "names"], rows), *sections])
+
+
+def render_name(module: str, name: str) -> str:
+    """Return the section of a function or a class, with a subsection for each listed method and property."""
+    # Look it up in the module that defines it, because a name such as `table` may also be that of a submodule.
+    public = getattr(importlib.import_module(module), name)
+    definition = _load_source()[f"{public.__module__}.{public.__name__}"]
+    listed = MEMBERS.get(name, "").split()
+    items = _list_items(definition)
+    # A function has only public parameters, unless it has a list.
+    hidden = set() if definition.is_function and not listed else items - set(listed)
+    blocks = [f"## {name}", *_describe(definition, hidden)]
+    for member in listed:
+        if member not in items:
+            assert member in definition.all_members, f"{name}.{member} is listed in public_names.py, but does not exist"
+            blocks += [f"### {name}.{member}", *_describe(definition[member], hidden=set())]
     return "\n\n".join(blocks)
 
 
-def _describe_members(cls: griffe.Class) -> Iterator[str]:
-    for name in MEMBERS.get(cls.name, cls.members):
-        member = cls[name]
-        is_public = not name.startswith("_") and name not in INTERNAL_MEMBERS
-        if is_public and member.docstring is not None:
-            yield f"### {cls.name}.{name}"
-            yield from _describe(member)
+@cache
+def _load_source() -> griffe.ModulesCollection:
+    return griffe.load("video_features", search_paths=[SOURCE]).modules_collection
 
 
-def _describe(definition: griffe.Object) -> Iterator[str]:
-    if definition.is_function or definition.name in CONSTRUCTED_CLASSES:
-        yield f"```py\n{_format_signature(definition)}\n```"
+def _parse_docstring(definition: griffe.Object) -> list[griffe.DocstringSection]:
+    assert definition.docstring is not None, f"{definition.path} needs a docstring"
+    return definition.docstring.parse("google", warnings=False, returns_multiple_items=False, returns_named_value=False)
+
+
+def _has_signature(definition: griffe.Object) -> bool:
+    return definition.is_function or definition.name in CONSTRUCTED_CLASSES
+
+
+def _list_items(definition: griffe.Object) -> set[str]:
+    """Return the names of the parameters and attributes in the signature and the docstring."""
+    names = set()
+    if _has_signature(definition):
+        names.update(parameter.name for parameter in definition.parameters)
+    for section in _parse_docstring(definition):
+        if section.kind.value in ITEM_SECTIONS:
+            names.update(item.name for item in section.value)
+    return names
+
+
+def _describe(definition: griffe.Object, hidden: set[str]) -> Iterator[str]:
+    """Yield the signature and the docstring's sections, without the `hidden` parameters and attributes."""
+    if _has_signature(definition):
+        decorator = "@classmethod\n" if "classmethod" in definition.labels else ""
+        yield f"```py\n{decorator}{_format_signature(definition, hidden)}\n```"
     elif definition.name.endswith("Error"):
         yield f"```py\nclass {definition.name}({', '.join(map(str, definition.bases))})\n```"
-    assert definition.docstring is not None, f"{definition.path} needs a docstring"
-    sections = definition.docstring.parse(
-        "google", warnings=False, returns_multiple_items=False, returns_named_value=False
-    )
-    for section in sections:
-        yield _format_section(section)
+    for section in _parse_docstring(definition):
+        if section.kind.value in ITEM_SECTIONS:
+            section.value = [item for item in section.value if item.name not in hidden]
+        if section.value:
+            yield _format_section(section)
 
 
-def _format_signature(function: griffe.Function | griffe.Class) -> str:
+def _format_signature(function: griffe.Function | griffe.Class, hidden: set[str]) -> str:
     parameters: list[str] = []
+    follows_hidden = False  # if so, a parameter's position in the code differs, and it must be passed by keyword
     for parameter in function.parameters:
         if parameter.name in ("self", "cls"):
             continue
+        if parameter.name in hidden:
+            follows_hidden = True
+            continue
+        needs_keyword = follows_hidden or parameter.kind is griffe.ParameterKind.keyword_only
         has_star = any(text.startswith("*") for text in parameters)
-        if parameter.kind is griffe.ParameterKind.keyword_only and not has_star:
+        if needs_keyword and not has_star:
             parameters.append("*")
         text = f"{parameter.name}: {_expand_names(parameter.annotation, function.module)}"
         if parameter.kind in STARS:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from api_reference import render_api
+from api_reference import render_api, render_model_api
 from command_reference import render_command, render_commands
 from family_info import FamilyInfo, format_table
 from family_pages import COMMITTED_FAMILIES, render_page
@@ -102,6 +102,7 @@ TABLES: dict[str, Callable[[], str]] = {
     "features": render_features,
     "commands": render_commands,
     "api": render_api,
+    "model api": render_model_api,
     **{f"command {name}": partial(render_command, name) for name in cli.commands},
     **{f"feature {name}": partial(render_feature, name) for name in COMMITTED_FAMILIES},
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import importlib
 import inspect
 import re
 import sys
@@ -25,8 +26,10 @@ from video_features.settings.shared import get_group
 ROOT = Path(__file__).parents[2]
 sys.path.append(str(ROOT / "docs" / "generator"))
 
+from api_reference import render_name  # noqa: E402
 from family_info import FamilyInfo  # noqa: E402
 from family_pages import COMMITTED_FAMILIES, render_page  # noqa: E402
+from public_names import MEMBERS, MODEL_MODULES  # noqa: E402
 from site_pages import generate_files  # noqa: E402
 
 from video_features.settings.validation import list_choices  # noqa: E402
@@ -75,9 +78,34 @@ def test_reference_has_the_parameters_of_every_function() -> None:
     for name in filter(str.islower, video_features.__all__):
         (function,) = ast.parse(f"def {signatures[name]}: ...").body
         documented = {node.arg for node in ast.walk(function) if isinstance(node, ast.arg)}
-        code = inspect.unwrap(getattr(video_features, name)).__code__  # its signature also has legacy keywords
-        names, *variadic_names = inspect.getargs(code)
-        assert documented == {*names, *variadic_names} - {None}, name
+        assert documented == set(inspect.signature(getattr(video_features, name)).parameters), name
+
+
+def test_reference_shows_only_listed_members(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(MEMBERS, "Video", "source id location")
+    text = render_name("video_features", "Video")
+    assert "Video(source: Source, *, id: str | None = None)" in text  # `id` is not the second parameter in the code
+    assert re.findall(r"^- `([a-z_]+)`", text, flags=re.MULTILINE) == ["source", "id"]
+    assert re.findall(r"^### (.*)", text, flags=re.MULTILINE) == ["Video.location"]
+
+    monkeypatch.delitem(MEMBERS, "Outcome")
+    text = render_name("video_features", "Outcome")
+    assert "Attributes" not in text and "###" not in text
+
+
+def test_reference_refuses_a_listed_member_that_does_not_exist(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(MEMBERS, "Video", "source duration")
+    with pytest.raises(AssertionError, match=r"Video\.duration"):
+        render_name("video_features", "Video")
+
+
+def test_manual_and_examples_import_only_public_names_for_models() -> None:
+    files = [*(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.py")]
+    text = "\n".join(file.read_text(encoding="utf-8") for file in files)
+    for module in MODEL_MODULES:
+        imports = re.findall(rf"from {re.escape(module)} import (\([^)]*\)|.*)", text)
+        imported = set(re.findall(r"\w+", " ".join(imports)))
+        assert imported and imported <= set(importlib.import_module(module).__all__), module
 
 
 @pytest.mark.slow

@@ -77,7 +77,7 @@ class ModelFamily(ABC):
     Its argument `model` is the result of `build_model` or, for a `VideoModel`, of `load_model`.
 
     Attributes:
-        name: The feature's name, as in `video-features extract NAME`. An entry point must have the same name.
+        name: The feature's name, as passed to `extract` and `load`. An entry point must have the same name.
         dimension: The size of an embedding, or its shape if it is not a vector. By default, the shape is found by
             running the model, so even a dry run needs the weights.
         transform: Converts a frame or a window of audio to the model's input. An `ImageTransform` can run on the GPU.
