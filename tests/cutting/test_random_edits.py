@@ -11,6 +11,7 @@ import re
 import shutil
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -76,6 +77,7 @@ class Project:
         self.random = random.Random(seed)
         self.numbers = count()
         self.edits: list[str] = []
+        self.ids = ["a", "b", "c", None]  # by shot. None names the clip after its time range
         levels = np.repeat(LEVEL_STEP * np.arange(NUM_SHOTS), FRAMES_PER_SHOT)
         write_video(Path("film.mp4"), [np.full((32, 32, 3), level, np.uint8) for level in levels])
         WORK.mkdir()
@@ -113,13 +115,9 @@ class Project:
             table("run", per="step", output=KEEP)
 
     def edit_table(self) -> None:
-        """Correct a caption, and give the rows other ids, so that names get other footage."""
         rows = read_rows(KEEP)
         row = self.random.choice(rows)
         row["caption"] += self.make_edit(f"shot {round(float(row['start_seconds']) / SHOT_SECONDS)}")
-        if self.random.random() < 0.7:
-            for row, name in zip(rows, self.random.sample("abcde", len(rows)), strict=True):
-                row["id"] = name
         with KEEP.open("w", encoding="utf-8", newline="") as file:
             writer = csv.DictWriter(file, list(rows[0]))
             writer.writeheader()
@@ -148,7 +146,11 @@ class Project:
             "size": self.random.choice([None, None, 16]),
             "text_column": self.random.choice(["caption", "caption", None]),
         }
-        rows = self.random.sample(list(read_segment_table(KEEP)), self.random.randint(1, NUM_SHOTS))
+        if self.random.random() < 0.4:  # names get other footage
+            self.random.shuffle(self.ids)
+        shots = zip(read_segment_table(KEEP), self.ids, strict=True)
+        rows = [replace(row, columns={**row.columns, "id": name}) for row, name in shots]
+        rows = self.random.sample(rows, self.random.randint(2, NUM_SHOTS))
         before = self.read_pairs()
         is_finished = self.run(lambda: cut(rows, output=CLIPS, progress=False, **options))
         after = self.read_pairs()
@@ -202,7 +204,7 @@ def work_in_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_short_sequence() -> None:
-    run_sequence(seed=0, num_steps=25)
+    run_sequence(seed=7, num_steps=40)
 
 
 @pytest.mark.slow
