@@ -15,6 +15,7 @@ from transformers import AutoModelForImageTextToText, AutoProcessor
 
 import video_features
 from video_features.models._vlm.modeling_vlm import ChatModel
+from video_features.models.extractor import get_core
 
 VIDEO, VIDEO_SECONDS, FPS = footage("bikes.mp4"), 10, 25
 PROMPT = "Describe this video in one sentence."
@@ -73,7 +74,8 @@ def run_together(*extractors: video_features.Extractor) -> None:
 
 def forget_frames(extractor: video_features.Extractor) -> None:
     """Empty the cache of the vision encoder, which all extractors share: each case must encode its own frames."""
-    runtime: Any = extractor.get_host(extractor.streams[0]).runner.runtime
+    core = get_core(extractor)
+    runtime: Any = core.get_host(core.streams[0]).runner.runtime
     for module in runtime.model.modules():
         if isinstance(module, ChatModel):
             module.encoder_cache.clear()

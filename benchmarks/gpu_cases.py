@@ -10,6 +10,7 @@ import model_cases
 from model_cases import Case
 
 from video_features import Extractor, load
+from video_features.models.extractor import get_core
 
 # Up to a case's `end_seconds`, its embeddings are compared with those of the CPU.
 CASES = dict(model_cases.CASES)
@@ -38,6 +39,6 @@ def prepare_settings(case: Case, folder: Path, device: str) -> dict[str, Any]:
 def load_case(case: Case, folder: Path, device: str, **settings: Any) -> Extractor:
     extractor = load(case.feature, device=device, **prepare_settings(case, folder, device), **settings)
     if case.feature == "shots":  # random weights find no shots: keep the model's raw output for each window
-        (stream,) = extractor.streams
-        extractor.streams = [stream.changed(steps=None, join=None, embedding_shape=(stream.window.size, 3))]
+        (stream,) = get_core(extractor).streams
+        get_core(extractor).streams = [stream.changed(steps=None, join=None, embedding_shape=(stream.window.size, 3))]
     return extractor

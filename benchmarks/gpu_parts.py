@@ -38,6 +38,7 @@ from video_features.cli.demo import packaged_video
 from video_features.errors import one_line_message
 from video_features.media import iter_frames, iter_samples, open_source
 from video_features.media.source import ReadOptions
+from video_features.models.extractor import get_core
 from video_features.models.registry import family
 from video_features.runtimes.devices import choose_device, describe_device
 from video_features.runtimes.timing import pop_timings
@@ -122,14 +123,15 @@ def measure_mode(mode: str, extractor: Extractor, exact: Features, case: Case, f
     `run_seconds` is the approximate duration of the run, or 0 for a single extraction without warm-up.
     """
     video, end = case.source(folder), case.end_seconds
-    device = extractor.get_host(extractor.streams[0]).runner.device.type
+    core = get_core(extractor)
+    device = core.get_host(core.streams[0]).runner.device.type
     compared = None
     if device == "cuda":
         torch.cuda.empty_cache()
         torch.cuda.reset_peak_memory_stats()
     if run_seconds:
         compared = extractor.extract(video, end_seconds=end)
-        kind = "video" if extractor.audio is None else "audio"
+        kind = "video" if get_core(extractor).audio is None else "audio"
         video = loop_stream(packaged_video(BUNNY), folder / "run.mp4", TIMES_FOR_RUNS[kind], kind)
         longest = MOST_FLOW_SECONDS if case.feature in FLOW_FEATURES else TIMES_FOR_RUNS[kind] * BUNNY_SECONDS
         for share in GROWTH:

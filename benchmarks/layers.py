@@ -16,6 +16,7 @@ import numpy as np
 from harness import cached, ffmpeg, print_table
 
 import video_features
+from video_features.models.extractor import get_core
 
 MODELS = ("facebook/dinov2-small", "clip", "facebook/wav2vec2-base-960h")
 SELECTIONS: dict[str, dict[str, Any]] = {
@@ -29,7 +30,7 @@ FRAMES = np.random.default_rng(0).integers(0, 256, (6, 272, 640, 3), np.uint8)
 def measure_cpu_seconds(extractor: video_features.Extractor) -> float:
     audio = cached("noise_4s.wav", lambda path: ffmpeg("-f", "lavfi", "-i", "anoisesrc=d=4:r=16000", path))
     start = time.process_time()
-    extractor.extract(FRAMES if extractor.audio is None else audio, source_fps=25)
+    extractor.extract(FRAMES if get_core(extractor).audio is None else audio, source_fps=25)
     return time.process_time() - start
 
 

@@ -22,6 +22,7 @@ from model_cases import CASES, FLOW_FEATURES, Case
 from stage_timing import Call, time_model, watch_batches
 
 from video_features import SettingsError, load
+from video_features.models.extractor import get_core
 
 HEADER = ("model", "max difference", "min cosine", "error / spread", "speedup")
 
@@ -58,10 +59,11 @@ def extract_with_batches(case: Case, folder: Path, precision: str) -> tuple[npt.
     batches: list[Call] = []
     with watch_batches(extractor, batches.append):
         features = extractor.extract(case.source(folder), end_seconds=case.end_seconds)
-    hosts = map(extractor.get_host, extractor.all_streams())
+    core = get_core(extractor)
+    hosts = map(core.get_host, core.all_streams())
     if not all(host.runner.runtime.name.startswith("openvino") for host in hosts):
         raise SystemExit(f"{case.name}: the model fell back to PyTorch; leave this case out")
-    return np.array(features.values[extractor.streams[0].key]), batches
+    return np.array(features.values[get_core(extractor).streams[0].key]), batches
 
 
 def measure(case: Case, folder: Path, repeats: int) -> list[str]:

@@ -11,6 +11,7 @@ from typing import Any
 from video_features import Extractor
 from video_features.media import iter_samples, open_source
 from video_features.media.timeline.segments import make_segment
+from video_features.models.extractor import get_core
 from video_features.runtimes.base import iter_leaves
 from video_features.runtimes.thread_pools import get_thread_pools
 
@@ -47,7 +48,8 @@ class _WatchedRunner:
 @contextmanager
 def watch_batches(extractor: Extractor, report: Callable[[Call], object]) -> Iterator[None]:
     """Inside the block, report each batch of the extractor's models. `report` is called from several threads."""
-    hosts = [(host, host.runner) for host in map(extractor.get_host, extractor.all_streams())]
+    core = get_core(extractor)
+    hosts = [(host, host.runner) for host in map(core.get_host, core.all_streams())]
     for host, model in hosts:
         host.runner = _WatchedRunner(model, report)  # type: ignore[assignment]
     try:
@@ -90,7 +92,7 @@ def time_decoding(extractor: Extractor, path: Path, end_seconds: float) -> float
     """Return the seconds to decode the extractor's track up to `end_seconds`."""
     started = time.perf_counter()
     with open_source(path, segment=make_segment(None, end_seconds)) as source:
-        for sample in iter_samples(source, extractor.track(source)):
+        for sample in iter_samples(source, get_core(extractor).track(source)):
             if sample.end_seconds >= end_seconds:
                 break
     return time.perf_counter() - started

@@ -16,7 +16,7 @@ import numpy as np
 from video_features import SettingsError, plan
 from video_features._utils.option_names import ALL_ALIASES, to_option
 from video_features.cli.demo import packaged_video
-from video_features.extraction import Extractor, Stream
+from video_features.extraction import ExtractorCore, Stream
 from video_features.extraction.preprocessing.image_transform import ImageTransform
 from video_features.models import registry
 from video_features.outputs.file_names import OutputPaths
@@ -131,7 +131,7 @@ class FamilyInfo:
         ):
             return self._family.published_weights(model)
 
-    def extractor(self, model: str = "", **settings: Any) -> Extractor:
+    def extractor(self, model: str = "", **settings: Any) -> ExtractorCore:
         """Build an extractor for `model`, or for the default model."""
         chosen = {self.model_setting: model} if model else self.required
         return self._family.build(self._family.Settings(**{**chosen, **settings}), predict=False)
@@ -173,7 +173,7 @@ def format_table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
     return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
 
 
-def describe_inputs(extractor: Extractor, stream: Stream) -> str:
+def describe_inputs(extractor: ExtractorCore, stream: Stream) -> str:
     """Describe one window's input to each model in the stream's chain, for frames of 640x272 pixels."""
     item: Any = np.zeros((HEIGHT, WIDTH, 3), np.uint8)
     if extractor.audio is not None:

@@ -24,7 +24,7 @@ from figures import draw_windows
 from site_links import read_for_folder
 
 from video_features._utils.option_names import ALIASES, preferred_option
-from video_features.extraction import Extractor
+from video_features.extraction import ExtractorCore
 from video_features.model_info.model_catalog import VISION_LANGUAGE_FEATURES
 from video_features.weights import Weights
 from video_features.weights.resolve import list_sources
@@ -149,7 +149,7 @@ def _render_settings(info: FamilyInfo) -> Iterator[str]:
     yield f"`video-features extract {info.name} --help` also lists the [shared options](../cli/extract.md)."
 
 
-def _render_output(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
+def _render_output(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
     yield "## Output"
     if info.card:
         yield f"**Each time step.** {info.card.embedding}"
@@ -208,7 +208,7 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
     )
 
 
-def _describe_length(extractor: Extractor) -> str:
+def _describe_length(extractor: ExtractorCore) -> str:
     link = "See [sampling](../sampling.md#clips-and-output-length)."
     if extractor.audio is not None:
         audio = extractor.audio
@@ -231,7 +231,7 @@ def _format_settings(settings: dict[str, Any]) -> str:
     return f"`{options}`" if options else ""
 
 
-def _render_preprocessing(info: FamilyInfo, extractor: Extractor) -> Iterator[str]:
+def _render_preprocessing(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
     yield "## Preprocessing"
     models: dict[tuple[Cells, ...], list[str]] = {}  # grouped by preprocessing
     for name in info.models if info.model_setting else []:
@@ -249,7 +249,7 @@ def _render_preprocessing(info: FamilyInfo, extractor: Extractor) -> Iterator[st
         yield format_table(shown, ([row[column] for column in shown] for row in table_rows))
 
 
-def _get_preprocessing_cells(extractor: Extractor) -> tuple[Cells, ...]:
+def _get_preprocessing_cells(extractor: ExtractorCore) -> tuple[Cells, ...]:
     """Return the preprocessing of each of the extractor's models, with a name column if there are several."""
     steps = dict(pair for stream in extractor.streams for pair in describe_preprocessing(stream))
     if len(steps) == 1:

@@ -16,7 +16,7 @@ import PIL.ImageOps
 from family_info import FamilyInfo
 
 from video_features.cli.demo import packaged_video
-from video_features.extraction import Extractor
+from video_features.extraction import ExtractorCore
 from video_features.extraction.sampling.base import AudioExcerpt
 from video_features.media import iter_samples, open_source
 from video_features.results.flow_image import flow_to_image
@@ -36,7 +36,7 @@ def draw_flow_wheel() -> PIL.Image.Image:
     return PIL.Image.fromarray(np.dstack([flow_to_image(flow), alpha]))
 
 
-def draw_spectrograms(extractor: Extractor) -> PIL.Image.Image:
+def draw_spectrograms(extractor: ExtractorCore) -> PIL.Image.Image:
     """Return the model's first input windows of bigbuckbunny.mp4."""
     with open_source(packaged_video("bigbuckbunny")) as source:
         sampler = extractor.sampler(source)

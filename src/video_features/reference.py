@@ -26,12 +26,13 @@ import yaml
 from ._utils.data_frames import COLUMN_HINT, reject_data_frame
 from ._utils.log_once import log_once
 from ._utils.logs import log_and_ignore
-from .api import Extractor, Features, load, open_video
+from .api import Features, load, open_video
 from .errors import DamagedError, MediaError, SettingsError, TooShortError, WriteError, failure_reason, iter_causes
 from .extraction.stream import list_outputs
 from .media.video_spec import Video
 from .messages import Message
 from .models import registry
+from .models.extractor import Extractor, get_core
 from .outputs.edited_files import can_open
 from .outputs.file_names import OutputPaths
 from .outputs.formats import Format, check_format, numpy, pickle
@@ -198,10 +199,11 @@ class BaseExtractor:
                     setattr(self, key, getattr(self._extractor.settings, key))
             self._loaded_settings = self._collect_settings()
             self.name2module = {"model": self._extractor}
-            keys = [output.key for output in list_outputs(self._extractor.streams)]
+            core = get_core(self._extractor)
+            keys = [output.key for output in list_outputs(core.streams)]
             self.output_feat_keys = [*keys, *self._timing_keys]
-            assert self._extractor.device is not None
-            hint = describe_idle_tensor_cores(self._extractor, self._extractor.device, settings)
+            assert core.device is not None
+            hint = describe_idle_tensor_cores(core, core.device, settings)
             if hint is not None:
                 log_once(hint)  # as a warning, because these programs do not set up logging
         return self.name2module
@@ -298,7 +300,7 @@ class BaseExtractor:
     def _warn_if_other_clips(self, num_saved: int, video_path: PathLike) -> None:
         BaseExtractor.load_model(self)  # the program may have changed an attribute
         with log_and_ignore(MediaError, log, "Cannot count the clips of %s", video_path):
-            mismatch = find_other_clip_count(num_saved, self._extractor, Video(video_path), self.source_fps)
+            mismatch = find_other_clip_count(num_saved, get_core(self._extractor), Video(video_path), self.source_fps)
             if mismatch is not None:
                 hint = "to extract it again, delete its file, or choose another output_path"
                 log.warning(Message("{}: its features are kept, but {}", video_path, mismatch, hints=[hint]))

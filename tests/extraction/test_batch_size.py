@@ -9,7 +9,8 @@ import numpy as np
 import pytest
 from torch import Tensor, nn
 
-from video_features.extraction import AudioWindow, Extractor, Stream, Window
+from support.models.cores import get_core
+from video_features.extraction import AudioWindow, ExtractorCore, Stream, Window
 from video_features.runtimes import model_runner
 from video_features.runtimes.base import Placement
 from video_features.runtimes.devices import CPU, Device
@@ -70,8 +71,8 @@ def test_no_batch_of_frames_is_larger_than_its_default(
 ) -> None:
     model = Recorder()
     streams = [make_stream(model, shape, **fields)]
-    extractor = Extractor(feature="zeros", settings=FrameSettings(runtime="torch", **settings), streams=streams)
-    extractor.load_on(device)
+    extractor = ExtractorCore(feature="zeros", settings=FrameSettings(runtime="torch", **settings), streams=streams)
+    get_core(extractor).load_on(device)
     model.sizes.clear()  # the first use of a device checks it with a batch of its own
     for _ in range(2):
         extractor.extract(np.zeros((130, 2, 2, 3), np.uint8), source_fps=25)
@@ -83,9 +84,11 @@ def test_no_batch_of_frames_is_larger_than_its_default(
 )
 def test_flow_gets_few_pairs(device: Device, height: int, expected: int) -> None:
     stream = make_stream(Recorder(), (1,), window=Window(2, 1), embedding_shape=lambda *size: (2, *size))
-    extractor = Extractor(feature="zeros", settings=FrameSettings(runtime="torch"), streams=[stream]).load_on(device)
+    extractor = ExtractorCore(feature="zeros", settings=FrameSettings(runtime="torch"), streams=[stream]).load_on(
+        device
+    )
     frame = np.zeros((3, height, height * 16 // 9), np.uint8)
-    assert extractor.get_host(stream).choose_batch_size(stream, None, frame) == expected
+    assert get_core(extractor).get_host(stream).choose_batch_size(stream, None, frame) == expected
 
 
 @pytest.mark.parametrize(
@@ -97,5 +100,7 @@ def test_a_second_of_audio_counts_as_a_frame(device: Device, precision: str, sec
     stream = make_stream(Recorder(), (samples,))
     audio = AudioWindow(16_000, Window(), samples, Fraction(seconds))
     settings = AudioSettings(runtime="torch", precision=precision)
-    extractor = Extractor(feature="zeros", settings=settings, streams=[stream], audio=audio).load_on(device)
-    assert extractor.get_host(stream).choose_batch_size(stream, None, np.zeros(samples, np.float32)) == expected
+    extractor = ExtractorCore(feature="zeros", settings=settings, streams=[stream], audio=audio).load_on(device)
+    assert (
+        get_core(extractor).get_host(stream).choose_batch_size(stream, None, np.zeros(samples, np.float32)) == expected
+    )

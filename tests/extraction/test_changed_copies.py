@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import pickle
 from dataclasses import fields, replace
 from typing import Any
 
-import numpy as np
 import pytest
 
-from video_features import SettingsError, load
-from video_features.extraction import Extractor, Stream, StreamFields, TimeSteps, Window, channels_first
+from video_features import SettingsError
+from video_features.extraction import ExtractorCore, Stream, StreamFields, TimeSteps, Window, channels_first
 from video_features.settings import FrameSettings
 from video_features.weights import Weights
 
@@ -36,16 +34,7 @@ def test_invalid_stream_is_refused(copy: Any, changes: dict[str, Any], error: ty
 
 
 def test_changed_extractor_is_checked() -> None:
-    extractor = Extractor(feature="a", settings=FrameSettings(keyframes=True), streams=[STREAM], name="b")
+    extractor = ExtractorCore(feature="a", settings=FrameSettings(keyframes=True), streams=[STREAM], name="b")
     assert (extractor.changed(name="c").name, extractor.name) == ("c", "b")
     with pytest.raises(SettingsError, match="keyframes"):
         extractor.changed(streams=[STREAM.changed(window=Window(2, 2))])
-
-
-@pytest.mark.usefixtures("installed_families")
-@pytest.mark.parametrize("copy", [replace, Extractor.changed])
-def test_copy_is_not_pickled_as_its_original(copy: Any) -> None:
-    extractor = load("colour", device="cpu", runtime="torch")
-    restored = pickle.loads(pickle.dumps(extractor))
-    assert len(restored.extract(np.zeros((3, 8, 8, 3), np.uint8), source_fps=1).embeddings) == 3
-    assert b"restore_extractor" not in pickle.dumps(copy(pickle.loads(pickle.dumps(extractor)), streams=[]))

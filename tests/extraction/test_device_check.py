@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 import torch
 
+from support.models.cores import get_core
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import load
 from video_features.runtimes import devices, model_runner
@@ -130,7 +131,7 @@ class Noise(torch.nn.Module):
 
 
 def test_requested_mps_is_not_blamed_for_a_random_model(mac: Mac, caplog: pytest.LogCaptureFixture) -> None:
-    load(Noise(), runtime="torch", device="cpu").load_on(devices.choose_device("mps"))
+    get_core(load(Noise(), runtime="torch", device="cpu")).load_on(devices.choose_device("mps"))
     assert mac.loads == ["cpu", "mps"]
     assert_warnings(get_warnings(caplog), "random weights")
 
@@ -138,5 +139,5 @@ def test_requested_mps_is_not_blamed_for_a_random_model(mac: Mac, caplog: pytest
 def test_default_device_of_a_worker_process_is_checked(mac: Mac) -> None:
     extractor = load("colour", runtime="torch", device="cpu")
     mac.fault = torch.zeros_like
-    extractor.load_on(devices.available_devices()[0])
+    get_core(extractor).load_on(devices.available_devices()[0])
     assert extractor.extract(FRAMES, source_fps=1).values["colour"][0].tolist() == COLOUR

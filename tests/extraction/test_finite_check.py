@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from support.media.media_files import gray_frames, write_video
 from video_features import MediaError, extract, load
 from video_features.errors import failure_category
-from video_features.extraction import Extractor, Stream
+from video_features.extraction import ExtractorCore, Stream
 from video_features.models import registry
 from video_features.models.base import FrameModel
 from video_features.settings import FrameSettings
@@ -46,7 +46,7 @@ class Wrong:
         self.logits: dict[int, float] = {}
         self.dtype, self.large = dtype, large
 
-    def build(self, settings: FrameSettings, *, predict: bool) -> Extractor:
+    def build(self, settings: FrameSettings, *, predict: bool) -> ExtractorCore:
         stream = Stream(
             key="wrong",
             model="wrong",
@@ -57,7 +57,7 @@ class Wrong:
             dtype=self.dtype,
             labels=[f"class {k}" for k in range(7)] if predict else None,
         )
-        return Extractor(feature="wrong", settings=settings, streams=[stream])
+        return ExtractorCore(feature="wrong", settings=settings, streams=[stream])
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from PIL import Image
 from support.media.media_files import tones, write_audio, write_video
 from support.media.numbered_frames import cut_before, numbered
 from support.models import transparent_models
+from support.models.cores import get_core
 from support.models.transparent_models import RATE, Clips, Frames, Pixels
 from support.running import extract_as_planned
 from video_features import MediaError, SettingsError, Video, align, extract, load, load_features, plan, search
@@ -359,7 +360,7 @@ def test_overlapping_windows_compute_each_frame_once(
 ) -> None:
     extractor = load(family.name, every="4f", window="16f", **({"stack_size": 16} if family is Clips else {}))
     decoded = count_calls(monkeypatch, VideoFileTrack, "build_frame")
-    preprocessed = count_calls(monkeypatch, type(extractor.streams[0]), "preprocess_frame")
+    preprocessed = count_calls(monkeypatch, type(get_core(extractor).streams[0]), "preprocess_frame")
     embedded = count_calls(monkeypatch, ModelRunner, "__call__")
     extractor.extract(write_video(tmp_path / "a.mp4", list(FRAMES), codec="mpeg4"))
     assert (len(decoded), len(preprocessed), len(embedded)) == (100, 100, passes)

@@ -18,6 +18,7 @@ from support.media.encoded_videos import MATRICES, with_matrix, written
 from support.media.packet_loss import lossy
 from support.media.yuv_frames import FULL, assert_equal, read, write
 from support.mocks.simulated_nvdec import GPU, FakeGpuContext, side_data_of_fake_frames  # noqa: F401
+from support.models.cores import get_core
 from video_features import Extractor, MediaError, load
 from video_features.cli.demo import packaged_video
 from video_features.media import ReadOptions, iter_samples, open_source
@@ -104,7 +105,7 @@ def test_gpu_embeddings_match_cpu_embeddings(
     codecs = gpu()
     monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", ["cpu"])
     monkeypatch.setattr(Extractor, "placement", lambda self, device: Placement(CPU))
-    extractor = load("resnet", device="cpu", decoder="nvdec", **settings).load_on(Device("cuda", GPU))
+    extractor = get_core(load("resnet", device="cpu", decoder="nvdec", **settings)).load_on(Device("cuda", GPU))
     found = extractor.extract(bikes, **part).values["resnet"]
     assert codecs and len(found) and found.any() and np.array_equal(found, expected)
 
@@ -178,7 +179,7 @@ def test_damage_detection_uses_the_cpu(
 ) -> None:
     codecs = gpu()
     monkeypatch.setattr(Extractor, "placement", lambda self, device: Placement(CPU))
-    extractor = load("colour", device="cpu", decoder="nvdec", damaged="fail").load_on(Device("cuda", GPU))
+    extractor = get_core(load("colour", device="cpu", decoder="nvdec", damaged="fail")).load_on(Device("cuda", GPU))
     with pytest.raises(MediaError, match="is damaged"):
         extractor.extract(FILES["damaged"](tmp_path))
     assert not codecs and 'the CPU decodes all videos, as damaged="fail" has to detect' in caplog.text

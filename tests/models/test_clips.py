@@ -18,6 +18,7 @@ from torchvision.transforms._presets import VideoClassification
 
 from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
+from support.models.cores import get_core
 from support.models.published_forms import CheckpointFactory
 from video_features import SettingsError, WeightsError, extract, load
 from video_features.media import iter_frames, open_source
@@ -232,7 +233,7 @@ def test_s3d_samples_25_fps_unless_null(
     else:
         assert "too short for s3d: 8 frames at 25 fps, and one embedding needs at least 13" in outcome.reason
     default = load("s3d", weights=synthetic_checkpoint("s3d", "s3d"))
-    assert default.settings.extraction_fps == 25 and default.streams[0].window.size == 64
+    assert default.settings.extraction_fps == 25 and get_core(default).streams[0].window.size == 64
 
 
 @pytest.mark.slow
@@ -242,7 +243,7 @@ def test_each_model_of_a_family_accepts_custom_weights(synthetic_checkpoint: Che
         return {"weights": {"rgb": path}} if key == "weights as a mapping" else {key: path}
 
     path = synthetic_checkpoint("i3d", "i3d_rgb")
-    assert load("i3d", streams="rgb", **settings(path)).streams[0].local_weights.path == path
+    assert get_core(load("i3d", streams="rgb", **settings(path))).streams[0].local_weights.path == path
     with pytest.raises(WeightsError, match=r"i3d_rgb: no such weights file: nowhere\.pt"):
         load("i3d", streams="rgb", **settings(Path("nowhere.pt")))
 
@@ -330,7 +331,7 @@ def test_torchvision_models_match_torchvision(tmp_path: Path, name: str, stack_s
     assert [entry.label for entry in actual] == [weights.meta["categories"][index] for index in best.indices]
     assert np.allclose([entry.logit for entry in actual], best.values, atol=1e-4)
     embeddings = features.values["torchvision_video"]
-    assert embeddings.shape == (1, *extractor.streams[0].output_shape) and embeddings.std() > 0
+    assert embeddings.shape == (1, *get_core(extractor).streams[0].output_shape) and embeddings.std() > 0
 
 
 @pytest.mark.slow
@@ -342,9 +343,9 @@ def test_every_torchvision_model_is_listed_with_its_clip_length() -> None:
     for name in architectures:
         extractor = family.build(family.Settings(model_name=name), predict=True)
         documented = torchvision.models.get_model_weights(name).DEFAULT.meta["_docs"]
-        assert f"`clip_len={extractor.streams[0].window.size}`" in documented
-        assert extractor.streams[0].window.step == extractor.streams[0].window.size
-        assert extractor.streams[0].labels is not None and len(extractor.streams[0].labels) == 400
+        assert f"`clip_len={get_core(extractor).streams[0].window.size}`" in documented
+        assert get_core(extractor).streams[0].window.step == get_core(extractor).streams[0].window.size
+        assert get_core(extractor).streams[0].labels is not None and len(get_core(extractor).streams[0].labels) == 400
     other = family.published_weights("swin3d_b.KINETICS400_IMAGENET22K_V1")
     assert other.url.endswith("swin3d_b_22k-7c6ae6fa.pth") and other.sha256 == "7c6ae6fa"
     assert other.url != family.published_weights("swin3d_b").url

@@ -24,6 +24,7 @@ from torchvision.utils import flow_to_image
 
 from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
+from support.models.cores import get_core, get_runner
 from support.models.light_flow import LightFlow
 from support.models.light_video_model import Means
 from support.models.published_forms import CheckpointFactory
@@ -31,7 +32,6 @@ from video_features import Extractor, MediaError, OutputError, SettingsError, We
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
 from video_features.extraction import WithHead
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.models import i3d, pwc, raft
 from video_features.models.i3d import modeling_i3d
 from video_features.models.pwc import modeling_pwc
@@ -197,7 +197,7 @@ def count_calls(extractor: Extractor) -> dict[str, int]:
 
         return hook
 
-    model = get_model_host(extractor.streams[-1].chain()[0]).runner.runtime.model
+    model = get_runner(extractor, get_core(extractor).streams[-1].chain()[0]).runtime.model
     if isinstance(model, modeling_raft.Raft):
         model.model.feature_encoder.register_forward_hook(count("encoded"))
         model.model.update_block.flow_head.register_forward_hook(count("flows"))
@@ -294,7 +294,7 @@ def test_flow_in_gaps_between_clips_is_not_computed(synthetic_checkpoint: Checkp
 def test_raft_keeps_no_state_between_pairs(quick_raft: Callable[..., Extractor]) -> None:
     extractor = quick_raft()
     extractor.extract(moving_pattern(2), source_fps=25)
-    kept = get_model_host(extractor.streams[0]).runner.runtime.model.model.corr_block.corr_pyramid
+    kept = get_runner(extractor).runtime.model.model.corr_block.corr_pyramid
     assert sum(volume.numel() for volume in kept) <= 1
     frames, others = moving_pattern(4), moving_pattern(4)[::-1].copy()
     alone = [extract_flow(*some, extractor=extractor) for some in (frames, others)]
@@ -324,9 +324,9 @@ def test_i3d_with_pwc(synthetic_checkpoint: CheckpointFactory, monkeypatch: pyte
     fields = load("pwc", weights=weights["pwc"], device="cpu").extract(frames, source_fps=25).values["pwc"]
     middle = np.clip(fields[:, :, 16:240, 23:247], -20, 20)
     clip = np.round(128 + 255 / 40 * middle).astype(np.float32) * 2 / 255 - 1
-    alone, _ = get_model_host(extractor.streams[0]).runner(clip.swapaxes(0, 1)[None])
+    alone, _ = get_runner(extractor)(clip.swapaxes(0, 1)[None])
     assert np.abs(actual - alone).max() <= 1e-3 * np.abs(alone).max()
-    assert set(extractor.provenance().weights) == {"flow", "pwc"}
+    assert set(get_core(extractor).provenance().weights) == {"flow", "pwc"}
 
 
 @pytest.mark.slow
@@ -362,7 +362,7 @@ def test_i3d_predicts_classes_for_each_stream(synthetic_checkpoint: CheckpointFa
     extractor = load("i3d", flow_type="pwc", stack_size=10, weights=weights, device="cpu", show_pred=True)
     features = extractor.extract(moving_pattern(11, 64, 64), source_fps=25)
     assert features.predictions is not None and list(features.predictions) == ["rgb", "flow"]
-    for stream in extractor.streams:
+    for stream in get_core(extractor).streams:
         state = synthetic_weights.state_dict("i3d", f"i3d_{stream.key}")
         kernel, bias = state["conv3d_0c_1x1.conv3d.weight"].flatten(1), state["conv3d_0c_1x1.conv3d.bias"]
         logits = kernel.numpy() @ features.values[stream.key][0] + bias.numpy()

@@ -17,12 +17,12 @@ from safetensors.torch import load_file, save_file
 
 from plugins import command
 from support.media.media_files import gray_frames, tones, write_audio
+from support.models.cores import get_runner
 from support.models.pooling import check_pooled_norm
 from support.models.random_checkpoints import SMALL, WAVEFORM, save_random, save_tokenizer, small_vjepa2
 from support.models.tiny_hf_audio import IGNORE_EMPTY_MEL_FILTER, MODELS, checkpoint, clap
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import SettingsError, WeightsError, embed_text, extract, load, plan
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.media.containers.media_file import MediaFile
 from video_features.models._transformers.processors import build_audio_transform, describe_audio_processor
 
@@ -119,7 +119,7 @@ def test_features_match_library(name: str, checkpoint: Callable[[str], Path], tm
     if len(actual) > 1:
         assert len(actual) == (165 if name == "whisper" else 1000) and features.fps == 50
         assert np.allclose(features.start_seconds, np.arange(len(actual)) / 50)
-    assert get_model_host(extractor.streams[0]).runner.runtime.name.startswith(runtime)
+    assert get_runner(extractor).runtime.name.startswith(runtime)
 
 
 @pytest.mark.sample(ci=1)

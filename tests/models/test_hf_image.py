@@ -18,11 +18,11 @@ import torch
 from safetensors.torch import load_file, save_file
 
 from support.mocks.file_calls import fail_to_read
+from support.models.cores import get_core, get_runner
 from support.models.random_checkpoints import save_random, save_tokenizer
 from support.models.tiny_hf_image import MODELS, SIZE, TEXT, VISION, checkpoint, pixels
 from support.warning_lists import get_warnings
 from video_features import SettingsError, WeightsError, embed_text, extract, load
-from video_features.extraction.inference.model_host import get_model_host
 
 __all__ = ["checkpoint"]
 
@@ -64,7 +64,7 @@ def test_features_match_library(
     for pool, values in expected.items():
         extractor = load("hf_image", model=str(folder), pool=pool, device="cpu")
         assert largest_error(extractor.extract(frames, source_fps=25).values["hf_image"], values) <= 1e-5
-        assert get_model_host(extractor.streams[0]).runner.runtime.name.startswith(runtime)
+        assert get_runner(extractor).runtime.name.startswith(runtime)
 
 
 @pytest.mark.slow
@@ -186,7 +186,7 @@ def test_clip_patch_tokens(tmp_path: Path) -> None:
     torch.save(clip.state_dict(), tmp_path / "clip.pt")
     settings: dict[str, Any] = {"model": "custom", "weights": tmp_path / "clip.pt", "device": "cpu"}
     image = np.random.default_rng(1).integers(0, 256, (1, 64, 64, 3), np.uint8)
-    (stream,) = load("clip", **settings).streams
+    (stream,) = get_core(load("clip", **settings)).streams
     images = torch.from_numpy(stream.preprocess(image[0]))[None]
     with torch.inference_mode():
         clip.visual.output_tokens = True

@@ -18,12 +18,12 @@ from safetensors.torch import load_file, save_file
 
 from support.media.media_files import write_video
 from support.mocks.servers import Request, serving
+from support.models.cores import get_core, get_runner
 from support.models.pooling import check_pooled_norm
 from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from support.models.tiny_hf_video import CROP, IMAGENET, MODELS, MODELS_WITH_TEXT, checkpoint
 from video_features import SettingsError, WeightsError, embed_text, extract, load
 from video_features.extraction import ImageTransform
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.model_info import model_catalog
 from video_features.models import hf_video
 from video_features.models._transformers.processors import apply_image_processor, describe_image_processor
@@ -87,7 +87,7 @@ def test_features_match_library(
         extractor = load("hf_video", model=str(folder), pool=pool, fps=25, device="cpu")
         features = extractor.extract(frames, source_fps=25)
         actual = features.values["hf_video"]
-        assert get_model_host(extractor.streams[0]).runner.runtime.name.startswith(runtime)
+        assert get_runner(extractor).runtime.name.startswith(runtime)
         assert actual.shape == values.shape
         assert np.abs(actual - values).max() <= 1e-5 * np.abs(values).max()
         seconds = per_step / 25 if pool == "step" else 8 / 25
@@ -113,7 +113,7 @@ def test_preprocessing_matches_processor(name: str) -> None:
 
 
 def test_mean_and_std_come_from_the_checkpoint(checkpoint: Callable[[str], Path]) -> None:
-    (stream,) = load("hf_video", model=str(checkpoint("videomae")), device="cpu").streams
+    (stream,) = get_core(load("hf_video", model=str(checkpoint("videomae")), device="cpu")).streams
     black = stream.preprocess(np.zeros((36, 36, 3), np.uint8))
     assert np.allclose(black[:, 0, 0], -np.array(IMAGENET["image_mean"]) / IMAGENET["image_std"], atol=1e-6)
 
@@ -510,4 +510,4 @@ def test_fast_uses_fp16_for_the_default_output(checkpoint, monkeypatch, name, po
     entry = model_catalog.WELL_KNOWN[name]._replace(fp16_models=(folder.name,))
     monkeypatch.setattr(model_catalog, "ENTRIES", [entry])
     extractor = build_extractor("hf_video", {"model_name": str(folder), "pool": pool, "fast": True})
-    assert ("fp16" in extractor.fast_choices.formats) == uses_fp16
+    assert ("fp16" in get_core(extractor).fast_choices.formats) == uses_fp16

@@ -15,9 +15,8 @@ import torch
 
 from golden.make_recipes import small_clip
 from support.models import synthetic_weights
-from video_features import embed_text, load
-from video_features.extraction import Stream
-from video_features.extraction.inference.model_host import get_model_host
+from support.models.cores import get_core, get_runner
+from video_features import Extractor, embed_text, load
 from video_features.models import r21d
 from video_features.models.clip import OPENAI_ARCHITECTURES
 
@@ -41,9 +40,7 @@ def assert_close(actual: npt.NDArray[np.float32], expected: npt.NDArray[np.float
 )
 def test_resnet(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     extractor = load("resnet", model=name, weights=synthetic_checkpoint("resnet", name), device="cpu")
-    features, logits = get_model_host(extractor.streams[0]).runner(
-        synthetic_weights.network_input(name, (1, 3, 224, 224), -2, 2)
-    )
+    features, logits = get_runner(extractor)(synthetic_weights.network_input(name, (1, 3, 224, 224), -2, 2))
     assert logits is not None
     assert_close(features, GOLDEN[f"{name}/features"], 1e-4)
     assert_close(logits, GOLDEN[f"{name}/logits"], 1e-4)
@@ -85,27 +82,28 @@ def test_video_models(
     if checkpoint == "i3d_flow":
         weights = {"flow": weights, "raft": synthetic_checkpoint("raft", "raft")}
     extractor = load(feature, weights=weights, device="cpu", show_pred=True, runtime=runtime, **settings)
-    (stream,) = extractor.streams
-    features, logits = get_model_host(stream).runner(synthetic_weights.network_input(case, shape, low, high))
+    (stream,) = get_core(extractor).streams
+    features, logits = get_runner(extractor, stream)(synthetic_weights.network_input(case, shape, low, high))
     assert logits is not None and stream.labels is not None and len(stream.labels) == 400
     assert_close(features, GOLDEN[f"{case}/features"], 1e-4)
     assert_close(logits, GOLDEN[f"{case}/logits"], 1e-4)
     assert tuple(features.shape[1:]) == stream.output_shape
-    assert get_model_host(stream).runner.runtime.name.startswith(runtime)
+    assert get_runner(extractor, stream).runtime.name.startswith(runtime)
 
 
 FLOW = [("raft", (2, 3, 128, 160)), ("pwc", (2, 3, 96, 130))]
 
 
-def oracle_flow(stream: Stream, shape: tuple[int, ...]) -> npt.NDArray[np.float32]:
+def oracle_flow(extractor: Extractor, shape: tuple[int, ...]) -> npt.NDArray[np.float32]:
     """Return the flow (B, 2, H, W) between the oracle's float frames, computed as for frames of a video."""
+    (stream,) = get_core(extractor).streams
     first = synthetic_weights.network_input(f"{stream.key}_a", shape, 0, 255)
     second = np.roll(first, (2, 3), (2, 3))
     codes = []
     for frames in (first, second):
         prepared = [stream.preprocess(np.ascontiguousarray(frame.transpose(1, 2, 0))) for frame in frames]
-        codes.append(get_model_host(stream).runner.encode(prepared)[0])
-    flow, _ = get_model_host(stream).runner([stream.collate(pair) for pair in zip(*codes, strict=True)])
+        codes.append(get_runner(extractor, stream).encode(prepared)[0])
+    flow, _ = get_runner(extractor, stream)([stream.collate(pair) for pair in zip(*codes, strict=True)])
     return stream.postprocess(flow, prepared[0].shape)
 
 
@@ -114,9 +112,10 @@ def oracle_flow(stream: Stream, shape: tuple[int, ...]) -> npt.NDArray[np.float3
 def test_flow(
     synthetic_checkpoint: Callable[[str, str], Path], name: str, shape: tuple[int, ...], runtime: str
 ) -> None:
-    (stream,) = load(name, weights=synthetic_checkpoint(name, name), device="cpu").streams
-    assert_close(oracle_flow(stream, shape), GOLDEN[f"{name}_{shape[2]}x{shape[3]}/flow"], 1e-4)
-    assert get_model_host(stream).runner.runtime.name.startswith(runtime)
+    extractor = load(name, weights=synthetic_checkpoint(name, name), device="cpu")
+    (stream,) = get_core(extractor).streams
+    assert_close(oracle_flow(extractor, shape), GOLDEN[f"{name}_{shape[2]}x{shape[3]}/flow"], 1e-4)
+    assert get_runner(extractor, stream).runtime.name.startswith(runtime)
 
 
 @pytest.mark.parametrize("frames", [8, 32])
@@ -136,8 +135,9 @@ def test_clip_image_encoder(tmp_path: Path) -> None:
             state[name] = torch.zeros(()).expand(shape)
     torch.save(state, tmp_path / "clip.pth")
     del state
-    (stream,) = load("clip", weights=tmp_path / "clip.pth", device="cpu").streams
-    features, _ = get_model_host(stream).runner(
+    extractor = load("clip", weights=tmp_path / "clip.pth", device="cpu")
+    (stream,) = get_core(extractor).streams
+    features, _ = get_runner(extractor, stream)(
         synthetic_weights.network_input("clip_ViT-B/32", (1, 3, 224, 224), -1.8, 2.1)
     )
     assert_close(features, GOLDEN["clip_ViT-B_32/image_features"], 1e-4)
@@ -146,8 +146,9 @@ def test_clip_image_encoder(tmp_path: Path) -> None:
 def test_clip_logits_are_scaled_cosines(tmp_path: Path) -> None:
     torch.save(small_clip(), tmp_path / "clip.pth")  # its logit_scale is 1
     model: dict[str, Any] = {"model_name": "custom", "weights": tmp_path / "clip.pth"}
-    (stream,) = load("clip", device="cpu", show_pred=True, pred_texts=TEXTS, **model).streams
-    features, logits = get_model_host(stream).runner(
+    extractor = load("clip", device="cpu", show_pred=True, pred_texts=TEXTS, **model)
+    (stream,) = get_core(extractor).streams
+    features, logits = get_runner(extractor, stream)(
         synthetic_weights.network_input("small_clip", (1, 3, 378, 378), -1.8, 2.1)
     )
     assert logits is not None
@@ -161,7 +162,7 @@ def test_clip(name: str, synthetic_checkpoint: Callable[[str, str], Path]) -> No
     weights = synthetic_checkpoint("clip", case)
     image = synthetic_weights.network_input(f"clip_{name}", (1, 3, 224, 224), -1.8, 2.1)
     extractor = load("clip", model=name, weights=weights, device="cpu", show_pred=True, pred_texts=TEXTS)
-    features, logits = get_model_host(extractor.streams[0]).runner(image)
+    features, logits = get_runner(extractor)(image)
     assert_close(features, GOLDEN[f"{case}/image_features"], 1e-4)
     assert_close(embed_text("clip", TEXTS, model=name, weights=weights), GOLDEN[f"{case}/text_features"], 1e-4)
 

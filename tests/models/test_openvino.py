@@ -9,8 +9,8 @@ import pytest
 import torch
 
 from support.models import family_extractors, synthetic_weights, tiny_embeddinggemma, tiny_pe_av
+from support.models.cores import get_core, get_runner
 from video_features.extraction.inference.batching import collate_crop
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
@@ -53,8 +53,8 @@ def test_conversion(extractor, runtime, request, caplog):
     """The runtime compares each conversion with PyTorch, and falls back if they differ."""
     rng = np.random.default_rng(0)
     items = [noise_like(family_extractors.make_input(extractor), rng) for _ in range(2)]
-    for stream in extractor.all_streams():
-        model = with_synthetic_weights(get_model_host(stream).runner.runtime.model)
+    for stream in get_core(extractor).all_streams():
+        model = with_synthetic_weights(get_runner(extractor, stream).runtime.model)
         spec = ModelSpec(stream.model, lambda model=model: model, f"{request.node.name} {stream.key}")
         run = ModelRunner(spec, Placement(CPU, "openvino"))
         prepared = [np.asarray(stream.preprocess(item)) for item in items]

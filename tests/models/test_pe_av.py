@@ -11,6 +11,7 @@ import pytest
 import torch
 
 from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.models.cores import get_core
 from support.models.tiny_pe_av import checkpoint
 from video_features import SettingsError, embed_text, extract, load
 from video_features.media import iter_samples, open_source
@@ -79,7 +80,7 @@ def test_features_match_library(modality: str, checkpoint: Path, video: Path) ->
 
 
 def test_collate_keeps_frames_on_their_device(checkpoint: Path) -> None:
-    (stream,) = load("pe_av", model=str(checkpoint), modality="video", device="cpu").streams
+    (stream,) = get_core(load("pe_av", model=str(checkpoint), modality="video", device="cpu")).streams
     frames = [torch.empty(3, 32, 32, device="meta")] * 5
     assert stream.collate(frames).shape == (5, 3, 32, 32)
 

@@ -18,6 +18,7 @@ import pytest
 
 from golden.make_i3d_flow import flow_of, levels_of
 from support.models import synthetic_weights
+from support.models.cores import get_core
 from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, Features, load
 from video_features.media import iter_frames, open_source
@@ -232,7 +233,7 @@ def test_i3d_with_both_streams(bikes24: Frames, synthetic_checkpoint: Checkpoint
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}
     weights["raft"] = synthetic_checkpoint("raft", "raft")
     extractor = load("i3d", stack_size=10, step_size=10, weights=weights, device="cpu")
-    flow = extractor.streams[1].over
+    flow = get_core(extractor).streams[1].over
     assert flow is not None
     flow.run.runtime = RecordedFlow(flow.run.runtime, [flow.preprocess(rgb) for rgb in bikes24], computed=[19])
     features = extractor.extract(bikes24, source_fps=25)

@@ -11,10 +11,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from support.media.media_files import gray_frames, write_video
+from support.models.cores import get_core, get_runner
 from video_features import extract, list_models, load, plan
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.models import registry
 
 FAMILY = '''
@@ -26,7 +26,7 @@ from pathlib import Path
 from torch import nn
 from torchvision.transforms.functional import to_tensor
 
-from video_features.extraction import Extractor, Stream, Window, WithHead, as_clip
+from video_features.extraction import ExtractorCore, Stream, Window, WithHead, as_clip
 from video_features.models.base import ClipModel
 from video_features.settings import ClipSettings, setting
 from video_features.weights import Weights
@@ -73,7 +73,7 @@ def build(settings):
     change = stream(
         "between", Change(), (3, 48, 64), preprocess=to_tensor, window=Window(2, 1), collate=as_clip
     )
-    return Extractor(
+    return ExtractorCore(
         feature="motion",
         settings=settings,
         streams=[
@@ -177,7 +177,7 @@ def test_frame_stream_and_chained_stream_stay_aligned(
 ) -> None:
     extractor = load("motion", stack_size=size, step_size=step, tail=tail)
     calls = [0]
-    get_model_host(extractor.streams[1].chain()[0]).runner.runtime.model.register_forward_hook(
+    get_runner(extractor, get_core(extractor).streams[1].chain()[0]).runtime.model.register_forward_hook(
         lambda *_: calls.__setitem__(0, calls[0] + 1)
     )
     features = extractor.extract(video)
@@ -222,9 +222,9 @@ def test_minimum_frame_count_covers_both_streams(tmp_path: Path) -> None:
 def test_frames_between_windows_are_not_preprocessed(video: Path) -> None:
     extractor = load("motion", stack_size=1, step_size=5)
     prepared = []
-    first, second = extractor.streams
+    first, second = get_core(extractor).streams
     noted = first.changed(preprocess=lambda rgb: prepared.append(rgb[0, 0, 0]) or first.preprocess(rgb))
-    extractor.streams = [noted, second]
+    get_core(extractor).streams = [noted, second]
     extractor.extract(video)
     # Frame 10 starts a window that stays incomplete. It is preprocessed if it shares a chunk with earlier frames.
     assert sorted((level - 16) / 6 for level in prepared) in ([0, 1, 5, 6], [0, 1, 5, 6, 10])

@@ -18,10 +18,10 @@ from safetensors.torch import save_file
 from support.media.media_files import tones, write_audio
 from support.mocks.model_hub import Hub, serving_hub
 from support.models import published_forms, synthetic_weights
+from support.models.cores import get_core, get_runner
 from support.models.published_forms import CheckpointFactory
 from video_features import load, load_features
 from video_features.cli.main import cli
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.models.clip import modeling_clip
 from video_features.models.raft.modeling_raft import Raft
 from video_features.weights import read_checkpoint
@@ -87,8 +87,9 @@ def test_default_clip_checkpoint_from_the_hub(
 
     monkeypatch.setattr(modeling_clip, "load_checkpoint", load_in_place_of_the_download)
     with serving_hub(Hub({"a" * 40: files}, repository="timm/vit_base_patch32_clip_224.openai"), tmp_path):
-        (stream,) = load("clip", device="cpu").streams
-    actual, _ = get_model_host(stream).runner(
+        extractor = load("clip", device="cpu")
+        (stream,) = get_core(extractor).streams
+    actual, _ = get_runner(extractor, stream)(
         synthetic_weights.network_input("clip_ViT-B/32", (1, 3, 224, 224), -1.8, 2.1)
     )
     expected = GOLDEN["clip_ViT-B_32/image_features"]

@@ -22,10 +22,10 @@ import torch
 from golden.make_resnet3d import HERO_FRAMES, I3D_FRAMES
 from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
+from support.models.cores import get_core, get_runner
 from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, SettingsError, WeightsError, load
 from video_features.extraction import WithHead
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.media import iter_frames, open_source
 from video_features.models import i3d_resnet50, slowfast
 from video_features.models.i3d_resnet50 import modeling_i3d_resnet50
@@ -56,8 +56,9 @@ def caffe2(synthetic_checkpoint: CheckpointFactory) -> Caffe2:
 @pytest.mark.parametrize("name", ["slowfast_r50", "slowfast_4x16_r50"])
 def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: CheckpointFactory) -> None:
     weights, frames = synthetic_checkpoint("slowfast", name), slowfast.ARCHITECTURES[name].get("frames", 32)
-    (stream,) = load("slowfast", model=name, weights=weights, device="cpu", show_pred=True).streams
-    features, logits = get_model_host(stream).runner(
+    extractor = load("slowfast", model=name, weights=weights, device="cpu", show_pred=True)
+    (stream,) = get_core(extractor).streams
+    features, logits = get_runner(extractor, stream)(
         synthetic_weights.network_input(name, (1, 3, frames, 224, 224), -2, 2)
     )
     assert logits is not None and features.shape[1:] == stream.output_shape
@@ -131,8 +132,9 @@ def test_slowfast_preprocessing_matches_pytorchvideo(shape: tuple[int, int]) -> 
 @slow
 def test_i3d_resnet50_matches_pytorch_conversion(caffe2: Caffe2) -> None:
     weights = caffe2("i3d_nonlocal")
-    (stream,) = load("i3d_resnet50", model="nonlocal", weights=weights, device="cpu", show_pred=True).streams
-    features, logits = get_model_host(stream).runner(
+    extractor = load("i3d_resnet50", model="nonlocal", weights=weights, device="cpu", show_pred=True)
+    (stream,) = get_core(extractor).streams
+    features, logits = get_runner(extractor, stream)(
         synthetic_weights.network_input("i3d_nonlocal", (1, 3, 16, 224, 224), -1, 1)
     )
     assert logits is not None and features.shape[1:] == stream.output_shape

@@ -23,6 +23,7 @@ from support.models import (
     tiny_hf_video,
     tiny_pe_av,
 )
+from support.models.cores import get_core, get_runner
 from support.models.family_cases import FAMILIES
 from support.models.family_extractors import (
     CASES,
@@ -34,7 +35,6 @@ from support.models.family_extractors import (
 from video_features import Extractor, models
 from video_features.extraction import Stream, WithHead
 from video_features.extraction.inference.batching import collate_crop
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.extraction.probing import device_check
 from video_features.models.raft import modeling_raft as raft
 from video_features.models.registry import NOT_FAMILIES
@@ -53,14 +53,14 @@ pe_av, embeddinggemma = tiny_pe_av.checkpoint, tiny_embeddinggemma.checkpoint
 
 def run_on_gpu(stream: Stream, item: Any, precision: str) -> npt.NDArray[np.float32]:
     """Return the first output of a forward pass on the simulated GPU."""
-    runtime = TorchRuntime(get_model_host(stream).runner.runtime.model, Placement(GPU, precision=precision))  # type: ignore[attr-defined]
+    runtime = TorchRuntime(get_runner(extractor, stream).runtime.model, Placement(GPU, precision=precision))  # type: ignore[attr-defined]
     prepared = np.asarray(stream.preprocess(item))
     items: Any = [prepared] * stream.window.size
     if stream.encodes:
         items, _ = runtime.encode(items)
     features, logits = runtime.forward([collate_crop(stream, items, crop=0)] * BATCH_SIZE)
     if stream.labels is not None:
-        head = get_model_host(stream).runner.head
+        head = get_runner(extractor, stream).head
         assert (logits if head is None else head(logits)).shape == (BATCH_SIZE, len(stream.labels))
     assert len(features) == BATCH_SIZE
     return np.asarray(stream.postprocess(features, prepared.shape))[0]
@@ -83,7 +83,7 @@ with_every_case = pytest.mark.parametrize("extractor", CASES, ids=name_case, ind
 @with_every_case
 def test_every_model_runs_in_half_precision(extractor: Extractor) -> None:
     """Autocast treats fp16 like bf16, and the next test runs every model in fp32."""
-    for stream in extractor.streams:
+    for stream in get_core(extractor).streams:
         value = make_input(extractor)
         with simulated_cuda():
             for link in stream.chain():
@@ -96,8 +96,8 @@ def test_every_model_runs_in_half_precision(extractor: Extractor) -> None:
 @with_every_case
 def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, monkeypatch: pytest.MonkeyPatch) -> None:
     def create_runtime(spec: Any, placement: Placement) -> TorchRuntime:
-        (stream,) = [stream for stream in extractor.all_streams() if spec.key.startswith(f"{stream.key} ")]
-        runtime = TorchRuntime(get_model_host(stream).runner.runtime.model, Placement(GPU))
+        (stream,) = [stream for stream in get_core(extractor).all_streams() if spec.key.startswith(f"{stream.key} ")]
+        runtime = TorchRuntime(get_runner(extractor, stream).runtime.model, Placement(GPU))
         make_contiguous(runtime.model)  # as on MPS
         return runtime
 

@@ -37,6 +37,7 @@ from support.media.spoken_audio import (
 )
 from support.mocks.file_calls import fail_to_read
 from support.mocks.model_hub import Hub, serving_hub
+from support.models.cores import get_core
 from support.models.memoized_models import memoize_by_input
 from support.programs import require_program
 from support.warning_lists import get_warnings
@@ -460,7 +461,7 @@ def test_audio_that_starts_late_is_on_the_clock_of_the_video(tmp_path: Path) -> 
 )
 def test_tokens_form_words_in_any_script(text: str, expected: list[str], processor: Any) -> None:
     ids = processor.tokenizer.encode(text, add_special_tokens=False)
-    vocabulary = load_tiny().streams[0].transcriber.vocabulary
+    vocabulary = get_core(load_tiny()).streams[0].transcriber.vocabulary
     assert [word.text for word in group_tokens([vocabulary.get_bytes(token) for token in ids])] == expected
 
 

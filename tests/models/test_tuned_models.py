@@ -11,6 +11,7 @@ import torch
 import torch.distributed.checkpoint
 from torch.distributed.checkpoint.format_utils import dcp_to_torch_save
 
+from support.models.cores import get_core
 from support.models.tuned_models import ARCHITECTURES, transformers
 from support.running import run_line
 from support.warning_lists import assert_warnings, get_warnings
@@ -108,13 +109,15 @@ def test_folder_of_configs_is_a_model_with_weights():
         VIDEOMAE.extract(folder)
     for path in ("last.ckpt", "configs/last.ckpt"):
         VIDEOMAE.check(trained, folder, weights=save_state(trained.state_dict(), path=path))
-        restored = restore_model_settings(load(folder, weights=path).provenance())  # as `search` does
+        restored = restore_model_settings(get_core(load(folder, weights=path)).provenance())  # as `search` does
         assert Path(restored["model_name"]).samefile(folder) and Path(restored["weights"]).samefile(path)
 
 
 def test_search_restores_other_weights_in_the_models_folder():
     weights = save_state(VIDEOMAE.build(VIDEOMAE.classifier).state_dict(), path=f"{save_base(VIDEOMAE)}/last.ckpt")
-    assert Path(restore_model_settings(load("base", weights=weights).provenance())["weights"]).samefile(weights)
+    assert Path(restore_model_settings(get_core(load("base", weights=weights)).provenance())["weights"]).samefile(
+        weights
+    )
 
 
 @pytest.mark.sample(quick=1)

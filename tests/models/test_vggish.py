@@ -21,11 +21,11 @@ from click.testing import CliRunner
 
 from support.media.media_files import gray_frames, tones, write_audio
 from support.models import published_forms, synthetic_weights
+from support.models.cores import get_core, get_runner
 from video_features import MediaError, SettingsError, WeightsError, extract, load, plan
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
-from video_features.extraction import Extractor, WithHead
-from video_features.extraction.inference.model_host import get_model_host
+from video_features.extraction import ExtractorCore, WithHead
 from video_features.extraction.sampling.audio_sampler import AudioSampler
 from video_features.media import AudioChunk
 from video_features.models.vggish import modeling_vggish
@@ -34,7 +34,7 @@ from video_features.runner.request import Request
 GOLDEN = np.load(synthetic_weights.GOLDEN / "networks.npz")
 PIPELINES = np.load(synthetic_weights.GOLDEN / "pipelines.npz")
 Array = npt.NDArray[Any]
-Load = Callable[..., Extractor]
+Load = Callable[..., ExtractorCore]
 
 
 @pytest.fixture(scope="session")
@@ -47,12 +47,12 @@ def pca_arrays() -> dict[str, Array]:
 
 
 @pytest.fixture(scope="module")
-def extractor(vggish_weights: Path) -> Extractor:
+def extractor(vggish_weights: Path) -> ExtractorCore:
     return load("vggish", weights=vggish_weights, device="cpu")
 
 
 @pytest.fixture
-def load_with_pca(monkeypatch: pytest.MonkeyPatch) -> Callable[[Path], Extractor]:
+def load_with_pca(monkeypatch: pytest.MonkeyPatch) -> Callable[[Path], ExtractorCore]:
     """Load VGGish with a PCA file. The model before the PCA, which takes 300 MB, is left out."""
     monkeypatch.setattr(modeling_vggish, "load", lambda path, **options: WithHead(torch.nn.Identity(), None))
     return lambda path: load("vggish", weights={"vggish": path, "pca": path}, post_process=True, device="cpu")
@@ -65,14 +65,14 @@ def golden_wave(rate: int, length: int) -> Array:
     return signal
 
 
-def examples(extractor: Extractor, signal: Array, rate: int) -> Array:
+def examples(extractor: ExtractorCore, signal: Array, rate: int) -> Array:
     """Return the log-mel spectrograms of a signal, computed as for a file, but without rounding samples to 16 bits."""
-    assert extractor.audio is not None
-    sampler = AudioSampler(extractor.audio, SimpleNamespace(in_16_bits=False))  # type: ignore[arg-type]
+    assert get_core(extractor).audio is not None
+    sampler = AudioSampler(get_core(extractor).audio, SimpleNamespace(in_16_bits=False))  # type: ignore[arg-type]
     pieces = np.array_split(signal[:, None].astype(np.float32) * 32768, 50)
     chunks = (AudioChunk(Fraction(0), Fraction(0), rate, piece) for piece in pieces)
     excerpts = [excerpt for chunk in chunks for excerpt in sampler.push(chunk)] + list(sampler.finish())
-    return np.stack([extractor.streams[0].preprocess(excerpt.samples) for excerpt in excerpts])
+    return np.stack([get_core(extractor).streams[0].preprocess(excerpt.samples) for excerpt in excerpts])
 
 
 def relative_error(actual: Array, expected: Array) -> float:
@@ -80,28 +80,26 @@ def relative_error(actual: Array, expected: Array) -> float:
     return float(np.abs(actual - expected).max() / np.abs(expected).max())
 
 
-def test_model_matches_reference(extractor: Extractor) -> None:
-    features, logits = get_model_host(extractor.streams[0]).runner(
-        synthetic_weights.network_input("vggish", (3, 1, 96, 64), -4, 2)
-    )
+def test_model_matches_reference(extractor: ExtractorCore) -> None:
+    features, logits = get_runner(extractor)(synthetic_weights.network_input("vggish", (3, 1, 96, 64), -4, 2))
     assert logits is None
     assert relative_error(features, GOLDEN["vggish/features"]) <= 1e-4
 
 
-def test_spectrogram_matches_reference(extractor: Extractor) -> None:
+def test_spectrogram_matches_reference(extractor: ExtractorCore) -> None:
     actual = examples(extractor, golden_wave(16_000, 48_000), 16_000)
     assert actual.dtype == np.float32
     assert np.abs(actual - GOLDEN["vggish_logmel_16000/examples"]).max() <= 1e-4
 
 
-def test_spectrogram_of_resampled_audio_matches_reference(extractor: Extractor) -> None:
+def test_spectrogram_of_resampled_audio_matches_reference(extractor: ExtractorCore) -> None:
     actual = examples(extractor, golden_wave(48_000, 96_000), 48_000)
     differences = np.abs(actual - GOLDEN["vggish_logmel_48000/examples"])
     assert differences[..., :62].max() <= 5e-3  # above, the transition bands of the resamplers differ
 
 
 @pytest.mark.slow
-def test_surround_audio_at_48_khz(extractor: Extractor, bigbuckbunny: Path) -> None:
+def test_surround_audio_at_48_khz(extractor: ExtractorCore, bigbuckbunny: Path) -> None:
     features = extractor.extract(bigbuckbunny)
     actual = features.values["vggish"]
     assert actual.shape == (5, 128) and actual.dtype == np.float32
@@ -112,9 +110,9 @@ def test_surround_audio_at_48_khz(extractor: Extractor, bigbuckbunny: Path) -> N
 
 
 def test_quantization_matches_audioset(load_with_pca: Load, pca: Path) -> None:
-    (stream,) = load_with_pca(pca).streams
+    (stream,) = get_core(load_with_pca(pca)).streams
     embeddings, expected = GOLDEN["vggish/features"], GOLDEN["vggish_pca/quantized"]
-    actual = get_model_host(stream).runner(embeddings)[0]
+    actual = get_runner(extractor, stream)(embeddings)[0]
     arrays = pca_arrays()
     whitened = (embeddings.astype(np.float64) - arrays["pca_means"]) @ arrays["pca_eigen_vectors"].T.astype(np.float64)
     levels = (np.clip(whitened, -2, 2) + 2) * 255 / 4
@@ -126,7 +124,7 @@ def test_quantization_matches_audioset(load_with_pca: Load, pca: Path) -> None:
 
 
 @pytest.mark.slow
-def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: Path, extractor: Extractor) -> None:
+def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: Path, extractor: ExtractorCore) -> None:
     features = load("vggish", weights={"vggish": vggish_weights, "pca": pca}, post_process=True).extract(bigbuckbunny)
     plain = extractor.extract(bigbuckbunny)
     arrays = pca_arrays()
@@ -155,9 +153,7 @@ def test_pca_file_formats_give_equal_values(
 ) -> None:
     as_saved(pca_arrays(), tmp_path / "pca.pth")
     embeddings = GOLDEN["vggish/features"]
-    outputs = [
-        get_model_host(load_with_pca(file).streams[0]).runner(embeddings)[0] for file in (pca, tmp_path / "pca.pth")
-    ]
+    outputs = [get_runner(load_with_pca(file))(embeddings)[0] for file in (pca, tmp_path / "pca.pth")]
     assert np.array_equal(*outputs)
 
 
@@ -248,11 +244,11 @@ def test_a_padded_tail_is_silence(tmp_path: Path, small_vggish: Load) -> None:
 
 
 @pytest.mark.slow
-def test_audio_buffer_is_bounded(extractor: Extractor) -> None:
-    assert extractor.audio is not None
+def test_audio_buffer_is_bounded(extractor: ExtractorCore) -> None:
+    assert get_core(extractor).audio is not None
     piece = np.zeros((4800, 2), np.int16)
     for step in (Fraction(96, 100), Fraction(10_000)):
-        sampler = AudioSampler(replace(extractor.audio, step_seconds=step), SimpleNamespace())  # type: ignore[arg-type]
+        sampler = AudioSampler(replace(get_core(extractor).audio, step_seconds=step), SimpleNamespace())  # type: ignore[arg-type]
         tracemalloc.start()
         for k in range(1200):
             for _ in sampler.push(AudioChunk(Fraction(k, 10), Fraction(k + 1, 10), 48_000, piece)):

@@ -14,9 +14,9 @@ from torch.nn.functional import interpolate
 
 from golden.make_videomae_v2 import EVERY, SIZES, frames
 from support.models import synthetic_weights
+from support.models.cores import get_core, get_runner
 from support.models.published_forms import CheckpointFactory
 from video_features import SettingsError, load
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.models import videomae_v2
 from video_features.models.videomae_v2 import modeling_videomae_v2 as modeling
 from video_features.weights import Weights
@@ -49,7 +49,7 @@ def test_tensors_are_named_and_shaped_as_in_the_published_files(name: str) -> No
     published = json.loads((synthetic_weights.GOLDEN / "videomae_v2_keys.json").read_text())[size]
     assert {key: list(tensor.shape) for key, tensor in model.state_dict().items()} == published
     extractor = videomae_v2.VideoMaeV2.build(videomae_v2.Settings(model_name=name), predict=False)
-    assert [*extractor.streams[0].output_shape] == published["fc_norm.weight"]  # type: ignore[misc]
+    assert [*get_core(extractor).streams[0].output_shape] == published["fc_norm.weight"]  # type: ignore[misc]
 
 
 @pytest.mark.slow
@@ -64,7 +64,7 @@ def test_model_matches_original_code(synthetic_checkpoint: CheckpointFactory, la
         device="cpu",
         show_pred=True,
     )
-    features, logits = get_model_host(extractor.streams[0]).runner(clip)
+    features, logits = get_runner(extractor)(clip)
     assert logits is not None
     assert error(features, GOLDEN[f"{case}/features"]) < 1e-4
     assert error(logits, GOLDEN[f"{case}/logits"]) < 1e-4
@@ -87,7 +87,7 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Checkpoi
         device="cpu",
         show_pred=True,
     )
-    del get_model_host(extractor.streams[0]).runner.runtime.model.trunk.blocks[1:]  # one block tells the clips apart
+    del get_runner(extractor).runtime.model.trunk.blocks[1:]  # one block tells the clips apart
     features = extractor.extract(images, source_fps=25)
     embeddings = features.values["videomae_v2"]
     assert embeddings.shape == (2, 384) and embeddings.dtype == np.float32  # range(0, 23 − 15, 4)
@@ -96,7 +96,7 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Checkpoi
     def embed_from(start: int) -> npt.NDArray[np.float32]:
         levels = torch.from_numpy(images[start : start + 16]).permute(3, 0, 1, 2)
         clip = interpolate(levels / 255, (224, 224), mode="bilinear", align_corners=False)
-        return get_model_host(extractor.streams[0]).runner(clip[None].numpy())[0][0]
+        return get_runner(extractor)(clip[None].numpy())[0][0]
 
     assert error(embeddings[1], embed_from(4)) < 1e-4
     head = synthetic_weights.state_dict("videomae_v2", SMALL)

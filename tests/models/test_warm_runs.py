@@ -17,6 +17,7 @@ import torch
 from golden.make_recipes import small_clip
 from support.media.media_files import tones, write_audio
 from support.models import tiny_embeddinggemma, tiny_hf_audio, tiny_hf_image, tiny_hf_video, tiny_pe_av
+from support.models.cores import get_core
 from support.models.random_checkpoints import save_random, save_tokenizer
 from video_features import embed_text, load, load_features
 from video_features.analysis.search.text_embeddings import TextEmbedder
@@ -146,7 +147,7 @@ def test_warm_run_imports_no_model_library(feature: str, name: str, tmp_path: Pa
     features = load_features(tmp_path / "out", video=second)
     assert_close(features.embeddings, reference.extract(second).embeddings)
 
-    if reference.streams[0].load_text_encoder is not None:
+    if get_core(reference).streams[0].load_text_encoder is not None:
         model = {key: value for key, value in settings.items() if key in ("model_name", "weights")}
         embed_text(feature, "applause", **model)
         run_command("embed-text", feature, *TEXTS, "-o", tmp_path / "texts.npy", settings=model, forbidden=forbidden)

@@ -103,7 +103,7 @@ def test_settings_of_another_tool_stay_unknown() -> None:
 @pytest.mark.parametrize("feature", DEFAULTS_0_15)
 def test_upgrade_gives_the_defaults_of_0_15(feature: str) -> None:
     defaults = DEFAULTS_0_15[feature]
-    added = {added.name for added in former_defaults.ADDED_SETTINGS}
+    added = {added.name for added in former_defaults.ADDED_SETTINGS} - defaults["omitted"].keys()
     upgraded = {name: value for name, value in upgrade_defaults_of_0_15(feature).items() if name not in added}
     assert upgraded == defaults["recorded"] | defaults["omitted"]
 

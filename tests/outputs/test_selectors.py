@@ -25,7 +25,7 @@ from video_features import (
     plan,
 )
 from video_features.cli.analysis.duplicates import duplicates
-from video_features.extraction import Extractor
+from video_features.extraction import ExtractorCore
 from video_features.settings import FeatureSettings
 
 DINO, SIGLIP, SIGLIP2 = "facebook/dinov2-small", "google/siglip-base-patch16-224", "google/siglip2-base-patch16-224"
@@ -111,7 +111,7 @@ def test_swapped_arguments(function: Any, videos: Any) -> None:
 
 @pytest.mark.parametrize("files", [["a.mp4"], ["a.mp4", "cover.jpg"]])
 def test_extractor_refers_several_videos_to_extract(tmp_path: Path, files: list[str]) -> None:
-    extractor = Extractor(feature="net", settings=FeatureSettings(), streams=[])
+    extractor = ExtractorCore(feature="net", settings=FeatureSettings(), streams=[])
     for name in files:
         (tmp_path / name).touch()
     sources: list[Any] = [tmp_path, ["a.mp4", "b.mp4"]]

@@ -9,7 +9,7 @@ import numpy as np
 import PIL.Image
 
 from video_features import load
-from video_features.extraction import Extractor
+from video_features.extraction import ExtractorCore
 from video_features.outputs.provenance import SourceMetadata
 
 
@@ -23,5 +23,5 @@ def test_video_metadata_has_the_frame_size(small_r21d: Path, carphone: Path, tmp
         assert (record.width, record.height) == (176, 144)
 
 
-def test_audio_metadata_has_no_frame_size(small_vggish: Callable[..., Extractor], bigbuckbunny: Path) -> None:
+def test_audio_metadata_has_no_frame_size(small_vggish: Callable[..., ExtractorCore], bigbuckbunny: Path) -> None:
     assert not {"width", "height"} & small_vggish().extract(bigbuckbunny).record["source"].keys()

@@ -21,6 +21,7 @@ from golden.make_recipes import small_clip
 from support.media.media_files import gray_frames, write_video
 from support.mocks.terminal import Terminal
 from support.models import synthetic_weights
+from support.models.cores import get_core
 from video_features import Features, MediaError, SettingsError, extract, list_models, load
 from video_features.media import iter_frames, open_source
 from video_features.models import clip as clip_family
@@ -236,7 +237,7 @@ def test_probabilities_are_a_softmax_over_all_classes(synthetic_checkpoint: Call
     frames = np.stack(list(gray_frames(3)))
     extractor = load("resnet", model="resnet18", weights=synthetic_checkpoint("resnet", "resnet18"), show_pred=True)
     features = extractor.extract(frames, source_fps=1)
-    labels = extractor.streams[0].labels
+    labels = get_core(extractor).streams[0].labels
     state = synthetic_weights.state_dict("resnet", "resnet18")
     logits = features.values["resnet"] @ state["fc.weight"].numpy().T + state["fc.bias"].numpy()
     exponentials = np.exp((logits - logits.max(axis=1, keepdims=True)).astype(np.float64))

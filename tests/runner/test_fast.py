@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 from support.media.media_files import write_video
 from support.mocks.simulated_precision import simulated_bf16_cpu
+from support.models.cores import get_core
 from support.models.random_checkpoints import save_random
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
@@ -76,8 +77,8 @@ def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
     assert lite0.record["settings"]["precision"] == tokens.record["settings"]["precision"] == "fp32"
     assert 0 < np.abs(fast.embeddings - exact.embeddings).max() < 0.05 * np.abs(exact.embeddings).max()
     np.testing.assert_array_equal(fast.start_seconds, exact.start_seconds)
-    (stream,) = extractor.streams
-    assert extractor.get_host(stream).choose_batch_size(stream, None) == 8
+    (stream,) = get_core(extractor).streams
+    assert get_core(extractor).get_host(stream).choose_batch_size(stream, None) == 8
 
 
 def test_given_settings_are_kept_also_by_the_saved_config(vit, videos, tmp_path):
@@ -111,7 +112,7 @@ def measured_vit(vit, monkeypatch):
 
 
 def find_format(model, **settings):
-    placement = load(model, device="cpu", fast=True, **settings).placement(GPU)
+    placement = get_core(load(model, device="cpu", fast=True, **settings)).placement(GPU)
     return "tf32" if placement.tf32 else placement.precision
 
 

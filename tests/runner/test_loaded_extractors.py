@@ -15,7 +15,8 @@ from torch import nn
 
 from plugins import colour
 from support.media.media_files import gray_frames, write_video
-from video_features import Extractor, SettingsError, embed_text, extract, load, load_features, plan
+from support.models.cores import get_core
+from video_features import SettingsError, embed_text, extract, load, load_features, plan
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
 from video_features.models.base import FrameModel, VideoModel
@@ -87,7 +88,7 @@ def test_the_model_is_not_loaded_again(video: Path, monkeypatch: pytest.MonkeyPa
 
 def test_a_video_model_computes_with_its_loaded_model(video: Path) -> None:
     extractor: Any = load(Counter)
-    extractor.model["offset"] = 100
+    get_core(extractor).model["offset"] = 100
     (features,) = extract(video, extractor).run(progress=False).features
     assert features.embeddings.tolist() == [[110]]
 
@@ -216,7 +217,7 @@ def test_misplaced_extractors_are_explained(video: Path) -> None:
         with pytest.raises(SettingsError, match="the arguments are swapped"):
             call()
     with pytest.raises(SettingsError, match="was not returned by load"):
-        extract(video, extractor.changed(name="other"))
+        extract(video, get_core(extractor).changed(name="other"))
 
 
 def test_an_extractor_prints_as_one_short_line() -> None:
@@ -224,15 +225,10 @@ def test_an_extractor_prints_as_one_short_line() -> None:
     assert repr(load(Counter, runtime="auto", device="cpu")) == "Extractor('counter', device='cpu')"
 
 
-def test_completion_offers_the_documented_names_and_those_of_a_plugin() -> None:
-    class Own(Extractor):
-        def summarize(self): ...
-
+def test_completion_offers_the_documented_names() -> None:
     def list_public(extractor):
         return [name for name in dir(extractor) if not name.startswith("_")]
 
     documented = ["extract", "feature", "iter_extract", "name", "settings"]
     extractor = load("colour", device="cpu")
     assert list_public(extractor) == list_public(load(Counter, device="cpu")) == documented
-    own = Own(feature="own", settings=extractor.settings, streams=extractor.streams)
-    assert list_public(own) == [*documented, "summarize"]

@@ -8,10 +8,10 @@ import pytest
 import torch
 from click.testing import CliRunner
 
+from support.models.cores import get_runner
 from video_features import SettingsError, load
 from video_features.cli.main import cli
 from video_features.extraction import WithHead
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import CPU
 from video_features.runtimes.model_runner import ModelRunner
@@ -80,7 +80,7 @@ def test_new_prompts_reuse_the_converted_model_and_cached_prompts_need_no_pytorc
         extractor = load("clip", model="custom", weights=tmp_path / "clip.pt", show_pred=True, pred_texts=texts)
         with torch.no_grad():
             expected, _ = model.get_logits(image, open_clip.tokenize(list(texts)))
-        np.testing.assert_allclose(get_model_host(extractor.streams[0]).runner(image.numpy())[1], expected, atol=1e-4)
+        np.testing.assert_allclose(get_runner(extractor)(image.numpy())[1], expected, atol=1e-4)
 
     check("a dog", "a cat")
     check("rain", "snow", "sun")

@@ -6,6 +6,7 @@ import torch
 from torch import nn
 from torch.profiler import ProfilerActivity, profile
 
+from support.models.cores import get_core, get_runner
 from support.models.family_cases import FAMILIES
 from video_features import load
 from video_features._utils.process import get_architecture
@@ -40,13 +41,13 @@ def test_tuned_model_matches_the_plain_one(feature, synthetic_checkpoint):
     settings, checkpoints = FAMILIES[feature].variants[0]
     weights = synthetic_checkpoint(*checkpoints[""])
     extractor = load(feature, device="cpu", weights=weights, **settings)
-    (stream,) = extractor.streams
+    (stream,) = get_core(extractor).streams
     example = np.array(stream.collate([stream.preprocess(FRAMES[0])] * stream.window.size))
     example += np.random.default_rng(0).standard_normal(example.shape, np.float32)
     with torch.inference_mode():
         expected = stream.build_model(weights).eval()(torch.from_numpy(example)[None])
     with profile(activities=[ProfilerActivity.CPU]) as profiler:
-        actual = extractor.get_host(stream).runner([example])
+        actual = get_runner(extractor, stream)([example])
     for values, reference in zip(actual, expected, strict=True):
         np.testing.assert_allclose(values, reference, atol=2e-5 * reference.abs().max().item())
     calls = [event.name for event in profiler.events()]

@@ -27,6 +27,7 @@ from support.cuda_stub import Counters, get_own_counters
 from support.cuda_stub.fork_server import ForkServer
 from support.media.media_files import write_video
 from support.models import transparent_models
+from support.models.cores import get_core, get_runner
 from support.models.random_checkpoints import SMALL, save_random
 from video_features import load
 from video_features._utils.process import mark_as_own_process
@@ -367,8 +368,8 @@ def check_precisions(checkpoints: dict[str, str], audio: str) -> None:
             recorded = features.record["settings"]
             assert observed == {expected} == {"tf32" if recorded["tf32"] else recorded["precision"]}, (feature, mode)
             assert "fast" in mode or get_own_counters().captures == captures
-            for stream in extractor.all_streams():
-                assert (extractor.get_host(stream).runner.runtime.graphs is not None) == ("fast" in mode), feature
+            for stream in get_core(extractor).all_streams():
+                assert (get_runner(extractor, stream).runtime.graphs is not None) == ("fast" in mode), feature
     assert get_own_counters().captures and not get_own_counters().illegal
 
 

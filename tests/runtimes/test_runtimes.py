@@ -23,10 +23,10 @@ from openvino import Core
 from torch import Tensor, nn
 
 from support.media.media_files import write_video
+from support.models.cores import get_runner
 from support.platforms import is_older
 from video_features import SettingsError, WeightsError, extract, load
 from video_features.extraction import WithHead
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.runtimes import openvino, openvino_export
 from video_features.runtimes.base import ModelSpec, Placement
 from video_features.runtimes.devices import Device
@@ -434,7 +434,7 @@ def test_mismatched_weights_fail_early_with_openvino(
 def test_settings_are_part_of_the_cache_key(runtime: str, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     file = synthetic_checkpoint("raft", "raft")
     once, twice, again = (
-        get_model_host(load("raft", weights=file, num_flow_updates=updates, fps=fps).streams[0]).runner.runtime
+        get_runner(load("raft", weights=file, num_flow_updates=updates, fps=fps)).runtime
         for updates, fps in ((1, None), (2, None), (1, 5))
     )
     folders = [made._cache._folder for made in (once, twice, again) if isinstance(made, OpenVinoRuntime)]

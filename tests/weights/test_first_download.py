@@ -21,6 +21,7 @@ from support.media.media_files import gray_frames, tones, write_audio, write_vid
 from support.mocks.model_hub import ANONYMOUS_WARNING, RESET_SECONDS, SIGNATURE, Hub, files_in, serving_hub
 from support.mocks.servers import Clock
 from support.mocks.terminal import Terminal
+from support.models.cores import get_core
 from support.models.random_checkpoints import SMALL, save_random, save_tokenizer, small_vjepa2, small_wavlm
 from video_features import WeightsError, embed_text, extract, load
 from video_features.cli.main import cli
@@ -223,7 +224,7 @@ def test_open_clip_model_with_files_in_another_repository(first: str, open_clip_
     else:
         embed_text("clip", ["rain"], model="Tiny/tag")
     hub.asked()
-    assert load("clip", model="Tiny/tag", pool="mean", device="cpu").streams
+    assert get_core(load("clip", model="Tiny/tag", pool="mean", device="cpu")).streams
     actual = embed_text("clip", ["a dog jumps"], model="Tiny/tag")
     np.testing.assert_allclose(actual, open_clip_model, atol=1e-5)
     assert hub.asked() == []

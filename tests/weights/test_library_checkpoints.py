@@ -20,6 +20,7 @@ from timm.models._hub import save_for_hf as save_timm_folder
 from torch import nn
 
 from support.media.media_files import write_video
+from support.models.cores import get_core
 from support.models.trained_models import (
     FRAMES,
     IMAGE,
@@ -156,7 +157,7 @@ def test_original_format_with_another_classifier():
     torch.save({**model.state_dict(), "mask_token": torch.zeros(1, 64)}, "last.pt")
     check_embedding(embed_with_timm(model), "timm", model="test_vit", weights="last.pt")
     extractor = load("timm", model="test_vit", weights="last.pt", model_kwargs={"num_classes": 5}, show_pred=True)
-    assert list(extractor.streams[0].labels) == [f"class {index}" for index in range(5)]
+    assert list(get_core(extractor).streams[0].labels) == [f"class {index}" for index in range(5)]
 
 
 @pytest.mark.parametrize(

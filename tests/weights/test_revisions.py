@@ -17,6 +17,7 @@ from PIL import Image
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.model_hub import Hub, files_in, serving_hub
+from support.models.cores import get_core
 from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from video_features import SettingsError, WeightsError, embed_text, extract, load, load_features
 from video_features.cli.main import cli
@@ -156,6 +157,6 @@ def test_timm_model_from_a_repository(hub: Hub, tmp_path: Path, has_counters: bo
     with torch.inference_mode():
         maps = model.forward_features(transform(Image.fromarray(FRAME))[None])
         np.testing.assert_allclose(features.values["timm"], model.forward_head(maps, pre_logits=True), atol=1e-5)
-    assert list(extractor.streams[0].labels or ()) == ["cat", "dog", "eel"]
+    assert list(get_core(extractor).streams[0].labels or ()) == ["cat", "dog", "eel"]
     with pytest.raises(WeightsError, match=r"config\.json describes no model of timm .* use hf_image"):
         load("timm", model="hf-hub:org/net")

@@ -22,11 +22,11 @@ from safetensors.torch import save_file
 from support.mocks.model_hub import Hub, files_in, serving_hub
 from support.mocks.servers import Clock, Request, serving
 from support.models import synthetic_weights
+from support.models.cores import get_core
 from support.platforms import SYMLINKS_NEED_PRIVILEGE
 from support.programs import needs_program
 from video_features import WeightsError, load
 from video_features.cli.main import cli
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.models import registry
 from video_features.weights import Weights, read_checkpoint
 from video_features.weights.resolve import fetch_weights, find_local_weights, resolve_weights, verify_weights
@@ -64,7 +64,7 @@ def test_users_own_checkpoint_may_be_an_index(tmp_path: Path) -> None:
     state = synthetic_weights.state_dict("resnet", "resnet18")
     save_torch_state_dict(state, tmp_path, max_shard_size="20MB")
     extractor = load("resnet", model="resnet18", weights=tmp_path / INDEX, device="cpu", runtime="torch")
-    assert get_model_host(extractor.streams[0]).local_weights.path == tmp_path / INDEX
+    assert get_core(extractor).get_host(get_core(extractor).streams[0]).local_weights.path == tmp_path / INDEX
 
 
 def change(index: Path, **shards: str | None) -> None:

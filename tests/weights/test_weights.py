@@ -26,8 +26,8 @@ from support.media.media_files import gray_frames
 from support.mocks.servers import QuietServer
 from support.models import synthetic_weights
 from support.models.checkpoint_files import write_torchscript
+from support.models.cores import get_core
 from video_features import SettingsError, WeightsError, load
-from video_features.extraction.inference.model_host import get_model_host
 from video_features.models import registry, resnet
 from video_features.models import timm as timm_family
 from video_features.models.timm import lite0
@@ -263,10 +263,10 @@ def test_checkpoint_that_changes_before_it_is_loaded_is_refused(
     path = tmp_path / "training.pth"
     shutil.copy(synthetic_checkpoint("resnet", "resnet18"), path)
     extractor = resnet.ResNet.build(resnet.ResNet.Settings(model_name="resnet18", weights=path), predict=False)
-    assert len(get_model_host(extractor.streams[0]).local_weights.sha256) == 64
+    assert len(get_core(extractor).get_host(get_core(extractor).streams[0]).local_weights.sha256) == 64
     torch.save({name: tensor + 1 for name, tensor in read_checkpoint(path).items()}, path)
     with pytest.raises(WeightsError, match=re.escape(f"{path}: the file changed during the run; rerun the command")):
-        extractor.load_on(Device("cpu"))
+        get_core(extractor).load_on(Device("cpu"))
 
 
 def test_build_without_init_draws_no_random_numbers() -> None:

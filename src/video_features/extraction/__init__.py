@@ -10,7 +10,7 @@ from ..media.timeline.windows import AudioWindow as AudioWindow
 from ..media.timeline.windows import Window
 from ..model_info.model_card import ModelCard as ModelCard
 from ..model_info.model_card import Paper as Paper
-from .extractor import Extractor as Extractor
+from .extractor import ExtractorCore as ExtractorCore
 from .layers.selection import ModelStructure
 from .preprocessing.array_ops import as_clip as as_clip
 from .preprocessing.array_ops import channels_first as channels_first

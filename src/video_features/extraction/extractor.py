@@ -1,8 +1,7 @@
-"""`Extractor`: the models and settings of one feature, ready to run."""
+"""`ExtractorCore`: the models and settings of one feature, ready to run."""
 
 from __future__ import annotations
 
-import hashlib
 import json
 import logging
 import sys
@@ -10,8 +9,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, fields, replace
 from functools import cache, partial
-from pathlib import PurePath
-from typing import Any, Protocol, SupportsIndex
+from typing import Any, Protocol
 
 import numpy as np
 
@@ -28,7 +26,7 @@ from ..media.timeline.segments import Segment
 from ..media.timeline.timestamps import FrameTimes
 from ..media.timeline.windows import AudioWindow
 from ..media.video_spec import Video
-from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
+from ..messages import Hint, Message, Setting, shell_quote, to_message
 from ..model_info.model_catalog import ENTRIES, VISION_LANGUAGE_FEATURES
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
@@ -42,17 +40,17 @@ from ..runtimes.model_runner import resolve_runtime
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, has_preview, is_fast
-from ..settings.parsing import get_model_name, is_model_field
+from ..settings.parsing import get_model_name
 from ..settings.sampling_choices import list_unused_settings
 from ..settings.vision_language_settings import VisionLanguageSettings
 from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, choose_cached_source, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
 from .color_notice import ColorNotice
-from .filler_notice import warn_if_mostly_filler
+from .filler_notice import FillerNotice, warn_if_mostly_filler
 from .inference.batching import Batcher
 from .inference.fast_mode import FastChoices
-from .inference.model_host import ModelHost, WeightsInMemory, get_model_host
+from .inference.model_host import ModelHost, WeightsInMemory
 from .input_choices import (
     apply_pixel_settings,
     check_input_choices,
@@ -77,8 +75,6 @@ log = logging.getLogger(__name__)
 
 # The frame rate of a generated test input, if the settings give no rate.
 USUAL_FPS = 25
-MAX_SETTINGS_CHARACTERS = 100  # in `repr`
-DOCUMENTED_NAMES = {"extract", "feature", "iter_extract", "name", "settings"}
 
 
 class SegmentProvider(Protocol):
@@ -92,21 +88,8 @@ class SegmentProvider(Protocol):
 
 
 @dataclass(frozen=True)
-class Loader:
-    """Lets an extractor be pickled without its models, which the receiving process then loads again.
-
-    Attributes:
-        restore: Recreates the extractor from its settings. This function is pickled instead of the extractor.
-        load: Loads the models of the recreated extractor.
-    """
-
-    restore: partial[Extractor]
-    load: Callable[[Extractor], object]
-
-
-@dataclass(frozen=True)
 class _ModelState:
-    """The state that an extractor has after `load_on`. The models are in the `model_slot` of each stream.
+    """The state that an extractor has after `load_on`.
 
     Attributes:
         placement: Where the models run. None until all of them are loaded.
@@ -115,28 +98,16 @@ class _ModelState:
 
     placement: Placement | None = None
     decoding_gpu: int | None = None
-    loader: Loader | None = None
 
 
-@dataclass(kw_only=True)
-class Extractor:
-    """A loaded model with its settings. Get one from `load`, and call `extract` for each video.
-
-    The model stays in memory between calls, and nothing is saved. Threads may share an extractor. It can be pickled
-    for worker processes, which load the model on first use. To save the features of many videos, pass the extractor to
-    `video_features.extract` in place of a feature name. `embed_text` also accepts an extractor.
-
-    Examples:
-        ```python
-        clip = load("clip", fps=1)
-        features = clip.extract("a.mp4")
-        features.embeddings, features.start_seconds  # (N, 512) and (N,)
-        ```
+@dataclass(kw_only=True, eq=False)
+class ExtractorCore:
+    """Runs the models of one feature. A family builds it, and a run or a user's `Extractor` loads and calls it.
 
     Attributes:
         feature: The feature name, such as "clip".
         name: The name that selected the extractor: the feature, or a model such as "siglip". Unique within a run.
-        settings: Model name, sampling rate, batch size and so on.
+        hosts: The weights and the loaded model of each stream, by key. `changed` copies share them.
     """
 
     feature: str
@@ -149,24 +120,27 @@ class Extractor:
     audio_rate: int | None = None
     # For audio models whose windows depend on the content. `audio` is then the longest window.
     splitting: AudioSplitting | None = field(default=None, repr=False)
-    name: str = field(default="", repr=False, compare=False)
+    name: str = field(default="", repr=False)
     # The settings as the user gave them. `settings` differs: it has the model's defaults filled in, and only the name
     # of a checkpoint folder instead of its path.
-    requested_settings: FeatureSettings | None = field(default=None, repr=False, compare=False)
+    requested_settings: FeatureSettings | None = field(default=None, repr=False)
     # What the setting `fast` changes, or would change if it were on.
-    fast_choices: FastChoices = field(default_factory=FastChoices, repr=False, compare=False)
+    fast_choices: FastChoices = field(default_factory=FastChoices, repr=False)
     # The extractor of `shots` or `speech`, if `segments` is "shots" or "sentences".
-    segmenter: Extractor | None = field(default=None, repr=False)
+    segmenter: ExtractorCore | None = field(default=None, repr=False)
     # The segment table, if `segments` is a file.
     table: SegmentProvider | None = field(default=None, repr=False)
     # For a model from the user's Python file, the path of the file as the user wrote it.
-    model_file: str = field(default="", repr=False, compare=False)
+    model_file: str = field(default="", repr=False)
     # What identifies a user's own model, besides its settings and the weights of its streams.
-    tracked: TrackedModel | None = field(default=None, repr=False, compare=False)
+    tracked: TrackedModel | None = field(default=None, repr=False)
     # Warns about ignored color tags. `load` sets this field if `has_default_colors` is true. In a run, `RunNotices`
     # warns instead.
-    color_notice: ColorNotice | None = field(default=None, repr=False, compare=False)
-    _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False, compare=False)
+    color_notice: ColorNotice | None = field(default=None, repr=False)
+    # Warns if the settings fill the inputs with repeated frames or silence. Set by `watch_for_filler`.
+    filler_notice: FillerNotice | None = field(default=None, repr=False)
+    hosts: dict[str, ModelHost] = field(default_factory=dict, init=False, repr=False)
+    _models: _ModelState = field(default_factory=_ModelState, init=False, repr=False)
 
     def __post_init__(self) -> None:
         self.name = self.name or self.feature
@@ -175,51 +149,7 @@ class Extractor:
         self.streams = apply_pixel_settings(self.feature, self.settings, self.streams)
         self._check_settings()
 
-    def __repr__(self) -> str:
-        """Show the name, the model, the settings that differ from their defaults, and the device."""
-        items = [repr(self.name)]
-        model = get_model_name(self.settings)
-        if model and model != self.name:
-            items.append(f"model={model!r}")
-        chosen = _list_chosen_settings(self.requested_settings or self.settings)
-        if self.predicts:
-            chosen.append("show_pred=True")
-        # Drop the longest settings until the rest fit.
-        while len(", ".join(chosen)) > MAX_SETTINGS_CHARACTERS:
-            chosen.remove(max(chosen, key=len))
-            if "…" not in chosen:
-                chosen.append("…")
-        items += chosen
-        if self.device is not None:
-            items.append(f"device={str(self.device)!r}")
-        return f"Extractor({', '.join(items)})"
-
-    def __dir__(self) -> list[str]:
-        """Hide internals from completion. They remain accessible, and the names that a plug-in adds are listed."""
-        our_class: Any = next(cls for cls in type(self).__mro__ if cls.__module__.startswith("video_features."))
-        our_names = {*dir(our_class), *our_class.__dataclass_fields__}
-        hidden = {name for name in our_names - DOCUMENTED_NAMES if not name.startswith("_")}
-        return [name for name in super().__dir__() if name not in hidden]
-
-    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
-        loader = self._models.loader
-        if loader is None:
-            return super().__reduce_ex__(protocol)
-        return loader.restore.func, loader.restore.args
-
-    def __dask_tokenize__(self) -> str:
-        """Identify the extractor by its pickle. Dask would hash the fields of a dataclass, which hold the models."""
-        import cloudpickle
-
-        return hashlib.sha256(cloudpickle.dumps(self)).hexdigest()
-
-    def __copy__(self) -> Extractor:
-        """Return a shallow copy that shares the loaded models. The default, `__reduce_ex__`, would reload them."""
-        extractor = object.__new__(type(self))
-        vars(extractor).update(vars(self))
-        return extractor
-
-    def changed(self, **changes: Any) -> Extractor:
+    def changed(self, **changes: Any) -> ExtractorCore:
         """Return a copy with some fields replaced. Unlike `dataclasses.replace`, it keeps the models' placement.
 
         Raises:
@@ -227,19 +157,8 @@ class Extractor:
             SettingsError: The streams do not support the settings.
         """
         extractor = copy_with(self, changes)
-        # Drop the loader, because unpickling through it would recreate the extractor without these changes.
-        extractor._models = replace(self._models, loader=None)
         extractor._check_settings()
         return extractor
-
-    def with_loader(self, loader: Loader) -> Extractor:
-        """Return a copy that is pickled without its models. After unpickling, `loader` loads them on first use."""
-        return copy_with(self, {"_models": replace(self._models, loader=loader)})
-
-    @property
-    def loader(self) -> Loader | None:
-        """How the extractor is recreated, if it comes from `load`."""
-        return self._models.loader
 
     @property
     def device(self) -> Device | None:
@@ -247,20 +166,14 @@ class Extractor:
         placement = self._models.placement
         return None if placement is None else placement.device
 
-    def borrow_models(self, loaded: Extractor) -> None:
+    def borrow_models(self, loaded: ExtractorCore) -> None:
         """Make `load_on` reuse the models of an extractor that has the same settings and weights."""
         placement = loaded._models.placement
         assert placement is not None
         for stream, loaded_stream in zip(self.all_streams(), loaded.all_streams(), strict=True):
-            loaded.get_host(loaded_stream).lend(stream, placement)
+            self.hosts[stream.key] = loaded.get_host(loaded_stream).lend(stream, placement)
         if self.segmenter is not None and loaded.segmenter is not None:
             self.segmenter.borrow_models(loaded.segmenter)
-
-    def ensure_loaded(self) -> None:
-        """Load the models of an unpickled extractor, unless they are already loaded."""
-        models = self._models
-        if models.placement is None and models.loader is not None:
-            models.loader.load(self)
 
     def _check_settings(self) -> None:
         has_audio = self.audio is not None or self.audio_rate is not None
@@ -268,7 +181,7 @@ class Extractor:
             self.feature, self.settings, self.streams, has_frames=self.audio is None, has_audio=has_audio
         )
 
-    def load_on(self, device: Device) -> Extractor:
+    def load_on(self, device: Device) -> ExtractorCore:
         """Load the models onto `device` and return the extractor. Raises WeightsError if loading fails.
 
         On MPS, the models are first compared with the CPU. If they fail there or give other results, this warns.
@@ -304,7 +217,7 @@ class Extractor:
         specs = [(stream, self.get_host(stream).describe_model(key)) for stream in self.all_streams()]
         return find_device_fault(specs, device, has_frames=self.audio is None, num_samples=count_test_samples(self))
 
-    def _load_models(self, device: Device) -> Extractor:
+    def _load_models(self, device: Device) -> ExtractorCore:
         """Load the model of each stream onto the device, start warming the models up, and record their placement."""
         placement = self.placement(device)  # the device, the runtime and the precision
         if device.type != "cpu":
@@ -329,7 +242,9 @@ class Extractor:
 
     def get_host(self, stream: Stream) -> ModelHost:
         """Return a stream's `ModelHost`, which holds its weights and, after `load_on`, its loaded model."""
-        host = get_model_host(stream)
+        if stream.key not in self.hosts:
+            self.hosts[stream.key] = ModelHost(stream)
+        host = self.hosts[stream.key]
         argument = shell_quote(self.model_file or self.feature)
         host.fetch_command = fetch_command(argument, get_model_name(self.settings))
         host.load_options = self._get_load_options(stream)
@@ -383,21 +298,7 @@ class Extractor:
         start_seconds: float | None = None,
         end_seconds: float | None = None,
     ) -> Features:
-        """Extract the features of one video, audio file, folder of images or array.
-
-        Args:
-            source: A path, a URL, a `Video`, which may have a time range, or uint8 frames in RGB or gray: an array or
-                tensor (T, H, W, 3) or (T, 3, H, W), or a list or generator of such frames or of PIL images. Also a
-                member of an archive (`shard.tar/a.mp4`), a `.npy` file of frames, bytes, a binary file, a cell of
-                `datasets`, or torchcodec's `VideoDecoder`.
-            source_fps: The frame rate of image folders, arrays, and raw streams that declare none, such as MJPEG.
-            start_seconds: The start of the time range to extract. By default, the start of the source.
-            end_seconds: The end of the time range, exclusive. By default, the end of the source.
-
-        Raises:
-            MediaError: The source cannot be read to the end, or is too short for one embedding.
-            SettingsError: The rate or the time range is invalid, or a time range is given twice.
-        """
+        """See `Extractor.extract`."""
         # With `reads_once`, a generator is streamed. Otherwise, its frames are collected first, to know their number.
         reads_once = self.find_need_for_length() is None and self.settings.shared.every is None
         video, opened = open_single_video(
@@ -415,19 +316,7 @@ class Extractor:
         start_seconds: float | None = None,
         end_seconds: float | None = None,
     ) -> Generator[Features, None, None]:
-        """Yield the features of one video in pieces, while it is read. Leaving the loop stops the work.
-
-        It takes the same arguments as `extract`. A generator of frames or a pipe may be endless. Such a source is read
-        in another thread, a few frames ahead, and each frame is copied.
-
-        Yields:
-            One or more consecutive time steps. Joined together, they are the result of `extract`.
-
-        Raises:
-            MediaError: The source cannot be read to the end, or is too short for one embedding.
-            SettingsError: The source is a generator or a pipe, and a setting needs its length.
-        """
-        self.ensure_loaded()
+        """See `Extractor.iter_extract`."""
         converted = as_source(convert_pipe(source))
         is_live = is_live_source(converted.source if isinstance(converted, Video) else converted)
         setting_needing_length = self.find_need_for_length()
@@ -563,19 +452,20 @@ class Extractor:
         sampler = self.sampler(source)
         return type(sampler) is FrameSampler and sampler.track is follower.track
 
-    def provenance(self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None = None) -> Provenance:
+    def provenance(
+        self, get_weights: Callable[[ExtractorCore], dict[str, WeightsMetadata]] | None = None
+    ) -> Provenance:
         """Return the feature name, settings, weights and library versions that determine the embeddings.
 
         Args:
             get_weights: Called instead of `describe_weights`, for example to avoid downloading the weights.
         """
-        weights = (get_weights or Extractor.describe_weights)(self)
+        weights = (get_weights or ExtractorCore.describe_weights)(self)
         settings = self._describe_settings(get_weights)
         # With `fast`, also record the default values that it has replaced.
         fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
         # Only a user's model has a signature, which identifies the model by its results on test inputs.
-        slots = {stream.key: stream.model_slot for stream in self.streams}
-        signatures = {key: slot.signature for key, slot in slots.items() if slot.signature is not None}
+        signatures = {key: host.signature for key, host in self.hosts.items() if host.signature is not None}
         versions = get_library_versions()
         if self.feature == QUALITY and "cv2" in sys.modules:  # several packages provide cv2, and overwrite each other
             versions = versions | {"opencv": sys.modules["cv2"].__version__}
@@ -584,7 +474,7 @@ class Extractor:
         return provenance if self.tracked is None else self.tracked.add_to(provenance)
 
     def _describe_settings(
-        self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None
+        self, get_weights: Callable[[ExtractorCore], dict[str, WeightsMetadata]] | None
     ) -> dict[str, Any]:
         """Return the settings for the metadata, with the actual precision and the settings of the segmenter.
 
@@ -656,56 +546,39 @@ class Extractor:
             source=source,
             options=options,
             read_frame_times=partial(read_frame_times, options),
+            knows_silence=any(host.silence_embedding is not None for host in self.hosts.values()),
         )
         sampler = factory.create(segment, has_own_grid=has_own_grid)
-        warn_if_mostly_filler(self.streams, sampler, source.location)
+        if self.filler_notice is not None:
+            warn_if_mostly_filler(self.filler_notice, self.streams, self.get_host, sampler, source.location)
         return sampler
 
     def check_files(self) -> None:
         """Raise WeightsError if a user-supplied checkpoint is not a file. Custom models also accept a folder."""
         for stream in self.all_streams():
-            check_weights_path(stream.weights, model=stream.model, allows_folder=stream.model_slot.is_custom)
+            check_weights_path(stream.weights, model=stream.model, allows_folder=stream.is_custom)
 
     def all_streams(self) -> list[Stream]:
         """Return every stream once, each after the streams that it depends on."""
         return flatten_streams(self.streams)
 
 
-def _list_chosen_settings(settings: FeatureSettings) -> list[str]:
-    """Return a text such as `fps=1` for each setting that differs from its default, except for the model name."""
-    chosen = []
-    for setting in fields(settings):
-        value = getattr(settings, setting.name)
-        if value == setting.default or value == {} or is_model_field(setting):
-            continue
-        if setting.name == "fast" and is_fast(settings):
-            value = True
-        elif isinstance(value, float) and value.is_integer():
-            value = int(value)
-        elif isinstance(value, PurePath):
-            value = value.name
-        elif isinstance(value, dict) and setting.name == "weights":
-            value = {part: PurePath(path).name for part, path in value.items()}
-        chosen.append(f"{ALIASES.get(setting.name, setting.name)}={value!r}")
-    return chosen
-
-
-def has_built_in_models(extractor: Extractor) -> bool:
+def has_built_in_models(extractor: ExtractorCore) -> bool:
     """Return whether the feature is built in, as opposed to a user's model or a plug-in."""
     if extractor.feature in VISION_LANGUAGE_FEATURES:
         return isinstance(extractor.settings, VisionLanguageSettings)
     is_listed = any(entry.feature == extractor.feature for entry in ENTRIES)
-    return is_listed and not any(stream.model_slot.is_custom for stream in extractor.all_streams())
+    return is_listed and not any(stream.is_custom for stream in extractor.all_streams())
 
 
-def _log_fast_choices(extractor: Extractor, placement: Placement) -> None:
+def _log_fast_choices(extractor: ExtractorCore, placement: Placement) -> None:
     if placement.cuda_graphs:  # a runtime uses graphs only if it knows the model's code
         runtimes = [extractor.get_host(stream).runner.runtime for stream in extractor.all_streams()]
         placement = replace(placement, cuda_graphs=any(getattr(runtime, "graphs", None) for runtime in runtimes))
     log.info(Message("{}: {}", extractor.name, extractor.fast_choices.describe(placement)))
 
 
-def count_test_samples(extractor: Extractor) -> int | None:
+def count_test_samples(extractor: ExtractorCore) -> int | None:
     """Return the number of audio samples in a generated input item, or None for a model without audio."""
     if extractor.audio is not None:
         return extractor.audio.size
@@ -715,7 +588,7 @@ def count_test_samples(extractor: Extractor) -> int | None:
     return None
 
 
-def create_probe_context(extractor: Extractor) -> ProbeContext:
+def create_probe_context(extractor: ExtractorCore) -> ProbeContext:
     return ProbeContext(
         feature=extractor.feature,
         settings=extractor.settings,
@@ -727,19 +600,19 @@ def create_probe_context(extractor: Extractor) -> ProbeContext:
     )
 
 
-def collect_findings(extractors: Sequence[Extractor]) -> FindingsByKey:
+def collect_findings(extractors: Sequence[ExtractorCore]) -> FindingsByKey:
     probes = [get_probe(stream) for extractor in extractors for stream in extractor.streams]
     return {probe.key: probe.findings for probe in probes if probe is not None}
 
 
-def has_local_weights(extractor: Extractor) -> bool:
+def has_local_weights(extractor: ExtractorCore) -> bool:
     """Return whether the models can be loaded without a download."""
     specs = [stream.weights for stream in extractor.all_streams()]
     files = [choose_cached_source(spec) for spec in specs if not isinstance(spec, WeightsInMemory)]
     return all(find_local_weights(file) is not None for file in files)
 
 
-def run_or_raise(extractor: Extractor, source: MediaSource, cells: Mapping[str, Any] | None = None) -> Features:
+def run_or_raise(extractor: ExtractorCore, source: MediaSource, cells: Mapping[str, Any] | None = None) -> Features:
     """Return the features of an open source. `cells` is the video's row of the input table."""
     (result,) = run_extractors(source, [extractor], cells)
     if isinstance(result, Exception):
@@ -747,14 +620,14 @@ def run_or_raise(extractor: Extractor, source: MediaSource, cells: Mapping[str, 
     return result
 
 
-def _needs_middle(extractor: Extractor) -> bool:
+def _needs_middle(extractor: ExtractorCore) -> bool:
     """Return whether each segment is represented by the embedding at its middle."""
     _, reduction = get_segmentation_settings(extractor.settings)
     return reduction == "middle"
 
 
 def run_extractors(
-    source: MediaSource, extractors: Sequence[Extractor], cells: Mapping[str, Any] | None = None
+    source: MediaSource, extractors: Sequence[ExtractorCore], cells: Mapping[str, Any] | None = None
 ) -> list[Features | Exception]:
     """Run extractors and their segmenters in memory, and return each extractor's features or error.
 
@@ -767,14 +640,13 @@ def run_extractors(
     batcher = Batcher()
     pipelines: dict[int, Pipeline] = {}  # by the `id` of the extractor, because names may repeat outside a run
 
-    def create_pipeline(extractor: Extractor, shots: Features | ShotFollower | None) -> Pipeline:
+    def create_pipeline(extractor: ExtractorCore, shots: Features | ShotFollower | None) -> Pipeline:
         pipeline = extractor.create_pipeline(source, PipelineContext(Staging(), batcher, cells), shots)
         pipelines[id(extractor)] = pipeline
         return pipeline
 
     segmenters = {}  # by feature
     for extractor in extractors:
-        extractor.ensure_loaded()
         # The segmenter itself is not segmented: it runs on the whole source, in the first pass.
         if extractor.segmenter is not None:
             segmenters[extractor.segmenter.feature] = copy_with(extractor.segmenter, {"segmenter": None})

@@ -8,10 +8,9 @@ a third about windows that give a speech encoder too little context.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from weakref import WeakKeyDictionary
 
 from ..errors import escape_unprintable, pluralize
 from ..media.timeline.frame_rates import RATE_TOLERANCE, as_fraction
@@ -22,19 +21,17 @@ from ..settings.lengths import Length
 from ..settings.sampling_choices import SamplingChoices
 from ..settings.shared import is_set, is_shared
 from .flow_notices import REPEATED_FRAMES
+from .inference.model_host import ModelHost
 from .sampling.base import Sampler
 from .sampling.timeline import StepGrid
 from .sampling.visual_sampler import VisualSampler
-from .stream import ModelSlot, Stream, flatten_streams
-from .warn_once import warn_once
+from .stream import Stream, flatten_streams
 
 MAX_FILLER_SHARE = Fraction(1, 4)
 MIN_CONTEXT_SECONDS = 1  # for a speech encoder
 # Topics of `warn_once`:
 DENSE_STEPS = "dense steps"
 SHORT_WINDOW = "short window"
-
-_notices: WeakKeyDictionary[ModelSlot, FillerNotice] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,10 +60,6 @@ class FillerNotice:
     audio_rate: int | None
     continuous: Setting | None = None
 
-    def attach(self, stream: Stream) -> None:
-        """Make `warn_if_mostly_filler` check the extractor whose first stream this is."""
-        _notices[stream.model_slot] = self
-
     def get_window_seconds(self, grid: StepGrid) -> Fraction:
         choices = self.choices
         length = choices.window or choices.every or Length((grid.end - grid.start) / (choices.steps or 1))
@@ -78,7 +71,7 @@ class FillerNotice:
         if audio is None or grid is None:
             return None
         is_padded = audio.pads_with_silence and audio.tail != "shift"  # with "shift", the model takes any length
-        if not is_padded and not stream.model_slot.needs_full_audio:
+        if not is_padded and not stream.needs_full_audio:
             return None
         seconds = self.get_window_seconds(grid)
         if not seconds or seconds >= (1 - MAX_FILLER_SHARE) * audio.seconds:
@@ -93,7 +86,7 @@ class FillerNotice:
         if size == 1 or stream.is_frame_sized or stream.join is not None or sampler.track.is_picture:
             return None
         clip_length = size - 1 if self.stack_size == size - 1 else size  # flow needs one more frame
-        positions = stream.model_slot.clip_positions or range(clip_length)
+        positions = stream.clip_positions or range(clip_length)
         spacing = self._find_spacing(sampler, clip_length)
         last = clip_length - 1  # the position of the frame that fills the rest of the input
         if self.choices.total is not None and stream.window.tail == "pad":
@@ -189,7 +182,7 @@ class FillerNotice:
 
 def is_mostly_padding(stream: Stream) -> bool:
     """Return whether `stack_size` alone causes the warning, whatever the video."""
-    positions = stream.model_slot.clip_positions
+    positions = stream.clip_positions
     distinct = {min(position, stream.window.size - 1) for position in positions}
     return len(distinct) < (1 - MAX_FILLER_SHARE) * len(positions)
 
@@ -201,35 +194,39 @@ def lacks_context(settings: FeatureSettings, streams: Sequence[Stream]) -> bool:
     return SamplingChoices.from_settings(settings).has_steps and any(stream.steps is not None for stream in streams)
 
 
-def warn_about_short_window(stream: Stream, seconds: Fraction, *, is_saved: bool = False) -> None:
+def warn_about_short_window(
+    notice: FillerNotice | None, host: ModelHost, seconds: Fraction, *, is_saved: bool = False
+) -> None:
     """Warn once if a speech encoder gets windows of this length alone, and they are too short."""
-    notice = _notices.get(stream.model_slot)
     if notice is None or notice.continuous is None or not 0 < seconds < MIN_CONTEXT_SECONDS:
         return
     hints = [Hint("to encode the whole recording and average its states in each window, give {}", notice.continuous)]
     if is_saved:
         hints.append(Hint("add {overwrite} to replace the saved outputs", overwrite=True))
     cause = f"each window of {float(seconds):.3g} s is encoded alone, without the speech around it"
-    warn_once(stream, SHORT_WINDOW, Message("{}: {}", notice.name, cause, hints=hints))
+    host.warn_once(SHORT_WINDOW, Message("{}: {}", notice.name, cause, hints=hints))
 
 
-def warn_if_mostly_filler(streams: Sequence[Stream], sampler: Sampler, location: str) -> None:
-    """Check the sampler of one video or segment, if the extractor of these streams has a `FillerNotice`."""
-    notice = _notices.get(streams[0].model_slot) if streams else None
-    if notice is None:
-        return
+def warn_if_mostly_filler(
+    notice: FillerNotice,
+    streams: Sequence[Stream],
+    get_host: Callable[[Stream], ModelHost],
+    sampler: Sampler,
+    location: str,
+) -> None:
+    """Check the sampler of one video or segment."""
     if isinstance(sampler, VisualSampler):
         dense_steps = notice.describe_dense_steps(sampler.track.fps)
         if dense_steps is not None and not sampler.track.is_picture:
-            warn_once(streams[0], DENSE_STEPS, dense_steps)
+            get_host(streams[0]).warn_once(DENSE_STEPS, dense_steps)
         problem = notice.describe_repeats(streams[-1], sampler)  # I3D's last stream takes flow
     else:
         if sampler.step_grid is not None:
-            warn_about_short_window(streams[0], notice.get_window_seconds(sampler.step_grid))
+            warn_about_short_window(notice, get_host(streams[0]), notice.get_window_seconds(sampler.step_grid))
         problem = notice.describe_silence(streams[0], sampler)
     if problem is not None:
         video = escape_unprintable(location)
         message = Message("{}: with these settings, an input from {} has only {}", notice.name, video, problem)
         # This takes the place of the flow model's own warning about the same repeated frames.
         stream = next((stream for stream in flatten_streams(streams) if stream.is_frame_sized), streams[0])
-        warn_once(stream, REPEATED_FRAMES, message)
+        get_host(stream).warn_once(REPEATED_FRAMES, message)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import numpy as np
@@ -10,9 +11,9 @@ from ..errors import escape_unprintable
 from ..messages import Hint, to_message
 from ..runtimes.memory_budget import format_gigabytes
 from .inference.batching import PendingWindow
+from .inference.model_host import ModelHost
 from .sampling.base import Sampler
 from .stream import Stream
-from .warn_once import warn_once
 
 LARGE_FRAME_PIXELS = 10**6  # more than 720p, and over twice the size of Sintel's and KITTI's frames
 SMALLER_FRAMES_HINT = Hint("to use less memory, reduce the frames with {side_size}")
@@ -26,6 +27,7 @@ class FlowNotices:
     name: str
     location: str
     settings: object
+    get_host: Callable[[Stream], ModelHost]
     sampler: Sampler | None  # None if the video is segmented or live, so that the number of pairs is unknown
     has_checked_size: bool = False
 
@@ -35,13 +37,13 @@ class FlowNotices:
         if not self.has_checked_size and has_side_size(stream, self.settings):
             self.has_checked_size = True
             height, width = window.check_shape(stream.model)[-2:]
-            warn_if_flow_is_large(stream, self.location, height, width, self._estimate_pairs())
+            warn_if_flow_is_large(self.get_host(stream), self.location, height, width, self._estimate_pairs())
         first, second = window.items
         if first.source_seconds == second.source_seconds:
             video = escape_unprintable(self.location)
             cause = f"{self.name}: flow is computed between repeated frames of {video}, and shows no motion there"
             hint = Hint("to avoid that, sample no more frames than the video has, as with a lower {extraction_fps}")
-            warn_once(stream, REPEATED_FRAMES, to_message(cause, hints=[hint]))
+            self.get_host(stream).warn_once(REPEATED_FRAMES, to_message(cause, hints=[hint]))
 
     def _estimate_pairs(self) -> int | None:
         if self.sampler is None or self.sampler.has_uneven_steps or self.sampler.end_seconds is None:
@@ -54,12 +56,13 @@ def has_side_size(stream: Stream, settings: object) -> bool:
     return stream.is_frame_sized and hasattr(settings, "side_size")
 
 
-def warn_if_flow_is_large(stream: Stream, location: str, height: int, width: int, num_pairs: int | None) -> None:
+def warn_if_flow_is_large(host: ModelHost, location: str, height: int, width: int, num_pairs: int | None) -> None:
     if height * width <= LARGE_FRAME_PIXELS:
         return
+    stream = host.stream
     pair_bytes = 2 * height * width * np.dtype(stream.dtype).itemsize
     cause = f"{stream.key}: the flow of {width}×{height} frames takes {format_gigabytes(pair_bytes)} per pair"
     if num_pairs:
         cause += f", about {format_gigabytes(num_pairs * pair_bytes)} for {escape_unprintable(location)}"
     hint = Hint("{side_size} makes it smaller and faster, and is closer to the model's training size", side_size=480)
-    warn_once(stream, "large flow", to_message(cause, hints=[hint]))
+    host.warn_once("large flow", to_message(cause, hints=[hint]))

@@ -9,13 +9,13 @@ import numpy as np
 from ..errors import SettingsError
 from ..messages import Hint, Message
 from ..runtimes.base import Array
-from .extractor import Extractor
+from .extractor import ExtractorCore
 from .predictions.zero_shot import to_unit_length
 from .probing.probe import get_probe
-from .stream import Stream, is_unit_length, list_outputs, split_outputs
+from .stream import Stream, is_unit_length, list_outputs
 
 
-def apply_normalization(extractor: Extractor) -> Extractor:
+def apply_normalization(extractor: ExtractorCore) -> ExtractorCore:
     """Return an extractor whose vectors have unit length along their last axis, if `normalize` is set.
 
     Call this after the outputs were selected and probed.
@@ -48,5 +48,5 @@ def _normalize(stream: Stream, features: Array, item_shape: tuple[int, ...]) -> 
         stream = probe.fit_to_items(stream, tuple(item_shape))
     if not stream.parts:
         return to_unit_length(embeddings)
-    parts = split_outputs(stream, embeddings).values()
+    parts = stream.split(embeddings).values()
     return np.concatenate([part.reshape(*embeddings.shape[:-1], -1) for part in parts], axis=-1)

@@ -1,6 +1,6 @@
 """What is known about an extractor's outputs without running its model.
 
-`Extractor.output_spec` is used by dry runs, recipes and `doctor`, and to check arrays saved without metadata.
+`ExtractorCore.output_spec` is used by dry runs, recipes and `doctor`, and to check arrays saved without metadata.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ class OutputSpec(ABC):
 
 @dataclass(frozen=True, kw_only=True)
 class StreamOutputSpec(OutputSpec):
-    """Outputs whose keys, shapes and windows are declared by the extractor's streams. See `Extractor`."""
+    """Outputs whose keys, shapes and windows are declared by the extractor's streams. See `ExtractorCore`."""
 
     feature: str
     name: str

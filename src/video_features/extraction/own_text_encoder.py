@@ -13,7 +13,7 @@ import numpy as np
 from ..errors import SettingsError, pluralize, short_repr
 from ..runtimes.base import Array
 from ..runtimes.devices import CPU, Device
-from .extractor import Extractor
+from .extractor import ExtractorCore
 from .whole_video.computed_steps import tensors_to_numpy
 from .whole_video.video_extractor import VideoExtractor, call_user_method, using_torch
 
@@ -32,7 +32,7 @@ def find_embed_texts(family: object) -> EmbedTexts | None:
     return None if has_optional_texts else method  # as in the helper `embed_texts(self, texts, normalize=True)`
 
 
-def uses_embed_texts(extractor: Extractor) -> bool:
+def uses_embed_texts(extractor: ExtractorCore) -> bool:
     if isinstance(extractor, VideoExtractor):
         return find_embed_texts(extractor.functions) is not None
     return isinstance(extractor.streams[0].load_text_encoder, OwnTextLoader)

@@ -17,7 +17,6 @@ from ..media import Frame
 from ..media.timeline.segments import Segment
 from ..media.timeline.windows import Window
 from ..messages import Hint, Message, Setting, either
-from ..outputs.model_signature import ModelSignature
 from ..runtimes.base import Array, Session
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..weights import Weights
@@ -79,38 +78,6 @@ class StreamProbe(Protocol):
     ) -> tuple[Array, Array | None]: ...
 
 
-class ModelSlot:
-    """The state of a stream's model, which the stream shares with its `changed` copies.
-
-    Attributes:
-        host: The weights and the loaded model. A stream only keeps them alive; `get_model_host` gives access.
-        probe: What the model does on test inputs. Set by `ModelProbe.attach`, if the model needs probing.
-        is_custom: Whether the model comes from the user's file, class or module. Set by `tie_to_code`.
-        signature: Identifies a user's model by its results in the probe. Set by `tie_to_results`.
-        tunable_builder: The `build_model` of a built-in model that suits `CpuTunedModel`. A copy of the stream with
-            another `build_model`, such as a user's or the one for `layers`, is not tuned.
-        cpu_batch_size: The default batch size in OpenVINO, for fp32. Set by `enable_cpu_batches`.
-        estimate_untiled_bytes: See `ModelSpec`.
-        clip_positions: The frames of a full clip that the model takes, unless it takes all. In a shorter clip, the
-            last frame fills the positions beyond the end.
-        needs_full_audio: Whether short audio is unusual for a model whose own preprocessing pads it.
-        max_pending_steps: For a model on a server, how many time steps must be able to wait for it to stay busy.
-        silence_embedding: With `continuous`, the embedding of the steps without audio, once it has been computed.
-    """
-
-    host: object = None
-    probe: StreamProbe | None = None
-    is_custom: bool = False
-    signature: ModelSignature | None = None
-    tunable_builder: Callable[[Path], nn.Module] | None = None
-    cpu_batch_size: int = 1
-    estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None = None
-    clip_positions: Sequence[int] = ()
-    needs_full_audio: bool = False
-    max_pending_steps: int = 0
-    silence_embedding: Array | None = None
-
-
 class StreamFields(TypedDict, total=False):
     """The arguments of `Stream`, which are documented there. Each class of a model family contributes some of them."""
 
@@ -141,6 +108,13 @@ class StreamFields(TypedDict, total=False):
     is_multi_label: bool
     prompts: ZeroShotPrompts | None
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None
+    clip_positions: Sequence[int]
+    needs_full_audio: bool
+    max_pending_steps: int
+    estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None
+    is_cpu_tuned: bool
+    is_custom: bool
+    probe: StreamProbe | None
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -151,9 +125,9 @@ class Stream:
 
         items → preprocess → window → collate → model → postprocess → embeddings
 
-    The fields never change. Only `model_slot` has state: the weights and the model, once loaded. For what the
-    fields cannot express, a subclass overrides `for_frame_rate`, `preprocess_frame`, `get_margin`, `get_usual_length`,
-    `generate_embeddings` with `compute_test_outputs`, or `create_chain`.
+    A stream only describes. The extractor holds the weights and the loaded model, in a `ModelHost` for each `key`. For
+    what the fields cannot express, a subclass overrides `for_frame_rate`, `preprocess_frame`, `get_margin`,
+    `get_usual_length`, `generate_embeddings` with `compute_test_outputs`, or `create_chain`.
 
     Attributes:
         key: The name of the output array. For a feature with one stream, the feature name.
@@ -193,6 +167,14 @@ class Stream:
             embedding to compare with the texts.
         load_text_encoder: Loads the text encoder, if there is one, from a checkpoint path. It maps texts to
             embeddings (texts, D) in the space of the features before `postprocess`.
+        clip_positions: The frames of a full clip that the model takes, unless it takes all. In a shorter clip, the
+            last frame fills the positions beyond the end.
+        needs_full_audio: Whether short audio is unusual for a model whose own preprocessing pads it.
+        max_pending_steps: For a model on a server, how many time steps must be able to wait for it to stay busy.
+        estimate_untiled_bytes: See `ModelSpec`.
+        is_cpu_tuned: Whether the model is a built-in one that suits `CpuTunedModel`.
+        is_custom: Whether the model comes from the user's file, class or module.
+        probe: Runs the batches of a model whose outputs are measured instead of declared.
 
     Raises:
         ValueError: The stream `over` pads its last window. A stream that feeds another stream must not pad.
@@ -225,7 +207,13 @@ class Stream:
     is_multi_label: bool = False
     prompts: ZeroShotPrompts | None = None
     load_text_encoder: Callable[[Path], Callable[[Sequence[str]], Array]] | None = None
-    model_slot: ModelSlot = field(default_factory=ModelSlot, init=False, repr=False)
+    clip_positions: Sequence[int] = ()
+    needs_full_audio: bool = False
+    max_pending_steps: int = 0
+    estimate_untiled_bytes: Callable[[tuple[int, ...]], int] | None = None
+    is_cpu_tuned: bool = False
+    is_custom: bool = False
+    probe: StreamProbe | None = None
 
     def __post_init__(self) -> None:
         self._check_fields()
@@ -241,7 +229,7 @@ class Stream:
             )
 
     def changed(self, **fields: Unpack[StreamFields]) -> Stream:
-        """Return a copy with some fields replaced. The copy is validated, and shares this stream's loaded model.
+        """Return a copy with some fields replaced. The copy is validated.
 
         Raises:
             TypeError: A name is not a field.
@@ -276,6 +264,24 @@ class Stream:
             shape = (0,)
         return np.zeros((0, *shape), self.dtype)
 
+    def split(self, values: Array) -> dict[str, Array]:
+        """Split embeddings (…, *embedding_shape) into the stored arrays, by key.
+
+        A stream with several outputs, as with `modules`, flattens and concatenates them along the last axis. `parts`
+        has their original shapes. If the stream is normalized, each array is normalized separately.
+        """
+        if not self.parts:
+            return {self.key: values}
+        arrays = {}
+        start = 0
+        for key, shape in self.parts.items():
+            stop = start + math.prod(shape)
+            part = values[..., start:stop].reshape((*values.shape[:-1], *shape))
+            # Copy the part, because a view would keep the memory of all parts alive.
+            arrays[key] = to_unit_length(part) if is_unit_length(self, key) else part.copy()
+            start = stop
+        return arrays
+
     def chain(self) -> list[Stream]:
         """Return the streams that this stream depends on, in the order of computation, followed by this stream."""
         return [*self.over.chain(), self] if self.over else [self]
@@ -289,7 +295,7 @@ class Stream:
         return frames
 
     def for_frame_rate(self, fps: Fraction) -> Stream:
-        """Override this to adapt the stream to a video's average frame rate. The result shares the loaded model."""
+        """Override this to adapt the stream to a video's average frame rate."""
         return self
 
     def preprocess_frame(self, frame: Frame) -> Array:
@@ -417,25 +423,6 @@ def list_outputs(streams: Iterable[Stream]) -> list[Stream]:
 def is_unit_length(stream: Stream, key: str) -> bool:
     """Return whether one of a stream's arrays is normalized. Integers and single numbers never are."""
     return stream.is_normalized and key not in stream.integer_dtypes and stream.parts.get(key) != ()
-
-
-def split_outputs(stream: Stream, values: Array) -> dict[str, Array]:
-    """Split embeddings (…, *embedding_shape) into the stored arrays, by key.
-
-    A stream with several outputs, as with `modules`, flattens and concatenates them along the last axis. `parts` has
-    their original shapes. If the stream is normalized, each array is normalized separately.
-    """
-    if not stream.parts:
-        return {stream.key: values}
-    arrays = {}
-    start = 0
-    for key, shape in stream.parts.items():
-        stop = start + math.prod(shape)
-        part = values[..., start:stop].reshape((*values.shape[:-1], *shape))
-        # Copy the part, because a view would keep the memory of all parts alive.
-        arrays[key] = to_unit_length(part) if is_unit_length(stream, key) else part.copy()
-        start = stop
-    return arrays
 
 
 def copy_with(original: T, changes: Mapping[str, Any]) -> T:

@@ -1,20 +1,21 @@
-"""Logs a warning about a stream once per run or loaded extractor, however many videos cause it."""
+"""Logs a warning about a model once per run or loaded extractor, however many videos cause it."""
 
 from __future__ import annotations
 
 import logging
-from weakref import WeakKeyDictionary
 
 from ..messages import LOG_TOPIC
-from .stream import ModelSlot, Stream
 
 log = logging.getLogger(__name__)
 
-_logged_topics: WeakKeyDictionary[ModelSlot, set[str]] = WeakKeyDictionary()
 
+class ModelWarnings:
+    """Remembers the topics of the warnings that were logged about one model."""
 
-def warn_once(stream: Stream, topic: str, message: str) -> None:
-    topics = _logged_topics.setdefault(stream.model_slot, set())
-    if topic not in topics:
-        topics.add(topic)
-        log.warning(message, extra={LOG_TOPIC: f"{stream.model}: {topic}"})
+    def __init__(self) -> None:
+        self._topics: set[str] = set()
+
+    def warn_once(self, model: str, topic: str, message: str) -> None:
+        if topic not in self._topics:
+            self._topics.add(topic)
+            log.warning(message, extra={LOG_TOPIC: f"{model}: {topic}"})

@@ -16,7 +16,6 @@ import numpy as np
 
 from ..errors import SettingsError
 from ..extraction import ModelCard
-from ..extraction.warn_once import warn_once
 from ..messages import Message, Setting, to_message
 from ..settings import setting
 from ..settings.questions import QUESTION_HINT, Questions
@@ -99,9 +98,9 @@ def _to_probability(stream: ChatStream, name: str, answer: YesOrNo) -> float:
     hints = [YES_NO_HINT]
     if share == 0:
         cause = Message("{}: neither yes nor no is among the likely replies, so the value is NaN", question)
-        warn_once(stream, f"no answer to {name}", Message("{}", cause, hints=hints))
+        stream.warn_once(f"no answer to {name}", Message("{}", cause, hints=hints))
         return math.nan
     if share < MIN_ANSWER_SHARE:
         cause = Message("{} seems to be no yes/no question: the two have {:.0%} of the probability", question, share)
-        warn_once(stream, f"other answers to {name}", Message("{}", cause, hints=hints))
+        stream.warn_once(f"other answers to {name}", Message("{}", cause, hints=hints))
     return answer.yes / share

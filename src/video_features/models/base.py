@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from ..errors import SettingsError
-from ..extraction import AudioWindow, Extractor, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
+from ..extraction import AudioWindow, ExtractorCore, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.inference.fast_mode import FastChoices, select_formats, select_replaceable
 from ..extraction.layers.selection import ModelStructure, OutputSelection
 from ..extraction.own_text_encoder import OwnTextLoader, find_embed_texts
@@ -197,7 +197,7 @@ class ModelFamily(ABC):
         """Warn about doubtful settings, once per run. `given` names the settings that the user has set."""
 
     @classmethod
-    def build(cls, settings: Any, *, predict: bool, given: Collection[str] = ()) -> Extractor:
+    def build(cls, settings: Any, *, predict: bool, given: Collection[str] = ()) -> ExtractorCore:
         """Build the extractor for these settings, without loading weights.
 
         `given` names the settings that the user has set, which `fast` leaves alone.
@@ -209,15 +209,14 @@ class ModelFamily(ABC):
         model.given_settings = given
         extractor = model.create_extractor()
         if _is_built_in(model) and model.name in list_cpu_tuned_features():
-            for stream in extractor.streams:
-                stream.model_slot.tunable_builder = stream.build_model
+            extractor = extractor.changed(streams=[stream.changed(is_cpu_tuned=True) for stream in extractor.streams])
         # The number format depends on the device, so it is applied later, when the model is loaded.
         formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()), given)
         return extractor.changed(fast_choices=FastChoices(faster, formats))
 
-    def create_extractor(self) -> Extractor:
+    def create_extractor(self) -> ExtractorCore:
         """Create the extractor that runs the streams returned by `get_streams`."""
-        return Extractor(
+        return ExtractorCore(
             feature=self.name,
             settings=self.settings,
             streams=self.get_streams(),
@@ -400,14 +399,14 @@ class VideoModel(ModelFamily):
         raise NotImplementedError
 
     @classmethod
-    def build(cls, settings: Any, *, predict: bool, given: Collection[str] = ()) -> Extractor:
+    def build(cls, settings: Any, *, predict: bool, given: Collection[str] = ()) -> ExtractorCore:
         if inspect.isabstract(cls):
             missing = " and ".join(f"`{name}`" for name in sorted(cls.__abstractmethods__))
             hint = "a VideoModel needs `read(self, video)` and `compute(self, model, inputs)`"
             raise SettingsError(f"{cls.name} lacks {missing}", hints=[hint])
         return super().build(settings, predict=predict, given=given)
 
-    def create_extractor(self) -> Extractor:
+    def create_extractor(self) -> ExtractorCore:
         settings: VideoModelSettings = self.settings
         weights = self.select_checkpoint() if isinstance(self.weights, Weights | Mapping) else None
         if weights is None and settings.weights is not None:

@@ -14,7 +14,6 @@ from typing import Any
 import numpy as np
 
 from ..extraction import ModelCard
-from ..extraction.warn_once import warn_once
 from ..messages import Hint, Message, to_message
 from ..results.vectors import CAPTION, TRUNCATED_MEASURE
 from ..settings import Bounds, setting
@@ -78,5 +77,5 @@ class Caption(VisionLanguageModel):
         reply = stream.generate_text(clip, self.settings.prompt, self.settings.max_tokens)
         if not reply.text and not reply.is_truncated:
             hint = Hint("try another {prompt} or {model_name}")
-            warn_once(stream, "empty caption", Message("{}: a caption is empty", self.name, hints=[hint]))
+            stream.warn_once("empty caption", Message("{}: a caption is empty", self.name, hints=[hint]))
         return StepResult(np.array([reply.is_truncated], np.float32), reply.text)

@@ -235,15 +235,14 @@ class HfAudio(TransformersModel, AudioModel):
 
     def get_stream_fields(self) -> StreamFields:
         fields = super().get_stream_fields()
+        fields["needs_full_audio"] = self.info["type"] == "clap"  # Whisper and AST always pad
         if "step" in self.info:
             fields["steps"] = TimeSteps(seconds=Fraction(self.info["step"], self.info["rate"]))
         return fields
 
     def get_streams(self) -> list[Stream]:
         if self.info["type"] not in WAVEFORM_TYPES:
-            streams = super().get_streams()
-            streams[0].model_slot.needs_full_audio = self.info["type"] == "clap"  # Whisper and AST always pad
-            return streams
+            return super().get_streams()
         fields, length = self.get_stream_fields(), self.get_audio_window().size
         if self.info["type"] == "wav2vec2-bert":  # runtimes expect the axis of varying length last
             fields["preprocess"] = lambda samples: self.transform(samples).T.copy()

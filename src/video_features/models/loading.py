@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, fields, replace
-from functools import cache, lru_cache, partial
+from dataclasses import fields, replace
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from .._utils.log_once import warn_if_unsupported
 from .._utils.logs import log_and_ignore
-from .._utils.process import is_user_worker
 from ..errors import OutputError, SettingsError
-from ..extraction.color_notice import ColorNotice
-from ..extraction.extractor import Extractor, Loader, has_local_weights
+from ..extraction.extractor import ExtractorCore, has_local_weights
 from ..extraction.filler_notice import FillerNotice, lacks_context
 from ..extraction.layers.selected_streams import select_outputs
 from ..extraction.normalization import apply_normalization
@@ -34,11 +32,10 @@ from ..runtimes.base import building_models
 from ..runtimes.devices import FEW_TOKENS_FRAMES_PER_BATCH, VGGISH_FRAMES_PER_BATCH, choose_device
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
-from ..settings.column_map import ColumnMap, parse_column_map
+from ..settings.column_map import ColumnMap
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.parsing import drop_empty_values, get_model_name, get_setting_names, parse_settings
 from ..settings.recipes import find_recipe, list_recipes
-from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.sampling_choices import SamplingChoices
 from ..settings.shared import (
     Group,
@@ -55,39 +52,12 @@ from ..weights import LocalWeights
 from ..weights.resolve import UnreachableError
 from . import registry
 from ._library_folders import CONFIG_FILES, find_library_folder
-from .custom.base import CustomFeature, FeatureRef, PackedSettings
+from .custom.base import CustomFeature, FeatureRef
 from .custom.identity import tie_to_code, tie_to_results, track_model
 from .custom.run_state import noting_writes
 from .lookup import suggesting_feature
 
 log = logging.getLogger(__name__)
-
-MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
-
-
-@dataclass(frozen=True, kw_only=True)
-class LoadArguments:
-    """All that is needed to build an extractor from `load` again. It is pickled in place of the extractor.
-
-    Attributes:
-        settings: The setting values of the feature, and then of its segmenter, by feature name. They are plain
-            dictionaries, because a settings class that is created at run time cannot be pickled.
-        fingerprint: A hash of the settings, checkpoints and segment table when `load` was called. Workers cache
-            extractors by their arguments, so replacing one of these files makes a worker build a new extractor.
-        reports_colors: Whether the extractor may log a notice about how it converts a video's colors (`ColorNotice`).
-        given_settings: The names of the settings that the caller or the recipe has chosen.
-    """
-
-    feature: FeatureRef
-    name: str
-    settings: Mapping[str, Mapping[str, Any]] = field(hash=False)
-    device: str | None
-    show_pred: bool
-    fingerprint: str
-    reports_colors: bool
-    recipe: str | None
-    given_settings: tuple[str, ...]
-    column_map: str | None
 
 
 def build_extractors(
@@ -100,7 +70,7 @@ def build_extractors(
     given: Collection[str] = (),
     device: str | None = None,
     is_dry_run: bool = False,
-) -> list[Extractor]:
+) -> list[ExtractorCore]:
     """Build one extractor for each entry of `features`, without loading weights.
 
     A key of `features` may name a model, such as "siglip". `feature_by_name` then maps that key to the feature that
@@ -120,7 +90,7 @@ def build_extractors(
     read_table = cache(lambda file: SegmentFile(file, source_fps, column_map))
 
     @cache  # so that all extractors share one `shots` or `speech` extractor
-    def connect_segments(name: str) -> Extractor:
+    def connect_segments(name: str) -> ExtractorCore:
         """Return the named extractor with the source of its segments attached: a table, or another extractor."""
         extractor = built[name].changed(name=name, requested_settings=requested[name])
         segments = _get_segments_setting(extractor.settings)
@@ -147,7 +117,7 @@ def build_run_extractors(
     *,
     device: str | None = None,
     is_dry_run: bool = False,
-) -> list[Extractor]:
+) -> list[ExtractorCore]:
     """Build the extractors of a run, in its main process or in a worker. `device` defaults to its first device."""
     extractors = build_extractors(
         features,
@@ -168,7 +138,7 @@ def build_run_extractors(
     return extractors
 
 
-def share_run_folder(extractors: Sequence[Extractor], folder: Path | None) -> None:
+def share_run_folder(extractors: Sequence[ExtractorCore], folder: Path | None) -> None:
     """Let the extractors that use a server compare its model with the other workers, in `WorkerConfig.run_folder`."""
     if folder is not None:
         from ._vlm.served_stream import share_folder  # other features need none of its imports
@@ -176,7 +146,7 @@ def share_run_folder(extractors: Sequence[Extractor], folder: Path | None) -> No
         share_folder(extractors, folder)
 
 
-def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> None:
+def watch_for_filler(extractors: Sequence[ExtractorCore], recipe: str | None) -> None:
     """Make the extractors of one run warn if the user's settings fill their inputs with repeated frames or silence."""
     presets = find_recipe(recipe).settings if recipe is not None and recipe in list_recipes() else {}
     for extractor in extractors:
@@ -195,7 +165,7 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
         # Without a prefix, `continuous` would also go to CLAP, or to a user's model with its own setting of that name.
         is_contested = any("continuous" in get_setting_names(type(other.settings)) for other in others)
         continuous = Setting(f"{extractor.name}.continuous" if is_contested else "continuous", True)
-        FillerNotice(
+        extractor.filler_notice = FillerNotice(
             name=extractor.name,
             prefix=f"{extractor.name}." if len(extractors) > 1 else "",
             choices=choices,
@@ -205,10 +175,10 @@ def watch_for_filler(extractors: Sequence[Extractor], recipe: str | None) -> Non
             audio=extractor.audio,
             audio_rate=extractor.audio_rate,
             continuous=continuous if lacks_context(extractor.settings, extractor.streams) else None,
-        ).attach(extractor.streams[0])
+        )
 
 
-def enable_cpu_batches(extractors: Iterable[Extractor]) -> None:
+def enable_cpu_batches(extractors: Iterable[ExtractorCore]) -> None:
     """Batch the models whose single inputs are too small to pay for reading the weights from memory.
 
     Only for a run: batches would delay a live source.
@@ -221,7 +191,7 @@ def enable_cpu_batches(extractors: Iterable[Extractor]) -> None:
         elif getattr(settings, "has_few_tokens", False) and _embeds_every_frame(settings):
             size = FEW_TOKENS_FRAMES_PER_BATCH
         for stream in extractor.all_streams():
-            stream.model_slot.cpu_batch_size = size
+            extractor.get_host(stream).cpu_batch_size = size
 
 
 def _embeds_every_frame(settings: FeatureSettings) -> bool:
@@ -229,7 +199,9 @@ def _embeds_every_frame(settings: FeatureSettings) -> bool:
     return not any(is_set(settings, name) for name in names)
 
 
-def _resolve_outputs(extractor: Extractor, feature: FeatureRef, device: str | None, *, is_dry_run: bool) -> Extractor:
+def _resolve_outputs(
+    extractor: ExtractorCore, feature: FeatureRef, device: str | None, *, is_dry_run: bool
+) -> ExtractorCore:
     """Apply the settings that select layers and normalize, and find the output shapes that the family does not declare.
 
     For a user's own model (a `CustomFeature`), also attach the hashes that identify the model in saved outputs.
@@ -239,7 +211,7 @@ def _resolve_outputs(extractor: Extractor, feature: FeatureRef, device: str | No
             return track_model(extractor, feature)
         return extractor
 
-    def probe_outputs(extractor: Extractor) -> Extractor:
+    def probe_outputs(extractor: ExtractorCore) -> ExtractorCore:
         return infer_shapes(select_outputs(extractor, device), device, is_dry_run=is_dry_run)
 
     if not isinstance(feature, CustomFeature):
@@ -251,7 +223,7 @@ def _resolve_outputs(extractor: Extractor, feature: FeatureRef, device: str | No
     return track_model(apply_normalization(extractor), feature)
 
 
-def build_extractor(feature: FeatureRef, settings: Mapping[str, Any], *, predict: bool = False) -> Extractor:
+def build_extractor(feature: FeatureRef, settings: Mapping[str, Any], *, predict: bool = False) -> ExtractorCore:
     """Build one extractor from untyped feature settings, without loading weights."""
     name = str(feature)
     parsed = parse_settings(registry.family(feature).Settings, drop_empty_values(settings), owner=name)
@@ -282,70 +254,8 @@ def with_absolute_paths(feature: FeatureRef, settings: FeatureSettings) -> Featu
     return replace(settings, **changes)
 
 
-def load_extractor(
-    extractor: Extractor, run: RunSettings | None = None, feature: FeatureRef | None = None, given: Iterable[str] = ()
-) -> Extractor:
-    """Return a copy of the extractor with its models loaded on `run.device`, or else on the best device.
-
-    Args:
-        feature: The `CustomFeature` of a user's own model. The extractor itself stores only the feature's name.
-        given: The names of the settings that the caller or the recipe has set explicitly.
-    """
-    warn_if_unsupported("av")
-    run = run or RunSettings()
-    obtain_weights([extractor], run, {})
-    values = {}
-    for item in [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]:
-        values[item.feature] = PackedSettings.from_settings(item.requested_settings or item.settings).values
-    arguments = LoadArguments(
-        feature=feature or extractor.feature,
-        name=extractor.name,
-        settings=values,
-        device=run.device,
-        show_pred=run.show_pred,
-        fingerprint=extractor.provenance().get_fingerprint(),
-        reports_colors=extractor.color_notice is not None,
-        recipe=None if run.recipe is None else to_absolute_recipe(run.recipe),
-        given_settings=tuple(sorted(given)),
-        column_map=str(run.column_map) if run.column_map else None,
-    )
-    restore = partial(restore_extractor, arguments)
-    load = partial(_load_models, run=run)
-    return load(extractor.with_loader(Loader(restore, load)))
-
-
-def get_load_arguments(extractor: Extractor) -> LoadArguments:
-    """Return the arguments with which `load` created an extractor, even if it has been pickled since.
-
-    Raises SettingsError if the extractor did not come from `load`.
-    """
-    loader = extractor.loader
-    if loader is None:
-        raise SettingsError(
-            f"this extractor of {extractor.name} was not returned by load, so its settings may not describe it",
-            hints=["call extractor.extract for each video"],
-        )
-    extractor.ensure_loaded()
-    arguments: LoadArguments = loader.restore.args[0]
-    return arguments
-
-
-def restore_extractor(arguments: LoadArguments) -> Extractor:
-    """Unpickle an extractor. Its models are loaded on first use, when a worker has set its number of threads.
-
-    An error is also deferred to the first use, because `multiprocessing.Pool` hangs if unpickling a task raises.
-    """
-    # A process pool sends the pickled extractor with every task, so its workers cache the rebuilt extractor.
-    rebuild = _rebuild_once if is_user_worker() else _rebuild
-    try:
-        return rebuild(arguments)
-    except Exception as error:
-        loader = Loader(partial(restore_extractor, arguments), partial(_raise, error))
-        return Extractor(feature=str(arguments.feature), settings=FeatureSettings(), streams=[]).with_loader(loader)
-
-
 def obtain_weights(
-    extractors: Sequence[Extractor], run: RunSettings, verified: dict[tuple[str, str], LocalWeights]
+    extractors: Sequence[ExtractorCore], run: RunSettings, verified: dict[tuple[str, str], LocalWeights]
 ) -> None:
     """Download and verify the checkpoints of the extractors, without loading any model.
 
@@ -375,7 +285,7 @@ def obtain_weights(
         host.local_weights = verified[key]
 
 
-def warn_without_classes(extractors: Iterable[Extractor]) -> None:
+def warn_without_classes(extractors: Iterable[ExtractorCore]) -> None:
     """Warn about each extractor for which `show_pred` has no effect."""
     for extractor in extractors:
         if not extractor.predicts and extractor.feature not in NON_EMBEDDING_FEATURES:
@@ -384,20 +294,20 @@ def warn_without_classes(extractors: Iterable[Extractor]) -> None:
             log.warning(Message("{} has no classifier, so {show_pred} has no effect", extractor.name, hints=hints))
 
 
-def get_label_files(extractors: Iterable[Extractor]) -> list[SegmentFile]:
+def get_label_files(extractors: Iterable[ExtractorCore]) -> list[SegmentFile]:
     """Return the extractors' label files: files such as subtitles, which list time ranges but no video names."""
     tables = (extractor.table for extractor in extractors)
     return [table for table in tables if isinstance(table, SegmentFile) and table.is_label_file]
 
 
-def check_segment_tables(extractors: Iterable[Extractor], videos: Sequence[Video]) -> None:
+def check_segment_tables(extractors: Iterable[ExtractorCore], videos: Sequence[Video]) -> None:
     """Raise SettingsError if the video name in a row of a segment table matches more than one of the videos."""
     for extractor in extractors:
         if isinstance(extractor.table, SegmentFile):
             extractor.table.check_unambiguous(videos)
 
 
-def match_labels_by_stem(extractors: Iterable[Extractor]) -> None:
+def match_labels_by_stem(extractors: Iterable[ExtractorCore]) -> None:
     """Apply each label file only to the video with the same stem. Needed when a run has several videos."""
     for table in get_label_files(extractors):
         table.fits_any_video = False
@@ -440,7 +350,10 @@ def _resolve_existing(path: Path) -> Path:
     return absolute_path(path.expanduser()) if path.expanduser().exists() else path
 
 
-def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
+def load_extractor(extractor: ExtractorCore, run: RunSettings | None = None) -> ExtractorCore:
+    """Load an extractor's models on `run.device`, or else on the best device, and return it."""
+    warn_if_unsupported("av")
+    run = run or RunSettings()
     obtain_weights([extractor], run, {})
     if run.show_pred:
         warn_without_classes([extractor])
@@ -453,34 +366,6 @@ def _load_models(extractor: Extractor, run: RunSettings) -> Extractor:
     if extractor.segmenter is not None:
         extractor.segmenter.load_on(device)
     return extractor.load_on(device)
-
-
-def _rebuild(arguments: LoadArguments) -> Extractor:
-    """Build an extractor again. Its models are loaded on first use."""
-    feature_by_name = {str(arguments.feature): arguments.feature}
-    features = {}
-    for name, values in arguments.settings.items():
-        features[name] = registry.family(feature_by_name.get(name, name)).Settings(**values)
-    extractors = build_extractors(
-        features,
-        predict=arguments.show_pred,
-        column_map=parse_column_map(arguments.column_map),
-        feature_by_name=feature_by_name,
-        given=arguments.given_settings,
-        device=arguments.device,
-    )
-    color_notice = ColorNotice() if arguments.reports_colors else None
-    extractor = extractors[0].changed(name=arguments.name, color_notice=color_notice)
-    watch_for_filler([extractor], arguments.recipe)
-    load = partial(_load_models, run=RunSettings(device=arguments.device, show_pred=arguments.show_pred))
-    return extractor.with_loader(Loader(partial(restore_extractor, arguments), load))
-
-
-_rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
-
-
-def _raise(error: Exception, extractor: Extractor) -> None:
-    raise error
 
 
 def list_segment_tables(features: Iterable[FeatureSettings]) -> set[str]:

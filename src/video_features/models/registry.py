@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 ENTRY_POINT_GROUP = "video_features.families"
 # The public modules of `models` that do not define a family. Private modules are skipped automatically.
-NOT_FAMILIES = ("base", "custom", "loading", "lookup", "registry")
+NOT_FAMILIES = ("base", "custom", "extractor", "loading", "lookup", "registry")
 OVERVIEW_HEADERS = ("NAME", "DIMENSION", "SIZE", "LICENSE", "FEATURE AND MODEL")
 NOT_INSTALLED = "(not installed)"
 ADD_MODEL_HINT = 'for a model that is not built in, see "Add a model" in the manual'

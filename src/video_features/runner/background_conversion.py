@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
-from ..extraction.extractor import Extractor, model_cache_key
+from ..extraction.extractor import ExtractorCore, model_cache_key
 from ..extraction.stream import Stream
+from ..models.extractor import Extractor, get_core
 from ..runtimes.devices import CPU
 from ..runtimes.model_runner import create_torch_runtime
 from ..storage.caches.disk_cache import torch_hub_folder
@@ -50,7 +51,7 @@ def defer_conversions(extractor: Extractor) -> None:
     if os.environ.get(CONVERT_FIRST_VARIABLE, "0") not in ("", "0"):
         return
     runners = {}
-    for index, (owner, stream) in enumerate(_list_streams(extractor)):
+    for index, (owner, stream) in enumerate(_list_streams(get_core(extractor))):
         runner = owner.get_host(stream).runner
         if owner.settings.runtime == "auto" and runner.runtime.name.startswith("openvino"):
             runners[index] = runner
@@ -65,7 +66,7 @@ def defer_conversions(extractor: Extractor) -> None:
         runner.defer_conversions(partial(_start_batch_conversion, pickled, index))
 
 
-def _list_streams(extractor: Extractor) -> list[tuple[Extractor, Stream]]:
+def _list_streams(extractor: ExtractorCore) -> list[tuple[ExtractorCore, Stream]]:
     owners = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
     return [(owner, stream) for owner in owners for stream in owner.all_streams()]
 
@@ -119,7 +120,7 @@ def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, meth
     from ..runtimes.openvino import OpenVinoRuntime
 
     torch.hub.set_dir(hub_folder)  # our cache is inside this folder
-    extractor, stream = _list_streams(pickle.loads(pickled))[stream_index]
+    extractor, stream = _list_streams(get_core(pickle.loads(pickled), loads=False))[stream_index]
     spec = extractor.get_host(stream).describe_model(model_cache_key(extractor.settings))
     placement = extractor.placement(CPU)
     OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement)).convert(method, batch)

@@ -20,7 +20,7 @@ import numpy.typing as npt
 
 from .._utils.logs import log_and_ignore
 from ..errors import OutputError, SettingsError, is_access_error, missing_extra_message, pluralize
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
@@ -54,7 +54,7 @@ OutputsByVideo = Mapping[str, Mapping[str, SavedOutput]]  # {video: {feature: ou
 FIRST_JOURNAL_REVISION = 9  # features of this revision or later are newer than any legacy file
 
 
-def get_recipe_to_write(request: Request, extractors: Iterable[Extractor]) -> Recipe | None:
+def get_recipe_to_write(request: Request, extractors: Iterable[ExtractorCore]) -> Recipe | None:
     """Return the recipe whose files a run writes, if any. Raises SettingsError if the features do not fit it."""
     run, recipe = request.run, request.recipe
     if recipe is None or run.on_extraction == "print":

@@ -21,7 +21,7 @@ from ..errors import (
     failure_reason,
     pluralize,
 )
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..extraction.flow_notices import has_side_size, warn_if_flow_is_large
 from ..extraction.output_spec import FirstFrames, SamplingEstimate
 from ..inputs.tasks import Task, flatten_tasks, select_shard
@@ -334,16 +334,16 @@ class DryRun:
         return self._folder.open_index()
 
 
-def _warn_about_large_flow(extractor: Extractor, plan: Plan) -> None:
+def _warn_about_large_flow(extractor: ExtractorCore, plan: Plan) -> None:
     for stream in extractor.streams:
         if has_side_size(stream, extractor.settings):
             num_pairs, *_, height, width = plan.shapes[extractor.name][stream.key]
-            warn_if_flow_is_large(stream, plan.location, height, width, num_pairs)
+            warn_if_flow_is_large(extractor.get_host(stream), plan.location, height, width, num_pairs)
 
 
-def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]]:
+def _build_extractors(request: Request) -> tuple[list[ExtractorCore], dict[str, str]]:
     """Return the extractors, and for each name whose weights are unusable, the reason."""
-    extractors: list[Extractor] = []
+    extractors: list[ExtractorCore] = []
     weights_errors: dict[str, str] = {}
     features = request.features
     for name, settings in features.items():
@@ -365,7 +365,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
 
 
 def _plan_video(
-    task: Task, sources: _SharedSources, extractors: list[Extractor], run: RunSettings, recipe: Recipe | None
+    task: Task, sources: _SharedSources, extractors: list[ExtractorCore], run: RunSettings, recipe: Recipe | None
 ) -> Plan:
     location = task.location
     try:
@@ -381,7 +381,7 @@ def _plan_video(
         return Plan(location, reasons={extractor.name: failure_reason(error, location) for extractor in extractors})
 
 
-def _load_segmenting_outputs(task: Task, extractors: list[Extractor], run: RunSettings) -> dict[str, Features]:
+def _load_segmenting_outputs(task: Task, extractors: list[ExtractorCore], run: RunSettings) -> dict[str, Features]:
     """Load a video's saved `shots` and `speech` outputs, keyed by feature. Outputs that are not saved are omitted."""
     outputs = {}
     for extractor in extractors:
@@ -419,7 +419,7 @@ def _plan_source(
     location: str,
     source: MediaSource,
     first_frames: FirstFrames,
-    extractors: list[Extractor],
+    extractors: list[ExtractorCore],
     segmenting_outputs: dict[str, Features],
 ) -> Plan:
     """Predict each extractor's output shapes from the video's header.

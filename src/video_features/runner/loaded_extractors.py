@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..messages import Hint, Message, Setting, either
-from ..models.loading import LoadArguments, get_load_arguments
+from ..models.extractor import Extractor, LoadArguments, get_core, get_load_arguments
 from ..runtimes.devices import choose_device
 from ..settings import FeatureSettings
 from ..settings.parsing import coerce, get_model_name, get_setting_names
@@ -29,7 +29,7 @@ from ..storage.paths.locations import absolute_path
 class LoadedExtractor:
     """An extractor that was passed to `extract`, `plan` or `embed_text`, with the arguments of its `load` call."""
 
-    extractor: Extractor
+    extractor: ExtractorCore
     arguments: LoadArguments
 
     @property
@@ -62,7 +62,7 @@ class LoadedExtractor:
                 hints = [Hint("give {}", Setting(f"{other}.{setting}", parsed)) for other in unloaded[:1]]
                 raise _conflict_error(name, Setting(setting, parsed), *hints)
 
-    def lend_models(self, built: Extractor) -> None:
+    def lend_models(self, built: ExtractorCore) -> None:
         """Share the loaded models with `built`, the extractor that the run has created from the same settings.
 
         Raises SettingsError if the two extractors would compute different features.
@@ -106,7 +106,7 @@ def name_extractors(models: Iterable[object]) -> tuple[list[object], dict[str, L
                 f"{name} is given twice",
                 hints=[Hint("for other settings, extract it in another run with another {output_path}")],
             )
-        loaded[name] = LoadedExtractor(item, arguments)
+        loaded[name] = LoadedExtractor(get_core(item), arguments)
         named.append(name)
     return named, loaded
 

@@ -9,7 +9,7 @@ from dataclasses import is_dataclass
 from .._utils.hints import can_follow
 from .._utils.logs import PACKAGE
 from ..errors import escape_unprintable, pluralize
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..extraction.color_notice import ColorNotice
 from ..extraction.filler_notice import is_mostly_padding
 from ..extraction.truncation_notice import describe_truncation
@@ -191,7 +191,7 @@ def has_default_colors(request: Request, name: str) -> bool:
     return not is_given and not is_benchmark and request.get_feature_name(name) not in NON_EMBEDDING_FEATURES
 
 
-def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) -> None:
+def warn_about_stride_gaps(request: Request, extractors: Iterable[ExtractorCore]) -> None:
     """Warn about each clip model whose default stride is longer than its clips."""
     for extractor in extractors:
         name = extractor.name
@@ -231,7 +231,7 @@ def _has_default_stride(request: Request, name: str) -> bool:
     return not is_given or request.features[name].shared.step_size is None  # `null` selects the default
 
 
-def _has_stride_gaps(extractor: Extractor) -> bool:
+def _has_stride_gaps(extractor: ExtractorCore) -> bool:
     settings = extractor.settings
     shared = settings.shared
     size = shared.stack_size
@@ -247,7 +247,7 @@ def _has_stride_gaps(extractor: Extractor) -> bool:
     return not is_single_clip
 
 
-def describe_idle_tensor_cores(extractor: Extractor, device: Device, given: Collection[str]) -> Message | None:
+def describe_idle_tensor_cores(extractor: ExtractorCore, device: Device, given: Collection[str]) -> Message | None:
     """Return a hint if `fast` would use tensor cores that an extractor leaves idle. `given` are the user's settings."""
     if device.type != "cuda" or is_fast(extractor.settings) or extractor.settings.tf32:
         return None

@@ -37,7 +37,7 @@ from ..settings.vision_language_settings import VisionLanguageSettings, count_re
 from ..settings.visual_settings import has_clip_total
 
 if TYPE_CHECKING:
-    from ..extraction import Extractor
+    from ..extraction import ExtractorCore
     from ..inputs.videos import VideoInputs
     from .loaded_extractors import LoadedExtractor
 
@@ -218,7 +218,7 @@ class Request:
         families = [family(self.get_feature(name)) for name in self.features]
         return any(cls.uses_columns for cls in families)
 
-    def build_extractors(self, *, is_dry_run: bool = False) -> list[Extractor]:
+    def build_extractors(self, *, is_dry_run: bool = False) -> list[ExtractorCore]:
         """Build the extractors, which still need `load_on`. A temporary model may run to find its output shapes."""
         from ..extraction.extractor import collect_findings  # keeps --help fast
         from ..extraction.probing.probe import probe_options

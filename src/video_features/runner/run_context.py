@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..inputs.tasks import Task
 from ..outputs.base import Sink
 from ..outputs.provenance import Provenance
@@ -25,7 +25,7 @@ class RunContext:
         provenance: The settings and weights of each extractor, by name.
     """
 
-    extractors: Sequence[Extractor]
+    extractors: Sequence[ExtractorCore]
     sink: Sink
     run: RunSettings
     known: KnownVideos | None
@@ -35,7 +35,7 @@ class RunContext:
     @classmethod
     def from_extractors(
         cls,
-        extractors: Sequence[Extractor],
+        extractors: Sequence[ExtractorCore],
         sink: Sink,
         run: RunSettings,
         origins: SettingOrigins,

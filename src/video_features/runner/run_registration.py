@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ..errors import WriteError
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..media.video_spec import Video
 from ..models._library_folders import FOLDER_PREFIX
 from ..models.custom.base import CustomFeature
@@ -76,7 +76,7 @@ def save_settings(prepared: PreparedRun) -> None:
         log.warning("%s; the settings of this run are not saved", error)
 
 
-def _list_open_settings(request: Request, extractor: Extractor) -> list[str]:
+def _list_open_settings(request: Request, extractor: ExtractorCore) -> list[str]:
     """Return the settings that `--fast` or the user's checkpoint may choose."""
     settings = extractor.settings
     names = extractor.fast_choices.setting_names if is_fast(settings) else []
@@ -86,7 +86,7 @@ def _list_open_settings(request: Request, extractor: Extractor) -> list[str]:
     return names
 
 
-def _get_config_section(request: Request, extractor: Extractor) -> tuple[str, FeatureSettings]:
+def _get_config_section(request: Request, extractor: ExtractorCore) -> tuple[str, FeatureSettings]:
     """Return an extractor's key and settings for a saved config file, with all paths made absolute."""
     key = request.get_stored_key(extractor.name)
     settings = extractor.settings

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason, iter_causes
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..extraction.inference.batching import Batcher
 from ..extraction.pipelines.base import Pipeline, PipelineContext
 from ..extraction.pipelines.compute_thread import ComputeThread, WaitCallback
@@ -72,7 +72,7 @@ class WorkerConfig:
         has_several_videos: Whether the run has several videos. If so, a label file applies only to the video with the
             same file stem.
         feature_by_name: See `Request.feature_by_name`.
-        tracked: The parent process's `Extractor.tracked` for each user-defined model. It tells workers which other
+        tracked: The parent process's `ExtractorCore.tracked` for each user-defined model. It tells workers which other
             versions of the model's code count as the same model.
         has_conversion_failed: Whether a conversion to OpenVINO has killed a worker, so that workers must use PyTorch.
         origins: See `Request.origins`.
@@ -119,7 +119,7 @@ class WorkerConfig:
         num_requests = max(map(count_requests, self.by_feature.values()))
         return 1 + max(min(max(sizes), MAX_WAITING_VIDEOS), VIDEOS_PER_REQUEST * num_requests)
 
-    def build(self, device: str | None = None) -> list[Extractor]:
+    def build(self, device: str | None = None) -> list[ExtractorCore]:
         """Build the extractors, which still need `load_on`. Test passes use `device`, or the run's first device."""
         settings = {name: self._unpack_settings(name) for name in self.by_feature}
         extractors = build_run_extractors(settings, self.run, self.feature_by_name, self.origins.given, device=device)
@@ -223,14 +223,14 @@ class VideoProcessor:
         return video
 
     def _select_readable(
-        self, video: VideoInProgress, source: MediaSource, extractors: Sequence[Extractor]
-    ) -> list[tuple[Extractor, float | None]]:
+        self, video: VideoInProgress, source: MediaSource, extractors: Sequence[ExtractorCore]
+    ) -> list[tuple[ExtractorCore, float | None]]:
         """Return the extractors whose video or audio track can be opened, each with the track's end in seconds.
 
         The other extractors are marked in `video` as failed or not applicable.
         """
-        readable: list[tuple[Extractor, float | None]] = []
-        without_track: list[tuple[Extractor, NotApplicableError]] = []
+        readable: list[tuple[ExtractorCore, float | None]] = []
+        without_track: list[tuple[ExtractorCore, NotApplicableError]] = []
         for extractor in extractors:
             try:
                 end = extractor.track(source).end_seconds
@@ -251,7 +251,7 @@ class VideoProcessor:
         self,
         video: VideoInProgress,
         source: MediaSource,
-        readable: Sequence[tuple[Extractor, float | None]],
+        readable: Sequence[tuple[ExtractorCore, float | None]],
         on_progress: ProgressCallback,
     ) -> None:
         """Decode the video. Features that need the video's finished shots or sentences get a further decoding pass.
@@ -281,7 +281,7 @@ class VideoProcessor:
             self._read_segments(video, planner, group)
 
     def _read_segments(
-        self, video: VideoInProgress, planner: PassPlanner[Extractor], group: SegmentedGroup[Extractor]
+        self, video: VideoInProgress, planner: PassPlanner[ExtractorCore], group: SegmentedGroup[ExtractorCore]
     ) -> None:
         """Save the video's shots or sentences, and read the video for the extractors that need them."""
         self.batches.flush_all()
@@ -298,7 +298,7 @@ class VideoProcessor:
         self,
         video: VideoInProgress,
         source: MediaSource,
-        readable: Sequence[tuple[Extractor, float | None]],
+        readable: Sequence[tuple[ExtractorCore, float | None]],
         on_block: Callable[[], object],
     ) -> None:
         """Hash the file if most of it was just read, while it is still in the page cache.
@@ -320,7 +320,11 @@ class VideoProcessor:
                 video.task.fingerprint.compute_sha256(on_block)
 
     def _create_pipeline(
-        self, video: VideoInProgress, source: MediaSource, extractor: Extractor, shots: Features | ShotFollower | None
+        self,
+        video: VideoInProgress,
+        source: MediaSource,
+        extractor: ExtractorCore,
+        shots: Features | ShotFollower | None,
     ) -> Pipeline | None:
         """Add an extractor's pipeline to `video` and return it. If it cannot start, record the failure instead."""
         name = extractor.name
@@ -413,7 +417,7 @@ class VideoInProgress:
             )
         return self.outcomes[name]
 
-    def fail(self, extractors: Sequence[Extractor], error: BaseException, fault: Fault = "") -> None:
+    def fail(self, extractors: Sequence[ExtractorCore], error: BaseException, fault: Fault = "") -> None:
         """Mark these extractors as failed. If shot or speech detection failed first, pass its outcome's `fault`."""
         for extractor in extractors:
             pipeline = self.pipelines.pop(extractor.name, None)
@@ -426,7 +430,7 @@ class VideoInProgress:
         self.has_device_failed |= is_device_failure(error)
         self.lacked_gpu_memory |= any(map(is_out_of_memory, iter_causes(error)))
 
-    def mark_not_applicable(self, extractor: Extractor, error: NotApplicableError) -> None:
+    def mark_not_applicable(self, extractor: ExtractorCore, error: NotApplicableError) -> None:
         """Give a feature an outcome with empty arrays, because the video lacks the track that it needs."""
         values = {stream.key: stream.make_empty_values() for stream in list_outputs(extractor.streams)}
         name = extractor.name

@@ -106,7 +106,7 @@ class WorkerAdvice:
         extractors = self._prepared.context.extractors
         streams = [stream for extractor in extractors for stream in extractor.all_streams()]
         # With a smaller share of the GPU, RAFT would switch to tiles, which change its values.
-        may_use_tiles = any(stream.model_slot.estimate_untiled_bytes for stream in streams)
+        may_use_tiles = any(stream.estimate_untiled_bytes for stream in streams)
         are_built_in = all(map(has_built_in_models, extractors))
         is_gpu_full = any(needs_whole_gpu(extractor.settings) for extractor in extractors)
         return self._prepared.request.may_add_workers and are_built_in and not may_use_tiles and not is_gpu_full

@@ -17,6 +17,7 @@ from torchvision.models import resnet18
 
 from support.media.media_files import write_video
 from support.models import synthetic_weights
+from support.models.cores import get_core
 from support.models.light_video_model import Means
 from video_features import SettingsError, load, plan
 from video_features.extraction import WithHead, take_crops
@@ -93,8 +94,8 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
     for crops in (1, 10):
         extractor = load("i3d", weights=weights, flow_type="pwc", stack_size=10, crops=crops, device="cpu")
         num_inputs[crops] = Counter()
-        for stream in extractor.all_streams():
-            _count(extractor.get_host(stream), num_inputs[crops], monkeypatch)
+        for stream in get_core(extractor).all_streams():
+            _count(get_core(extractor).get_host(stream), num_inputs[crops], monkeypatch)
         features = extractor.extract(video)
         if crops == 10:
             assert {key: array.shape for key, array in features.values.items()} == dict.fromkeys(

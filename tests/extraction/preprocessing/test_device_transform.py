@@ -21,6 +21,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
 from plugins import colour
+from support.models.cores import get_core
 from support.platforms import IS_X86
 from support.warning_lists import assert_warnings
 from video_features import load
@@ -233,7 +234,9 @@ def test_embeddings_do_not_depend_on_the_preprocessing_device(
     for devices in ([], ["cpu"]):
         monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", devices)
         extractor = load(feature, device="cpu", **settings)
-        assert (extractor.get_host(extractor.streams[0]).device_transform is not None) == bool(devices)
+        assert (get_core(extractor).get_host(get_core(extractor).streams[0]).device_transform is not None) == bool(
+            devices
+        )
         results.append(extractor.extract(bikes, end_seconds=0.2).values[feature])
     assert len(results[0]) and results[0].any() and np.array_equal(*results)
 

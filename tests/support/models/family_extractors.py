@@ -18,9 +18,9 @@ from support.models import (
     tiny_hf_image,
     tiny_hf_video,
 )
+from support.models.cores import get_core, get_runner
 from support.models.family_cases import FAMILIES
 from video_features import Extractor, load
-from video_features.extraction.inference.model_host import get_model_host
 
 FRAME = np.zeros((180, 240, 3), np.uint8)
 PUBLISHED = [(name, *variant) for name, family in FAMILIES.items() for variant in family.variants]
@@ -93,14 +93,14 @@ def extractor(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
         settings = {**settings, "model_name": str(request.getfixturevalue(feature))}
     loaded = load(feature, device="cpu", runtime="torch", **settings)
     if checkpoints:
-        drop_repeated_blocks(get_model_host(loaded.streams[0]).runner.runtime.model)
+        drop_repeated_blocks(get_runner(loaded).runtime.model)
     return loaded
 
 
 def make_input(extractor: Extractor) -> Any:
     """Return the family's input for a black, silent video: a frame, audio, or both."""
-    if extractor.audio is not None:
-        return np.zeros(extractor.audio.size, np.float32)
-    if extractor.audio_rate is not None:
-        return FRAME, np.zeros(int(extractor.audio_rate / extractor.settings.extraction_fps), np.float32)
+    if get_core(extractor).audio is not None:
+        return np.zeros(get_core(extractor).audio.size, np.float32)
+    if get_core(extractor).audio_rate is not None:
+        return FRAME, np.zeros(int(get_core(extractor).audio_rate / extractor.settings.extraction_fps), np.float32)
     return FRAME

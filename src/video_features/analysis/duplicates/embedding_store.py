@@ -21,7 +21,7 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...inputs.scanning.skip_rules import HIDDEN, find_proxies, find_rule
 from ...media.sources.source_paths import source_exists
 from ...models.loading import build_extractor, load_extractor
@@ -243,7 +243,7 @@ def _iter_by_length_and_quality(videos: Sequence[StoredVideo]) -> Iterator[Store
             yield by_length[best]
 
 
-def _embed_color(extractor: Extractor, rgb: tuple[int, ...], fps: float) -> Features:
+def _embed_color(extractor: ExtractorCore, rgb: tuple[int, ...], fps: float) -> Features:
     """Embed the shortest clip of one color that the model accepts."""
     frame = np.full(BLANK_FRAME_SHAPE, rgb, np.uint8)
     frames = np.broadcast_to(frame, (CLIP_LENGTHS[-1], *BLANK_FRAME_SHAPE))
@@ -253,7 +253,7 @@ def _embed_color(extractor: Extractor, rgb: tuple[int, ...], fps: float) -> Feat
     return extractor.extract(frames, source_fps=fps)
 
 
-def _embed_silence(extractor: Extractor) -> Features:
+def _embed_silence(extractor: ExtractorCore) -> Features:
     with tempfile.TemporaryDirectory() as folder:
         path = str(Path(folder, "silence.wav"))
         with wave.open(path, "wb") as file:

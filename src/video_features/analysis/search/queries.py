@@ -79,7 +79,7 @@ from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 from .spoken_words import list_searched_texts
 
 if TYPE_CHECKING:
-    from ...extraction import Extractor
+    from ...extraction import ExtractorCore
     from .text_embeddings import TextEmbedder
 
 log = logging.getLogger(__name__)
@@ -120,7 +120,7 @@ class _ModelKey:
         return cls(_get_feature(saved, model), json.dumps(settings, default=str), fingerprint, model)
 
     @property
-    def loaded(self) -> Extractor | None:
+    def loaded(self) -> ExtractorCore | None:
         """The extractor that the user has passed, if any."""
         return None if self.query_model is None else self.query_model.loaded
 
@@ -520,7 +520,7 @@ def _warn_if_model_changed(saved: FeatureItem, model: QueryModel | None) -> None
         log.warning(message, saved.model_in_messages)
 
 
-def _build_extractor(feature: FeatureRef, settings: dict[str, Any]) -> Extractor:
+def _build_extractor(feature: FeatureRef, settings: dict[str, Any]) -> ExtractorCore:
     from ...models.loading import build_extractor
 
     return build_extractor(feature, settings)
@@ -528,7 +528,7 @@ def _build_extractor(feature: FeatureRef, settings: dict[str, Any]) -> Extractor
 
 # Each of the next three functions keeps its most recent model in memory.
 @lru_cache(maxsize=1)
-def _get_unloaded_extractor(key: _ModelKey) -> Extractor:
+def _get_unloaded_extractor(key: _ModelKey) -> ExtractorCore:
     return key.loaded or _build_extractor(key.feature, json.loads(key.settings))
 
 
@@ -544,7 +544,7 @@ def _text_encoder(key: _ModelKey) -> TextEmbedder:
 
 
 @lru_cache(maxsize=1)
-def _get_loaded_extractor(key: _ModelKey) -> Extractor:
+def _get_loaded_extractor(key: _ModelKey) -> ExtractorCore:
     from ...models.loading import load_extractor
 
     extractor = _build_extractor(key.feature, json.loads(key.settings))

@@ -32,8 +32,9 @@ from ...weights import Weights
 from ...weights.resolve import resolve_weights
 
 if TYPE_CHECKING:
-    from ...extraction import Extractor
+    from ...extraction import ExtractorCore
     from ...models.base import ModelFamily
+    from ...models.extractor import Extractor
 
     FeatureInput = str | PathLike[str] | type[ModelFamily] | Extractor
 else:
@@ -64,7 +65,7 @@ class QueryModel:
     feature: FeatureRef
     root: Location
     version: object
-    loaded: Extractor | None = field(default=None, compare=False)
+    loaded: ExtractorCore | None = field(default=None, compare=False)
 
     def choose_settings(self, output: SavedOutput) -> dict[str, Any]:
         """Return a loaded extractor's own settings, or else the saved settings that the folder may choose."""
@@ -112,7 +113,7 @@ class QueryModel:
         is_in_folder = any(isinstance(folder, Path) and path.is_relative_to(folder.resolve()) for folder in folders)
         return is_in_folder or path.suffix == ".py" or any(path.rglob("*.py"))
 
-    def warn_if_different(self, saved: Provenance, extractor: Extractor) -> None:
+    def warn_if_different(self, saved: Provenance, extractor: ExtractorCore) -> None:
         """Warn unless this model's `extractor` counts as the model that computed the saved output."""
         current = CodeVersions(open_storage(self.root)).apply(extractor.provenance())
         differences = self._drop_groups(find_differences(saved, current), *SAME_SPACE_GROUPS)
@@ -143,13 +144,13 @@ def open_query_model(feature: FeatureInput | None, folder: str | PathLike[str]) 
     """
     if feature is None or (isinstance(feature, str) and not is_model_file(feature)):
         return feature, None
-    from ...extraction import Extractor
-    from ...models.loading import get_load_arguments
+    from ...models.extractor import Extractor, get_core, get_load_arguments
 
     root = parse_location(folder)
     if isinstance(feature, Extractor):
         name = get_load_arguments(feature).feature
-        return feature.provenance().model_label, QueryModel(name, root, version=id(feature), loaded=feature)
+        core = get_core(feature)
+        return core.provenance().model_label, QueryModel(name, root, version=id(core), loaded=core)
     (name,), _ = open_models([feature], {})
     if not isinstance(name, CustomFeature):  # the class of an installed feature
         return name, None

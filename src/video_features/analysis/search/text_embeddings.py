@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from ...errors import SettingsError, short_repr
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...extraction.layers.selection import OutputSelection
 from ...extraction.own_text_encoder import OwnTextEncoder, find_embed_texts, uses_embed_texts
 from ...extraction.predictions.zero_shot import Calibration, to_unit_length
@@ -55,7 +55,7 @@ class TextEmbedder:
         SettingsError: The model has no text encoder.
     """
 
-    def __init__(self, extractor: Extractor, device: str | None = None) -> None:
+    def __init__(self, extractor: ExtractorCore, device: str | None = None) -> None:
         self._extractor = extractor
         self._encode = _load_text_encoder(extractor, device)
         self.is_own = isinstance(self._encode, OwnTextEncoder)
@@ -119,7 +119,7 @@ def save_text_embeddings(embeddings: Vectors | list[Vectors], path: PathLike, gu
             np.save(file, np.stack([np.pad(tokens, [(0, length - len(tokens)), (0, 0)]) for tokens in embeddings]))
 
 
-def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
+def embed_queries(file: str, folder: PathLike, extractor: ExtractorCore) -> int:
     """Embed a benchmark's text queries, save one file per query as its code expects, and return their number.
 
     Args:
@@ -141,14 +141,14 @@ def embed_queries(file: str, folder: PathLike, extractor: Extractor) -> int:
     return len(queries)
 
 
-def checkpoint_inputs(extractor: Extractor) -> LazyInputs:
+def checkpoint_inputs(extractor: ExtractorCore) -> LazyInputs:
     """Return a model's checkpoints and its Python file, for a `WriteGuard` to protect."""
     argument = FILE_ARGUMENT.fullmatch(extractor.model_file)
     code = [] if argument is None else [argument["path"]]
     return LazyInputs(lambda: code + [weights.file for weights in extractor.provenance().weights.values()])
 
 
-def _check_has_tokens(extractor: Extractor, encode: Any) -> None:
+def _check_has_tokens(extractor: ExtractorCore, encode: Any) -> None:
     if not hasattr(encode, "tokens"):
         model = extractor.streams[0].model if extractor.streams else extractor.name
         raise SettingsError(f"{model} has no per-token text features; use clip")
@@ -204,10 +204,9 @@ def _check_file_names(qids: Collection[str], storage: Storage) -> None:
             return
 
 
-def _load_text_encoder(extractor: Extractor, device: str | None) -> Any:
+def _load_text_encoder(extractor: ExtractorCore, device: str | None) -> Any:
     """Return a function from texts to embeddings. Raises SettingsError if the model has no text encoder."""
     if isinstance(extractor, VideoExtractor):
-        extractor.ensure_loaded()
         embed_texts = find_embed_texts(extractor.functions)
         if embed_texts is None:
             raise SettingsError(f"{extractor.name} has no text encoder", hints=[EMBED_TEXTS_HINTS])
@@ -223,7 +222,7 @@ def _load_text_encoder(extractor: Extractor, device: str | None) -> Any:
             cause = Message("{} has no text encoder for {}", stream.model, selection.setting)
             hints = either("extract the default embedding of a model such as clip", "search by an image or a moment")
             raise SettingsError(cause, hints=[hints])
-        if stream.model_slot.is_custom and not selection.pool:
+        if stream.is_custom and not selection.pool:
             raise SettingsError(f"{extractor.name} has no text encoder", hints=[EMBED_TEXTS_HINTS])
         raise SettingsError(
             Message("{} has no text encoder, or none for this {pool}", stream.model),

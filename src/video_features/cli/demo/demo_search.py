@@ -12,7 +12,7 @@ from ...analysis.search.hit_table import Hit
 from ...analysis.search.search import search
 
 if TYPE_CHECKING:
-    from ...extraction import Extractor
+    from ...models.extractor import Extractor
 
 
 @dataclass(frozen=True)

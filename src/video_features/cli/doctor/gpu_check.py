@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from ...extraction import Extractor, Stream
+from ...extraction import ExtractorCore, Stream
 from ...extraction.extractor import has_built_in_models
 from ...extraction.inference.model_host import ModelHost
 from ...extraction.probing.device_check import measure_difference
@@ -44,7 +44,7 @@ class Difference:
         )
 
 
-def capture_graphs(extractor: Extractor, clip: Path) -> None:
+def capture_graphs(extractor: ExtractorCore, clip: Path) -> None:
     """Run the extractor on a clip until its forward passes have been captured as CUDA graphs.
 
     Only `fast` uses graphs. They are forced here, so that they can be compared with the CPU in fp32.
@@ -66,7 +66,7 @@ def capture_graphs(extractor: Extractor, clip: Path) -> None:
         graphs.num_replays = 0  # the report must not count the warm-up runs
 
 
-def with_gpu_decoding(extractor: Extractor, device: Device) -> Extractor:
+def with_gpu_decoding(extractor: ExtractorCore, device: Device) -> ExtractorCore:
     """Return an extractor that shares the loaded models, and decodes its frames, if any, with NVDEC."""
     if not isinstance(extractor.settings, VisualSettings):
         return extractor
@@ -92,7 +92,7 @@ def compare_runs(
     return differences
 
 
-def describe_fast_path(extractor: Extractor, run: ObservedRun) -> list[str]:
+def describe_fast_path(extractor: ExtractorCore, run: ObservedRun) -> list[str]:
     """Return report lines that say whether the run used GPU decoding, GPU preprocessing and CUDA graphs."""
     hosts = [extractor.get_host(stream) for stream in extractor.all_streams()]
     return [
@@ -122,7 +122,7 @@ def _compare_calls(on_gpu: Sequence[SessionCall], on_cpu: Sequence[SessionCall])
     return float(np.max(values)) if values else math.inf
 
 
-def _describe_decoding(extractor: Extractor, run: ObservedRun) -> str:
+def _describe_decoding(extractor: ExtractorCore, run: ObservedRun) -> str:
     if extractor.audio is not None:
         return "not used (no frames are decoded)"
     if not run.has_gpu_decoder:
@@ -136,7 +136,7 @@ def _describe_preprocessing(host: ModelHost) -> str:
     return "used"
 
 
-def _explain_missing_graphs(extractor: Extractor, host: ModelHost) -> str | None:
+def _explain_missing_graphs(extractor: ExtractorCore, host: ModelHost) -> str | None:
     """Return why `fast` never uses CUDA graphs for this model, or None if it may."""
     from ...runtimes.graph_safety import find_graph_obstacle
     from ...runtimes.pytorch import TorchRuntime
@@ -151,7 +151,7 @@ def _explain_missing_graphs(extractor: Extractor, host: ModelHost) -> str | None
     return find_graph_obstacle(runtime.model)
 
 
-def _describe_graphs(extractor: Extractor, host: ModelHost) -> str:
+def _describe_graphs(extractor: ExtractorCore, host: ModelHost) -> str:
     graphs = _get_graphs(host)
     if graphs is None:
         return f"not used ({_explain_missing_graphs(extractor, host)})"

@@ -15,10 +15,11 @@ from ..._utils.hints import render
 from ...analysis.search.text_embeddings import TextEmbedder
 from ...api import load
 from ...errors import WeightsError
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...extraction.probing.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_frame
 from ...models import registry
 from ...models.custom.base import FeatureRef
+from ...models.extractor import get_core
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
 from ...settings import SettingsError
@@ -55,13 +56,13 @@ def check_model(feature: FeatureRef, options: dict[str, str]) -> ModelReport:
     device = choose_device(settings.pop("device", None))
     model: Any = feature  # `load` also takes a `CustomFeature`
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
-        extractor = load(model, device=str(device), **settings)
+        extractor = get_core(load(model, device=str(device), **settings))
         clip = Path(folder, "clip.mp4")
         _write_clip(clip, extractor.output_spec.choose_test_seconds(FPS))
         # The allowed differences from the CPU, by stream. Empty for a model whose results need not agree.
         tolerances = {} if device == CPU else extractor.output_spec.get_device_tolerances()
         if tolerances:
-            reference = load(model, device="cpu", runtime="torch", **settings)
+            reference = get_core(load(model, device="cpu", runtime="torch", **settings))
             report = _check_gpu(extractor, reference, device, clip, tolerances)
         else:  # there is nothing to compare
             report = ModelReport(_describe_run(extractor, observe_run(extractor, clip)))
@@ -72,7 +73,7 @@ def check_model(feature: FeatureRef, options: dict[str, str]) -> ModelReport:
 
 
 def _check_gpu(
-    extractor: Extractor, reference: Extractor, device: Device, clip: Path, tolerances: dict[str, float]
+    extractor: ExtractorCore, reference: ExtractorCore, device: Device, clip: Path, tolerances: dict[str, float]
 ) -> ModelReport:
     """Compare the outputs on a GPU with the outputs of `reference` on the CPU, and list the GPU optimizations used."""
     if device.type == "cuda":
@@ -95,7 +96,7 @@ def _check_gpu(
     return report
 
 
-def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
+def _check_text_encoder(extractor: ExtractorCore, report: ModelReport) -> None:
     if not extractor.output_spec.has_text_encoder:
         return
     try:
@@ -109,7 +110,7 @@ def _check_text_encoder(extractor: Extractor, report: ModelReport) -> None:
     report.summary += f"; text → {embeddings.shape}"
 
 
-def _describe_run(extractor: Extractor, run: ObservedRun) -> str:
+def _describe_run(extractor: ExtractorCore, run: ObservedRun) -> str:
     streams = extractor.all_streams()
     models = ", ".join(dict.fromkeys(stream.model for stream in streams))
     shapes = ", ".join(f"{key} {shape}" for key, shape in run.features.shapes.items())

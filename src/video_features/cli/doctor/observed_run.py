@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from ...errors import VideoFeaturesError
-from ...extraction import Extractor, Stream
+from ...extraction import ExtractorCore, Stream
 from ...extraction.extractor import run_extractors
 from ...extraction.sampling.adaptive_audio_sampler import AdaptiveExcerpt, AudioSplitter, AudioSplitting
 from ...extraction.time_steps import StepJoiner, TimedEmbedding
@@ -55,7 +55,7 @@ class ObservedRun:
     warnings: tuple[str, ...]
 
 
-def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
+def observe_run(extractor: ExtractorCore, clip: Path) -> ObservedRun:
     """Extract features from a generated clip, and record each model's calls and raw outputs.
 
     Raises VideoFeaturesError if a loaded model did not run, or returned NaN or infinity.
@@ -84,7 +84,7 @@ def observe_run(extractor: Extractor, clip: Path) -> ObservedRun:
 
 
 @contextmanager
-def _recording_runtimes(extractor: Extractor) -> Iterator[list[tuple[Stream, _RecordingRuntime]]]:
+def _recording_runtimes(extractor: ExtractorCore) -> Iterator[list[tuple[Stream, _RecordingRuntime]]]:
     """Within the block, record the calls of every model, including the models of the extractor's segmenter.
 
     Yields each model's stream with the recorder that temporarily replaces the model's runtime.

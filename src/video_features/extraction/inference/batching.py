@@ -368,7 +368,7 @@ def compute_embeddings(
     if stream.is_autoregressive:
         pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
         return model.generate(stream.generate_embeddings, pairs, size)
-    probe = stream.model_slot.probe
+    probe = stream.probe
     forward = partial(model.run_or_tile, shape)
     if probe is not None:
         forward = partial(probe.run_batch, model.select_for(shape), tuple(shape))

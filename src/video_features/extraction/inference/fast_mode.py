@@ -2,7 +2,7 @@
 
 A model family declares the speed-ups that barely change its results in `fast_settings` and `tolerates_bf16`. For
 examples, see `models/shots` and `models/hf_image.py`. Built-in models may also use TF32, and the model catalog says
-which may use fp16. `ModelFamily.build` applies `fast_settings`, and `Extractor.placement` applies the number format.
+which may use fp16. `ModelFamily.build` applies `fast_settings`, and `ExtractorCore.placement` the number format.
 """
 
 from __future__ import annotations

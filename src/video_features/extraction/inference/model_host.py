@@ -17,8 +17,9 @@ from ..._utils.process import get_architecture
 from ...errors import WeightsError
 from ...media import Frame
 from ...media.timeline.windows import Window
+from ...outputs.model_signature import ModelSignature
 from ...outputs.provenance import IN_MEMORY_SOURCE
-from ...runtimes.base import ModelSpec, Placement, iter_leaves
+from ...runtimes.base import Array, ModelSpec, Placement, iter_leaves
 from ...runtimes.devices import BF16_FRAMES_PER_BATCH, DEFAULT_FRAMES_PER_BATCH
 from ...runtimes.fallbacks import suggest_plain_pytorch
 from ...runtimes.model_runner import ModelRunner
@@ -29,6 +30,7 @@ from ...weights.resolve import FETCH_COMMAND, resolve_weights, verify_weights
 from ...weights.selection import LoadOptions
 from ..preprocessing.image_transform import ImageTransform
 from ..stream import Stream
+from ..warn_once import ModelWarnings
 
 if TYPE_CHECKING:
     import torch
@@ -58,7 +60,13 @@ class WeightsInMemory(Weights):
 
 
 class ModelHost:
-    """Downloads a stream's weights and loads its model. If a download fails, the error suggests `fetch_command`."""
+    """Downloads a stream's weights and loads its model. If a download fails, the error suggests `fetch_command`.
+
+    Attributes:
+        signature: Identifies a user's model by its results on test inputs. Set by `tie_to_results`.
+        cpu_batch_size: The default batch size in OpenVINO, for fp32. Set by `enable_cpu_batches`.
+        silence_embedding: With `continuous`, the embedding of the steps without audio, once it has been computed.
+    """
 
     runner: ModelRunner  # set by `load`
     device_transform: Callable[[Sequence[Frame]], Any] | None = None  # replaces `preprocess` on a GPU
@@ -66,11 +74,15 @@ class ModelHost:
     chunk_size = 4  # items per preprocessing task; larger chunks gain little, and hold more full-size frames
     # For an audio model, the duration of one input.
     audio_seconds = 0.0
+    signature: ModelSignature | None = None
+    cpu_batch_size = 1
+    silence_embedding: Array | None = None
     _borrowed_placement: Placement | None = None
 
     def __init__(self, stream: Stream, fetch_command: str = FETCH_COMMAND) -> None:
         self.stream = stream
         self.fetch_command = fetch_command
+        self.warnings = ModelWarnings()
         # The number of values per crop in the last preprocessed item that `choose_batch_size` was given.
         self._item_values: int | None = None
         self._logged_batch_size: int | None = None
@@ -86,7 +98,7 @@ class ModelHost:
             model=stream.model,
             setting=stream.weights_setting,
             command=self.fetch_command,
-            allows_folder=stream.model_slot.is_custom,
+            allows_folder=stream.is_custom,
         )
 
     @cached_property
@@ -95,27 +107,31 @@ class ModelHost:
         assert self.stream.load_text_encoder is not None
         return self.stream.load_text_encoder(self.local_weights.path)
 
-    def lend(self, stream: Stream, placement: Placement) -> None:
-        """Let an identical stream of another extractor use this model, which is loaded with `placement`."""
+    def lend(self, stream: Stream, placement: Placement) -> ModelHost:
+        """Return a host for an identical stream of another extractor. This model is loaded with `placement`."""
         borrowed = copy.copy(self)
         borrowed.stream = stream
+        borrowed.warnings = ModelWarnings()
         borrowed._borrowed_placement = placement
-        stream.model_slot.host = borrowed
+        return borrowed
+
+    def warn_once(self, topic: str, message: str) -> None:
+        self.warnings.warn_once(self.stream.model, topic, message)
 
     def describe_model(self, cache_key: str) -> ModelSpec:
         """Describe the model without building it. `cache_key` becomes part of its key in the OpenVINO cache."""
         stream = self.stream
         classes = "zero-shot" if stream.prompts else stream.labels
         key = f"{stream.key} {stream.model} {self.local_weights.sha256}{stream.configuration} {classes} {cache_key}"
-        if stream.model_slot.signature is not None:
-            key += stream.model_slot.signature.cache_key
+        if self.signature is not None:
+            key += self.signature.cache_key
         has_windows = stream.window != Window()  # the default window is a single frame or excerpt
         passes_are_long = has_windows or stream.steps is not None or stream.is_autoregressive
         return ModelSpec(stream.model, self.build_model, key, passes_are_long, stream.get_usual_length())
 
     @property
     def needs_plain_pytorch(self) -> bool:
-        probe = self.stream.model_slot.probe
+        probe = self.stream.probe
         return probe is not None and probe.needs_plain_pytorch
 
     def load(self, placement: Placement, cache_key: str) -> None:
@@ -136,7 +152,7 @@ class ModelHost:
             keeps_runtime = placement.device.type == "cuda" and placement.runtime == "auto"
             placement = replace(placement, runtime="auto" if keeps_runtime else "torch", cuda_graphs=False)
         if placement.runtime in ("auto", "torch"):
-            spec = replace(spec, estimate_untiled_bytes=stream.model_slot.estimate_untiled_bytes)
+            spec = replace(spec, estimate_untiled_bytes=stream.estimate_untiled_bytes)
         if self._is_tuned_for_cpu(placement):
             spec = replace(spec, build_model=self._build_tuned_model)
         with gpu_work(), cache_load_warnings(self.local_weights.path, spec.key):
@@ -146,7 +162,7 @@ class ModelHost:
                 self._choose_preprocessing(device)
 
     def _is_tuned_for_cpu(self, placement: Placement) -> bool:
-        if self.stream.build_model is not self.stream.model_slot.tunable_builder:
+        if not self.stream.is_cpu_tuned:
             return False
         is_x86 = placement.device.type == "cpu" and get_architecture() == "x86_64"  # ARM has other kernels
         return is_x86 and placement.precision == "fp32" and placement.runtime != "compile"
@@ -205,7 +221,7 @@ class ModelHost:
             runtime_limit = self.runner.runtime.max_rows
             size = requested
             if runtime_limit:
-                size = min(requested, max(runtime_limit, stream.model_slot.cpu_batch_size))
+                size = min(requested, max(runtime_limit, self.cpu_batch_size))
             reason = "as requested" if size == requested else "the largest that is faster in its runtime"
         if item is None:  # the memory limit cannot be applied without an item's size
             return size
@@ -243,7 +259,7 @@ class ModelHost:
         is_openvino = self.runner.runtime.max_rows is not None
         # A borrowed model is compiled for single frames, and a second batch size would double its memory.
         if is_openvino and self._borrowed_placement is None:
-            return stream.model_slot.cpu_batch_size
+            return self.cpu_batch_size
         return 1
 
     def build_model(self) -> nn.Module:
@@ -261,14 +277,6 @@ class ModelHost:
 
 def is_small_frame(item: object) -> bool:
     return isinstance(item, Frame) and item.size is not None and math.prod(item.size) <= SMALL_FRAME_PIXELS
-
-
-def get_model_host(stream: Stream) -> ModelHost:
-    """Return the `ModelHost` of a stream and its `changed` copies. It is created on first use."""
-    slot = stream.model_slot
-    if not isinstance(slot.host, ModelHost):
-        slot.host = ModelHost(stream)
-    return slot.host
 
 
 def _collates_tensors(stream: Stream) -> bool:

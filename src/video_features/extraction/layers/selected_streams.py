@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from ..._utils.logs import PACKAGE
 from ...errors import SettingsError
 from ...messages import LOGGED_BY_PARENT, Message
-from ..extractor import Extractor, create_probe_context
+from ..extractor import ExtractorCore, create_probe_context
 from ..probing.probe import ModelProbe, ProbeContext
 from ..probing.probe_result import BatchFactory, Shape
 from ..stream import Stream, identity
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
-def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
+def select_outputs(extractor: ExtractorCore, device: str | None) -> ExtractorCore:
     """Return an extractor that computes what `pool`, `layers` or `modules` select. This may run the model.
 
     Raises:
@@ -39,7 +39,9 @@ def select_outputs(extractor: Extractor, device: str | None) -> Extractor:
     return extractor.changed(streams=streams, fast_choices=extractor.fast_choices.without_half_precision())
 
 
-def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSelection, device: str | None) -> Stream:
+def _select_in_stream(
+    extractor: ExtractorCore, stream: Stream, selection: OutputSelection, device: str | None
+) -> Stream:
     """Return a copy of a stream (a model with its preprocessing) that outputs the selected layers or modules.
 
     The model's host, which loads and runs it, is switched to the copy. Raises SettingsError unless a single forward
@@ -55,6 +57,7 @@ def _select_in_stream(extractor: Extractor, stream: Stream, selection: OutputSel
         build_model=probe.build_reader,
         postprocess=identity,  # the family's postprocessing suits only its final embedding
         is_normalized=False,
+        is_cpu_tuned=False,
         load_text_encoder=None,
     )
     extractor.get_host(stream).stream = selected  # the probe has created the host with the original stream
@@ -69,7 +72,7 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         self._selection = selection
         self._key_prefix = f"{stream.key}_" if context.has_several_streams else ""
         has_built_in_settings = type(context.settings).__module__.startswith(f"{PACKAGE}.models.")
-        self._is_built_in = has_built_in_settings and not stream.model_slot.is_custom
+        self._is_built_in = has_built_in_settings and not stream.is_custom
         self._is_attached = False
         self._reported_topics: set[str] = set()
 

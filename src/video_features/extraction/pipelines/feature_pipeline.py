@@ -50,7 +50,6 @@ from ..stream import (
     flatten_streams,
     has_own_chain,
     list_outputs,
-    split_outputs,
     suggest_total,
 )
 from ..time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
@@ -115,7 +114,7 @@ class FeaturePipeline(Pipeline):
         self._has_side_size = has_side_size(streams[0], settings)
         if any(stream.is_frame_sized for stream in flatten_streams(streams)):
             can_count = segmentation is None and not getattr(source, "is_live", False)
-            notices = FlowNotices(self._name, source.location, settings, sampler if can_count else None)
+            notices = FlowNotices(self._name, source.location, settings, self._get_host, sampler if can_count else None)
             inference = replace(inference, on_window=notices.add_window)
         on_frame = staging.show if has_preview(settings) else None
         self._processor = (
@@ -331,7 +330,7 @@ class FeaturePipeline(Pipeline):
         Raises MediaError if the embedding does not have the expected shape.
         """
         stream = self._streams_by_key[key]
-        probe = stream.model_slot.probe  # measures the model's output shape for each input size
+        probe = stream.probe  # measures the model's output shape for each input size
         if probe is None:  # the model's shapes are declared, not measured
             return
         is_first_embedding = not self._spans[key] and not self._num_taken
@@ -351,7 +350,7 @@ class FeaturePipeline(Pipeline):
         """Check that an embedding is finite, and append its values and its time range to the stream's outputs."""
         self._fit_shapes(key, embedding)
         stream = self._streams_by_key[key]
-        arrays = split_outputs(stream, embedding.value)
+        arrays = stream.split(embedding.value)
         checked = embedding
         # Check only the float outputs for overflow. Integer outputs are stored in their own dtype.
         if stream.integer_dtypes:
@@ -549,7 +548,7 @@ def _list_languages(spans: Sequence[EmbeddingSpan]) -> list[str]:
 
 def _awaits_real_inputs(stream: Stream) -> bool:
     """Whether the keys and dtypes of a stream's outputs are unknown until its first embedding."""
-    probe = stream.model_slot.probe
+    probe = stream.probe
     return probe is not None and probe.is_deferred
 
 

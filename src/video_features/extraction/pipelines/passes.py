@@ -33,7 +33,7 @@ MAX_KEPT_SHARE = 1 / 8  # of the memory limit
 
 
 class PlannedExtractor(Protocol):
-    """What decides the pass of an extractor. See `Extractor`."""
+    """What decides the pass of an extractor. See `ExtractorCore`."""
 
     name: str
     feature: str

@@ -75,7 +75,7 @@ class ModelMeasurer(Generic[Details]):
         """
         with probing_on(device):
             wrapper, result, second_features = self._compare_passes(self._build_model(device), inputs, device)
-            if not result.is_deterministic or not self._stream.model_slot.is_custom:
+            if not result.is_deterministic or not self._stream.is_custom:
                 return result
             if result.is_batch_independent and self._mixes_contrasting_inputs(wrapper, result, device):
                 result = replace(result, is_batch_independent=False)

@@ -111,8 +111,8 @@ class ProbeContext:
 
 
 def get_probe(stream: Stream) -> ModelProbe[Any] | None:
-    """Return the probe that is attached to a stream and its `changed` copies, if its model needs probing."""
-    probe = stream.model_slot.probe
+    """Return a stream's probe, if its model needs probing."""
+    probe = stream.probe
     assert probe is None or isinstance(probe, ModelProbe)
     return probe
 
@@ -151,17 +151,16 @@ class ModelProbe(ABC, Generic[Details]):
         Raises:
             SettingsError: The model's outputs cannot be saved.
         """
-        model_slot = self.stream.model_slot
         # Prefer the findings of an earlier probe. For a user's model, next ask a worker process. Otherwise probe here.
         findings = self._options.known.get(self.key)
-        if findings is None and model_slot.is_custom and self._options.ask_worker is not None:
+        if findings is None and self.stream.is_custom and self._options.ask_worker is not None:
             findings = self._options.ask_worker().get(self.key)
             self.has_asked_worker = findings is not None
         if findings is None:
             self._try_test_sizes()
         else:
             self.findings = findings
-        model_slot.probe = self  # from now on, the stream's batches go through `run_batch`
+        self.stream = self.stream.changed(probe=self)  # from now on, the stream's batches go through `run_batch`
         if self.findings.test_shape is not None:
             return self.fit_to_items(self.stream, self.findings.test_shape)
         # The model rejected the generated inputs, so it will be probed on its first real inputs.
@@ -393,7 +392,7 @@ class ModelProbe(ABC, Generic[Details]):
         self._add_result(first_item.shape, self._load_or_measure(first_item.shape, measure))
         self.fit_to_items(self.stream, first_item.shape)  # raises if the shape contradicts the declared shape
         self.findings.test_shape = first_item.shape
-        if self.stream.model_slot.is_custom and not isinstance(self.stream.preprocess, ImageTransform):
+        if self.stream.is_custom and not isinstance(self.stream.preprocess, ImageTransform):
             from .probe_passes import is_random_transform
 
             if is_random_transform(partial(self.generated_inputs.make_item, 0), first_item):
@@ -405,7 +404,7 @@ class ModelProbe(ABC, Generic[Details]):
         """Read a result for generated inputs from the disk cache, or else measure it."""
 
         # The arguments only form the cache key. A user's model is never cached, because its code may read any file.
-        @disk_cached("torch", unless=lambda *arguments: self.stream.model_slot.is_custom)
+        @disk_cached("torch", unless=lambda *arguments: self.stream.is_custom)
         def probe_model(model_key: str, input_shape: list[int], device_type: str) -> dict[str, Any]:
             with exclusive_forward():
                 return asdict(measure())

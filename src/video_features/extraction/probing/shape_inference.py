@@ -13,7 +13,7 @@ from ...errors import SettingsError
 from ...runtimes.base import Array
 from ...settings.feature_settings import get_segmentation_settings
 from ...settings.sampling_choices import SamplingChoices
-from ..extractor import Extractor, create_probe_context, has_local_weights
+from ..extractor import ExtractorCore, create_probe_context, has_local_weights
 from ..layers.selection import RESERVED_KEYS
 from ..stream import UNKNOWN_SHAPE, Stream
 from .probe import ModelProbe
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from torch import nn
 
 
-def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool = False) -> Extractor:
+def infer_shapes(extractor: ExtractorCore, device: str | None, *, is_dry_run: bool = False) -> ExtractorCore:
     """Return a copy of the extractor whose output shapes were found by running the models on test input (probing).
 
     A stream is probed if it declares no shape, or if its model is the user's own.
@@ -35,14 +35,13 @@ def infer_shapes(extractor: Extractor, device: str | None, *, is_dry_run: bool =
     """
     streams = []
     for stream in extractor.streams:
-        model_slot = stream.model_slot
-        if model_slot.probe is not None:  # `select_outputs` has already probed this stream
+        if stream.probe is not None:  # `select_outputs` has already probed this stream
             streams.append(stream)
         elif stream.embedding_shape == UNKNOWN_SHAPE:
             if not _has_one_pass_per_embedding(stream):
                 raise SettingsError(f"{stream.model} lacks `dimension`", hints=["add it as a class attribute"])
             streams.append(_OutputProbe(create_probe_context(extractor), stream, device).attach())
-        elif model_slot.is_custom and (not is_dry_run or has_local_weights(extractor)):
+        elif stream.is_custom and (not is_dry_run or has_local_weights(extractor)):
             streams.append(_probe_declared(extractor, stream, device))
         else:
             streams.append(stream)
@@ -53,7 +52,7 @@ def _has_one_pass_per_embedding(stream: Stream) -> bool:
     return bool(stream.chain()) and not (stream.encodes or stream.steps or stream.join or stream.is_autoregressive)
 
 
-def _probe_declared(extractor: Extractor, stream: Stream, device: str | None) -> Stream:
+def _probe_declared(extractor: ExtractorCore, stream: Stream, device: str | None) -> Stream:
     if stream.is_frame_sized or not _has_one_pass_per_embedding(stream):
         return stream
     return _OutputProbe(create_probe_context(extractor), stream, device).attach()

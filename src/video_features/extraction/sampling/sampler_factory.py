@@ -45,7 +45,7 @@ MAX_STREAMED_SECONDS = 120
 
 @dataclass(frozen=True, kw_only=True)
 class SamplerFactory:
-    """Creates the samplers of one feature for one source. See `Extractor` for the fields that describe the model."""
+    """Creates the samplers of one feature for one source. `ExtractorCore` describes the model's fields."""
 
     settings: FeatureSettings
     streams: Sequence[Stream]
@@ -55,6 +55,7 @@ class SamplerFactory:
     source: MediaSource
     options: ReadOptions
     read_frame_times: Callable[[], FrameTimes]
+    knows_silence: bool  # see `ContinuousSampler`
 
     def create(self, segment: Segment | None, *, has_own_grid: bool) -> Sampler:
         """Return the sampler of a time range. Raises MediaError if the source lacks a track that it needs."""
@@ -146,8 +147,7 @@ class SamplerFactory:
                 audio = SilentTrack(*time_range, window.rate)
         grid = StepGrid(choices, segment or Segment(), time_range, timeline)
         if is_continuous:
-            knows_silence = all(stream.model_slot.silence_embedding is not None for stream in self.streams)
-            return ContinuousSampler(grid, window, audio, segment, self.settings, knows_silence=knows_silence)
+            return ContinuousSampler(grid, window, audio, segment, self.settings, knows_silence=self.knows_silence)
         return AudioStepSampler(grid, window, audio, segment, self.settings)
 
     def _can_stream_steps(self) -> bool:

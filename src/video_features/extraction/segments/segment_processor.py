@@ -85,7 +85,7 @@ class SegmentProcessor:
         self.joiners: dict[str, StepJoiner] = {}
         for stream in streams:
             if isinstance(sampler, ContinuousSampler):
-                self.joiners[stream.key] = StatePooler(stream, sampler)
+                self.joiners[stream.key] = StatePooler(stream, sampler, inference.get_host(stream))
             elif sampler.step_grid is not None:
                 self.joiners[stream.key] = StepPooler(stream, sampler)
             elif stream.steps or stream.join:

@@ -129,7 +129,7 @@ class MultiSegmentProcessor:
 
     def __init__(self, streams: Sequence[Stream], segmentation: Segmentation, inference: Inference) -> None:
         self._streams, self._segmentation, self._inference = streams, segmentation, inference
-        self._max_pending = max(MAX_PENDING_SEGMENTS, streams[0].model_slot.max_pending_steps)
+        self._max_pending = max(MAX_PENDING_SEGMENTS, streams[0].max_pending_steps)
         self._num_started = 0
         self._latest = Segment()  # the last segment that has started
         self._active: deque[_ActiveSegment] = deque()

@@ -113,7 +113,7 @@ class ShotFollower:
         return self._source.segment or Segment()
 
     def _to_segments(self, *times: tuple[Fraction | float, Fraction | float | None]) -> list[Segment]:
-        """Convert shots as `Extractor.create_segmentation` does: rounded to floats, and clipped to the time range."""
+        """Convert shots as `create_segmentation` does: rounded to floats, and clipped to the time range."""
         segments = (to_segment(float(start), None if end is None else float(end)) for start, end in times)
         return clip_segments(segments, self._bounds)
 

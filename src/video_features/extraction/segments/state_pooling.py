@@ -17,6 +17,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from ...runtimes.base import Array
+from ..inference.model_host import ModelHost
 from ..predictions.zero_shot import to_unit_length
 from ..sampling.continuous_sampler import ContinuousSampler
 from ..sampling.timeline import EPSILON
@@ -64,11 +65,12 @@ class StatePooler:
     Each step keeps only a running sum, so that memory does not grow with the length of a step.
     """
 
-    def __init__(self, stream: Stream, sampler: ContinuousSampler) -> None:
+    def __init__(self, stream: Stream, sampler: ContinuousSampler, host: ModelHost) -> None:
         self._stream = stream
+        self._host = host
         self._sampler = sampler
         self._grid = sampler.step_grid
-        self._silence = stream.model_slot.silence_embedding
+        self._silence = host.silence_embedding
         self._joiner = OverlapJoiner()
         self._waiting: deque[_States] = deque()  # until it is known which windows cover them
         self._latest: _States | None = None
@@ -95,7 +97,7 @@ class StatePooler:
     def _keep_silence(self, output: TimedEmbedding) -> None:
         self._silence = output.value[: len(output.steps)].mean(axis=0, dtype=np.float64)
         if np.isfinite(self._silence).all():  # a fault of the device must not reach other videos
-            self._stream.model_slot.silence_embedding = self._silence
+            self._host.silence_embedding = self._silence
 
     def _queue(self, embeddings: Iterable[TimedEmbedding]) -> None:
         states = list(embeddings)
@@ -130,7 +132,7 @@ class StatePooler:
             assert self._latest is not None
             mean = self._latest.values[0 if window.start < self._latest.start else -1]
         value = mean.astype(np.float32)
-        if self._stream.is_normalized and not self._stream.parts:  # `split_outputs` normalizes each part by itself
+        if self._stream.is_normalized and not self._stream.parts:  # `Stream.split` normalizes each part by itself
             value = to_unit_length(value)
         span = EmbeddingSpan(self._grid.get_start(window.step), self._grid.get_start(window.step + 1))
         return TimedEmbedding(span, value)

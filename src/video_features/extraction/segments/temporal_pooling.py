@@ -71,7 +71,7 @@ class SegmentPooler:
         if not self._takes_mean:
             return TimedEmbedding(span, self._nearest.value)
         value = (self._sum / self._total_weight).astype(np.float32)
-        if self._stream.is_normalized and not self._stream.parts:  # `split_outputs` normalizes each part by itself
+        if self._stream.is_normalized and not self._stream.parts:  # `Stream.split` normalizes each part by itself
             value = to_unit_length(value)
         return TimedEmbedding(replace(span, padding=self._padding).with_scores(self._mean_scores.compute()), value)
 

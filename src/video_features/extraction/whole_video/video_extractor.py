@@ -33,7 +33,7 @@ from ...runtimes.triton_overrides import disable_triton_overrides
 from ...settings.video_model_settings import VideoModelSettings
 from ...weights import LocalWeights, Weights
 from ...weights.resolve import resolve_weights
-from ..extractor import Extractor, run_or_raise
+from ..extractor import ExtractorCore, run_or_raise
 from ..output_spec import OutputSpec, UndeclaredOutputSpec
 from ..pipelines.base import Pipeline, PipelineContext
 from ..pipelines.video_pipeline import VideoPipeline
@@ -59,8 +59,8 @@ class VideoFunctions(Protocol):
     def compute(self, model: Any, inputs: Any, /) -> Any: ...
 
 
-@dataclass(kw_only=True, repr=False)
-class VideoExtractor(Extractor):
+@dataclass(kw_only=True, eq=False)
+class VideoExtractor(ExtractorCore):
     """The extractor of a `VideoModel`. Its output keys and shapes are known only after a video has been computed.
 
     Attributes:
@@ -72,17 +72,17 @@ class VideoExtractor(Extractor):
     settings: VideoModelSettings
     functions: VideoFunctions = field(repr=False)
     weights: Weights | None = field(default=None, repr=False)
-    model: Any = field(default=None, init=False, repr=False, compare=False)
-    warned_topics: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
-    _device: Device = field(default=CPU, init=False, repr=False, compare=False)
-    _max_bytes: int = field(default=0, init=False, repr=False, compare=False)
-    _is_borrowed: bool = field(default=False, init=False, repr=False, compare=False)
+    model: Any = field(default=None, init=False, repr=False)
+    warned_topics: set[str] = field(default_factory=set, init=False, repr=False)
+    _device: Device = field(default=CPU, init=False, repr=False)
+    _max_bytes: int = field(default=0, init=False, repr=False)
+    _is_borrowed: bool = field(default=False, init=False, repr=False)
 
     @property
     def has_texts(self) -> bool:
         return self.segmenter is not None and self.segmenter.has_texts
 
-    def borrow_models(self, loaded: Extractor) -> None:
+    def borrow_models(self, loaded: ExtractorCore) -> None:
         assert isinstance(loaded, VideoExtractor)
         super().borrow_models(loaded)
         self.functions = loaded.functions  # `load_model` may have set attributes on this object
@@ -90,7 +90,7 @@ class VideoExtractor(Extractor):
         self._device = loaded._device
         self._is_borrowed = True
 
-    def load_on(self, device: Device) -> Extractor:
+    def load_on(self, device: Device) -> ExtractorCore:
         self._max_bytes = get_memory_budget().limit
         if self._is_borrowed and device == self._device:  # reuse the model that another extractor has loaded
             return super().load_on(device)
@@ -110,7 +110,9 @@ class VideoExtractor(Extractor):
     def describe_weights(self) -> dict[str, WeightsMetadata]:
         return {} if self._local_weights is None else {self.feature: WeightsMetadata.from_weights(self._local_weights)}
 
-    def provenance(self, get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None = None) -> Provenance:
+    def provenance(
+        self, get_weights: Callable[[ExtractorCore], dict[str, WeightsMetadata]] | None = None
+    ) -> Provenance:
         return super().provenance(get_weights or methodcaller("describe_weights"))
 
     def segment_sampler(

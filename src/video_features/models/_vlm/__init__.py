@@ -21,7 +21,7 @@ import numpy as np
 from PIL import Image
 
 from ...errors import ServerError, SettingsError, WeightsError, escape_unprintable, short_repr
-from ...extraction import RGB, Extractor, Paper, Window
+from ...extraction import RGB, ExtractorCore, Paper, Window
 from ...extraction.inference.model_host import ModelHost
 from ...extraction.truncation_notice import count_truncated, describe_truncation
 from ...messages import Hint, Message, Setting
@@ -86,8 +86,8 @@ LOCAL_SETTINGS = ("precision", "tf32", "runtime", "weights_key")
 _loaded_hosts: WeakValueDictionary[tuple[object, ...], ModelHost] = WeakValueDictionary()
 
 
-@dataclass(kw_only=True, repr=False)
-class VisionLanguageExtractor(Extractor):
+@dataclass(kw_only=True, eq=False)
+class VisionLanguageExtractor(ExtractorCore):
     """An extractor whose only stream is a `ChatStream`. `measures` names the columns of its array."""
 
     measures: tuple[str, ...] = field(default=(), repr=False)
@@ -111,7 +111,7 @@ class VisionLanguageExtractor(Extractor):
     def placement(self, device: Device) -> Placement:
         """Use plain PyTorch: `generate` can be neither converted nor captured."""
         settings = replace(self.settings, runtime="torch")
-        return Extractor.placement(self.changed(settings=settings), device)
+        return ExtractorCore.placement(self.changed(settings=settings), device)
 
     def _find_device_fault(self, device: Device) -> str | None:
         precision = self.placement(device).precision
@@ -120,9 +120,9 @@ class VisionLanguageExtractor(Extractor):
             return None
         return super()._find_device_fault(device)
 
-    def _load_models(self, device: Device) -> Extractor:
+    def _load_models(self, device: Device) -> ExtractorCore:
         (stream,) = self.streams
-        if isinstance(stream, ServedStream):
+        if not isinstance(stream, LocalStream):
             return super()._load_models(device)
         placement = self.placement(device)
         # With `fast`, the device decides in which precision the weights are loaded.
@@ -133,14 +133,15 @@ class VisionLanguageExtractor(Extractor):
         key = (host.local_weights.sha256, stream.configuration, host.load_options, placement)
         loaded = _loaded_hosts.get(key)
         if loaded is not None:
-            loaded.lend(stream, placement)
+            self.hosts[stream.key] = loaded.lend(stream, placement)
         try:
             super()._load_models(device)
         except Exception as error:
             if is_allocation_failure(error):
                 suggest_half_precision(error, placement.precision)
             raise
-        _loaded_hosts[key] = self.get_host(stream)
+        host = _loaded_hosts[key] = self.get_host(stream)
+        self.streams = [replace(stream, runner=host.runner)]
         return self
 
 
@@ -217,7 +218,7 @@ class VisionLanguageModel(TransformersModel):
                 raise SettingsError(cause, hints=["remove it; the frames are added before the text"])
         return settings
 
-    def create_extractor(self) -> Extractor:
+    def create_extractor(self) -> ExtractorCore:
         measures = self.list_measures()
         fields: dict[str, Any] = {
             "key": self.name,
@@ -236,9 +237,13 @@ class VisionLanguageModel(TransformersModel):
         else:
             size = count_requests(self.settings)
             stream = ServedStream(
-                **fields, weights=Weights(), configuration=SERVED, client=self.client, max_requests=size
+                **fields,
+                weights=Weights(),
+                configuration=SERVED,
+                client=self.client,
+                max_requests=size,
+                max_pending_steps=STEPS_PER_REQUEST * size,
             )
-            stream.model_slot.max_pending_steps = STEPS_PER_REQUEST * size
         return VisionLanguageExtractor(feature=self.name, settings=self.settings, streams=[stream], measures=measures)
 
     def build_model(self, checkpoint: Path) -> nn.Module:
@@ -253,7 +258,7 @@ class VisionLanguageModel(TransformersModel):
         return family.build_model(checkpoint)
 
 
-def limit_silence(extractor: Extractor, seconds: float) -> None:
+def limit_silence(extractor: ExtractorCore, seconds: float) -> None:
     """Set how long an extractor with a server waits while none of its requests is answered."""
     for stream in extractor.streams:
         if isinstance(stream, ServedStream):

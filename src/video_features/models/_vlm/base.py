@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from ...errors import MediaError
 from ...extraction import Stream
+from ...extraction.warn_once import ModelWarnings
 from ...runtimes.base import Array
 
 if TYPE_CHECKING:
@@ -73,6 +74,10 @@ class ChatStream(Stream, ABC):
 
     compute: Callable[[ChatStream, Clip], StepResult]
     salvages: bool = False
+    warnings: ModelWarnings = field(default_factory=ModelWarnings)
+
+    def warn_once(self, topic: str, message: str) -> None:
+        self.warnings.warn_once(self.model, topic, message)
 
     @abstractmethod
     def prepare_frame(self, image: Image.Image) -> Any:

@@ -24,7 +24,6 @@ from ...errors import MediaError, SettingsError
 from ...extraction.inference.window_planning import ClipPlanner
 from ...extraction.sampling.base import Sampler
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
-from ...extraction.warn_once import warn_once
 from ...media import Frame
 from ...media.timeline.segments import format_seconds
 from ...messages import Hint, Message, either
@@ -125,7 +124,7 @@ class ClipChain:
             hint = either(Hint("for shorter steps, give {segments}", segments="shots"), Hint("{every}", every="10s"))
             if self._grid.has_own_windows:  # shorter steps would not shorten a given window
                 hint = either(Hint("shorten {window}"), Hint("raise {stack_size}"))
-            warn_once(self._stream, "sparse frames", Message("{}", cause, hints=[hint]))
+            self._stream.warn_once("sparse frames", Message("{}", cause, hints=[hint]))
 
 
 def _compute_step(stream: ChatStream, clip: Clip, span: EmbeddingSpan) -> TimedEmbedding:

@@ -12,10 +12,10 @@ from PIL import Image
 
 from ..._utils.process import on_fork
 from ...errors import attach_hint
-from ...extraction.inference.model_host import get_model_host
 from ...messages import Hint
 from ...runtimes.base import Array, Session
 from ...runtimes.devices import is_allocation_failure
+from ...runtimes.model_runner import ModelRunner
 from ...runtimes.thread_pools import get_thread_pools
 from .base import ChatStream, Clip, Reply, YesOrNo, remove_thoughts
 from .clip_chain import ClipChain, ClipLimit
@@ -27,7 +27,9 @@ MAX_CLIPS = 2  # one runs, and the next is ready
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class LocalStream(ChatStream):
-    """A `ChatStream` whose `build_model` returns a `ChatModel`."""
+    """A `ChatStream` whose `build_model` returns a `ChatModel`. A loaded extractor's stream has its `runner`."""
+
+    runner: ModelRunner | None = None
 
     def create_chain(self, sampler: Any) -> ClipChain:
         return ClipChain(self, sampler)
@@ -56,7 +58,8 @@ class LocalStream(ChatStream):
         return [session.to_numpy(logits)]
 
     def _call(self, method: str, **request: Any) -> Any:
-        runner = get_model_host(self).runner
+        runner = self.runner
+        assert runner is not None
         try:
             with runner.runtime.session() as session:
                 _, result = session.call(method, [request])

@@ -14,8 +14,7 @@ from PIL import Image
 
 from ..._utils.signals import raise_if_stopped, set_stop_condition, wait_for_result
 from ...errors import MediaError, ServerError, pluralize
-from ...extraction import Extractor, Stream
-from ...extraction.warn_once import warn_once
+from ...extraction import ExtractorCore, Stream
 from ...messages import Hint, Message, either, to_message
 from ...runtimes.conversion_status import report_pass_advanced
 from .base import ChatStream, Clip, RefusedClipError, Reply, YesOrNo, format_frame_time, remove_thoughts
@@ -94,7 +93,7 @@ class ServedStream(ChatStream):
             raise RefusedClipError(_describe_empty_reply(completion), hints=hints)
         if not reply.is_truncated and completion.finish_reason.lower() not in NATURAL_ENDS:
             cause = f"{self.client.address} has ended a text with finish_reason {completion.finish_reason[:40]!a}"
-            warn_once(self, "finish reason", f"{cause}; such texts may be incomplete, and are saved as they are")
+            self.warn_once("finish reason", f"{cause}; such texts may be incomplete, and are saved as they are")
         return reply
 
     def score_answers(self, clip: Clip, prompts: Sequence[str]) -> list[YesOrNo]:
@@ -103,7 +102,7 @@ class ServedStream(ChatStream):
             if not completion.top_tokens:
                 raise self._explain_missing_logprobs(completion)
             if cause := self._describe_thinking(completion):
-                warn_once(self, "thinking first", f"{cause}; {self.key} works only if its model does not think")
+                self.warn_once("thinking first", f"{cause}; {self.key} works only if its model does not think")
             answers.append(YesOrNo(_sum_spellings(completion, "yes"), _sum_spellings(completion, "no")))
         return answers
 
@@ -122,10 +121,10 @@ class ServedStream(ChatStream):
     def _warn_about_token_limit(self, completion: Completion, max_tokens: int) -> None:
         address, min_limit = self.client.address, self.client.form.min_token_limit
         if cause := self._describe_thinking(completion):
-            warn_once(self, "thinking", Message("{}, and any thoughts count toward {max_tokens}", cause))
+            self.warn_once("thinking", Message("{}, and any thoughts count toward {max_tokens}", cause))
         if max_tokens < min_limit:
             warning = Message("{} refuses {max_tokens}, so the limit is {}", address, min_limit, max_tokens=max_tokens)
-            warn_once(self, "token limit", warning)
+            self.warn_once("token limit", warning)
 
     def _explain_missing_logprobs(self, completion: Completion) -> Exception:
         if completion.text:
@@ -148,7 +147,7 @@ class ServedStream(ChatStream):
         completions = [first, *map(wait_for_result, others)]
         if not self.client.form.has_temperature:
             cause = f"{self.client.address} refuses a temperature of 0, so its answers may vary from run to run"
-            warn_once(self, "temperature", cause)
+            self.warn_once("temperature", cause)
         prompt, completion = max(zip(prompts, completions, strict=True), key=lambda pair: len(pair[0]))
         self._check_no_frame_is_dropped(clip, prompt, spec, completion)
         return completions
@@ -205,10 +204,10 @@ class ServedStream(ChatStream):
 
     def _warn_unchecked(self, reason: str) -> None:
         warning = Message("{}: it is unchecked whether it drops frames ({})", self.client.address, reason)
-        warn_once(self, "unchecked frames", warning)
+        self.warn_once("unchecked frames", warning)
 
 
-def share_folder(extractors: Sequence[Extractor], folder: Path) -> None:
+def share_folder(extractors: Sequence[ExtractorCore], folder: Path) -> None:
     """Give the served models of a run the temporary folder that all its workers share."""
     for extractor in extractors:
         for stream in extractor.streams:

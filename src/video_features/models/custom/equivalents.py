@@ -11,12 +11,13 @@ from typing import Any
 
 import numpy as np
 
-from ...extraction.extractor import Extractor
+from ...extraction.extractor import ExtractorCore
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...results import Features, Outcome
 from ...results.lazy_arrays import LazyArrays
+from ..extractor import Extractor, get_core
 
 PACKAGE = __name__.partition(".")[0]
 
@@ -26,8 +27,8 @@ def to_meaning(value: object, feature: str) -> object:
 
     `feature` is the name of the model that holds the object.
     """
-    if isinstance(value, Extractor) and value.loader is not None:
-        return _describe_extractor(value)
+    if isinstance(value, Extractor):
+        return _describe_extractor(get_core(value, loads=False))
     if isinstance(value, Outcome):
         return [value.location, value.features]
     if isinstance(value, Features):
@@ -64,7 +65,7 @@ def _read_array(arrays: LazyArrays, key: str) -> object:
     return arrays.view(key) if is_in_memory else describe_array(arrays.view(key))
 
 
-def _describe_extractor(extractor: Extractor) -> list[object]:
+def _describe_extractor(extractor: ExtractorCore) -> list[object]:
     provenance = extractor.provenance()
     settings = sorted(provenance.get_compared_settings().items())  # which a new setting does not change
     results = [signature.cache_key for signature in provenance.signatures.values()]

@@ -14,8 +14,8 @@ from functools import cache
 from pathlib import Path
 
 from ...errors import SettingsError
-from ...extraction import Extractor, Stream, Window
-from ...extraction.inference.model_host import WeightsInMemory
+from ...extraction import ExtractorCore, Stream, Window
+from ...extraction.inference.model_host import ModelHost, WeightsInMemory
 from ...extraction.probing.probe import get_probe
 from ...messages import to_message
 from ...outputs.code_versions import DIGEST_SCHEME
@@ -32,7 +32,7 @@ from .run_state import noting_writes
 log = logging.getLogger(__name__)
 
 
-def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
+def track_model(extractor: ExtractorCore, feature: CustomFeature) -> ExtractorCore:
     """Return the extractor with the metadata that identifies a user's model in saved outputs.
 
     The metadata has hashes of the model's code and of the files that it declares, and the sizes of its windows.
@@ -40,9 +40,9 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     identity = feature.identity
     # `identity.parts` has a hash for each tensor, attribute or source file. To avoid saving these hashes twice, leave
     # them out here if a stream's signature (the model's results on test inputs) already includes them.
-    signatures_have_parts = any(stream.model_slot.signature is not None for stream in extractor.streams)
+    signatures_have_parts = any(extractor.get_host(stream).signature is not None for stream in extractor.streams)
     # If a module's results cannot be compared, a changed path is the only sign that it reads a different file.
-    must_compare_paths = any(map(_is_unchecked_module, extractor.streams))
+    must_compare_paths = any(_is_unchecked_module(extractor.get_host(stream)) for stream in extractor.streams)
     file_settings = _hash_file_settings(extractor)
     code = CodeMetadata(
         digest=feature.digest,
@@ -63,16 +63,16 @@ def track_model(extractor: Extractor, feature: CustomFeature) -> Extractor:
     return extractor.changed(tracked=tracked, model_file=feature.file)
 
 
-def _is_unchecked_module(stream: Stream) -> bool:
-    """Return whether the stream runs an `nn.Module` whose results on test inputs cannot be compared between runs.
+def _is_unchecked_module(host: ModelHost) -> bool:
+    """Return whether the host runs an `nn.Module` whose results on test inputs cannot be compared between runs.
 
     For such a module, a changed path is the only sign that it now reads a different file.
     """
-    signature = stream.model_slot.signature
-    return isinstance(stream.weights, WeightsInMemory) and (signature is None or not signature.samples)
+    signature = host.signature
+    return isinstance(host.stream.weights, WeightsInMemory) and (signature is None or not signature.samples)
 
 
-def _describe_time_steps(extractor: Extractor) -> dict[str, float]:
+def _describe_time_steps(extractor: ExtractorCore) -> dict[str, float]:
     """Return the lengths and strides of the model's input windows.
 
     They are saved separately, because the model may read them from a config file that the code's digest misses.
@@ -90,7 +90,7 @@ def _describe_time_steps(extractor: Extractor) -> dict[str, float]:
     return sizes
 
 
-def _describe_other_checkpoints(extractor: Extractor, feature: CustomFeature) -> dict[str, WeightsMetadata]:
+def _describe_other_checkpoints(extractor: ExtractorCore, feature: CustomFeature) -> dict[str, WeightsMetadata]:
     """Return the metadata of the local checkpoints that a model lists in `weights` but loads by itself.
 
     This applies only to a model that uses all entries of `weights` together (`selects_model = False`).
@@ -120,7 +120,7 @@ def _hash_declared_sources(feature: CustomFeature) -> dict[str, str]:
     return {actual: alias for actual, alias in hashes.items() if actual != alias}
 
 
-def _hash_file_settings(extractor: Extractor) -> dict[str, str]:
+def _hash_file_settings(extractor: ExtractorCore) -> dict[str, str]:
     """Return {setting name: "file <hash of its contents>"} for each saved setting that is the `Path` of a file."""
     digests = {}
     for name, recorded in get_recorded_settings(extractor.settings).items():
@@ -129,19 +129,18 @@ def _hash_file_settings(extractor: Extractor) -> dict[str, str]:
     return digests
 
 
-def tie_to_code(extractor: Extractor, feature: CustomFeature) -> Extractor:
+def tie_to_code(extractor: ExtractorCore, feature: CustomFeature) -> ExtractorCore:
     """Mark the streams as the user's own, and add the digest of the user's code to their configuration."""
 
     @cache  # several streams may read from the same input stream (`over`), which must remain one object
     def tie(stream: Stream) -> Stream:
         over = None if stream.over is None else tie(stream.over)
-        stream.model_slot.is_custom = True
-        return stream.changed(configuration=stream.configuration + feature.digest, over=over)
+        return stream.changed(configuration=stream.configuration + feature.digest, over=over, is_custom=True)
 
     return extractor.changed(streams=[tie(stream) for stream in extractor.streams], model_file=feature.file)
 
 
-def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
+def tie_to_results(extractor: ExtractorCore, feature: CustomFeature) -> None:
     """Store each stream's signature, which records the model's results on test inputs.
 
     A worker process builds the model again, so its signature is compared with the parent process's signature. A
@@ -149,22 +148,22 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
     """
     identity = feature.identity
     for stream in extractor.streams:
-        slot = stream.model_slot
+        host = extractor.get_host(stream)
         probe = get_probe(stream)
         if probe is None or probe.is_deferred:  # the model has no results on test inputs
             continue
-        slot.signature = replace(
+        host.signature = replace(
             probe.create_signature(),
             constants=identity.constants,
             part_hashes=hash_parts(identity.parts),
             part_names=tuple(identity.parts),
         )
         key = json.dumps([stream.key, get_recorded_settings(extractor.settings)], default=str)
-        parent_signature = identity.signatures.setdefault(key, slot.signature)  # in the parent, this is its own
-        if slot.signature.agrees_with(parent_signature) and _agrees_on_cpu(stream, identity, key):
+        parent_signature = identity.signatures.setdefault(key, host.signature)  # in the parent, this is its own
+        if host.signature.agrees_with(parent_signature) and _agrees_on_cpu(stream, identity, key):
             # The signatures may differ by rounding. Use the parent's signature, because it is part of the OpenVINO
             # cache key, which must be the same in all processes.
-            slot.signature = parent_signature
+            host.signature = parent_signature
             continue
         message = to_message(
             f"{stream.model} gives other results when it is built again, as in a worker process",
@@ -179,7 +178,7 @@ def tie_to_results(extractor: Extractor, feature: CustomFeature) -> None:
         if not probe.test_result.is_deterministic:
             # A worker lacks the random seed of the user's program. Save the parent's signature, which is the
             # signature that the next run can reproduce.
-            slot.signature = parent_signature
+            host.signature = parent_signature
 
 
 def _agrees_on_cpu(stream: Stream, identity: ModelIdentity, key: str) -> bool:

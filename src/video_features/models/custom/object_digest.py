@@ -27,7 +27,7 @@ import numpy as np
 
 from ..._utils.bytecode import iter_instructions, reads_name
 from ..._utils.logs import log_and_ignore
-from ...extraction.extractor import Extractor
+from ..extractor import Extractor, get_core
 from .base import CustomFeature, ModelIdentity
 from .equivalents import describe_array, extends_our_dataclass, to_meaning
 from .library_paths import is_library_path, is_our_path
@@ -183,7 +183,7 @@ class _ObjectHasher:
 
     def hash_checkpoints(self) -> str:
         """Return a digest of the weights of the extractors that were hashed, or "" if there are none."""
-        extractors = [value for value, _ in self._seen.values() if isinstance(value, Extractor)]
+        extractors = [get_core(value, loads=False) for value, _ in self._seen.values() if isinstance(value, Extractor)]
         checkpoints = [weights for extractor in extractors for weights in extractor.describe_weights().values()]
         digests = {weights.requested_sha256 for weights in checkpoints if not weights.file.endswith(".py")}
         for extractor in extractors:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, NoReturn
 
 from ...errors import NotApplicableError, SettingsError, missing_extra_message
-from ...extraction import Extractor, ModelCard, Paper
+from ...extraction import ExtractorCore, ModelCard, Paper
 from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
@@ -76,7 +76,7 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
         check_stream_selector(self, "audio_stream")
 
 
-class QualityExtractor(Extractor):
+class QualityExtractor(ExtractorCore):
     """An extractor that reads the audio track, if there is one, as well as the frames, to measure loudness."""
 
     def segment_sampler(
@@ -128,7 +128,7 @@ class Quality(ModelFamily):
     def published_weights(cls, model_name: str) -> Weights:
         raise SettingsError(f"{QUALITY} has no models and needs no weights")
 
-    def create_extractor(self) -> Extractor:
+    def create_extractor(self) -> ExtractorCore:
         if not has_opencv():
             raise SettingsError(missing_extra_message(QUALITY, "quality"))
         from .gray_frames import to_small_gray

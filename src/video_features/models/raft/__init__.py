@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import MediaError
-from ...extraction import ImageTransform, ModelCard, Paper, Stream, StreamFields
+from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
 from ...messages import Hint, Message
 from ...settings import Bounds, setting
 from ...weights import Weights, sha256_prefix_from_url
@@ -125,14 +125,12 @@ class Raft(FlowModel):
     settings: Settings
     Settings = Settings
 
-    def get_streams(self) -> list[Stream]:
-        streams = super().get_streams()
-        if type(self).build_model is Raft.build_model:  # the model of a plug-in's subclass may not support tiles
-            streams[0].model_slot.estimate_untiled_bytes = estimate_volume_bytes
-        return streams
-
     def get_stream_fields(self) -> StreamFields:
-        return {**super().get_stream_fields(), "model": f"raft {self.model_name}", "postprocess": crop_padding}
+        fields = super().get_stream_fields()
+        fields["model"] = f"raft {self.model_name}"
+        fields["postprocess"] = crop_padding
+        fields["estimate_untiled_bytes"] = estimate_volume_bytes
+        return fields
 
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_raft import load

@@ -223,9 +223,8 @@ class SlowFastFamily(ClipModel):
         return hero_fields
 
     def get_streams(self) -> list[Stream]:
-        streams = super().get_streams()
-        streams[0].model_slot.clip_positions = _choose_positions(self.frames, self.sampling_rate)
-        return streams
+        positions = _choose_positions(self.frames, self.sampling_rate)
+        return [stream.changed(clip_positions=positions) for stream in super().get_streams()]
 
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()

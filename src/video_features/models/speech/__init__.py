@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ...errors import SettingsError, missing_extra_message
-from ...extraction import AudioWindow, Extractor, ModelCard, Paper, Stream, StreamFields, Window
+from ...extraction import AudioWindow, ExtractorCore, ModelCard, Paper, Stream, StreamFields, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
 from ...runtimes.base import Array, Session
@@ -174,7 +174,7 @@ class Speech(TransformersModel, AudioModel):
     def get_audio_window(self) -> AudioWindow:
         return AudioWindow(SAMPLE_RATE, Window(FRAME, FRAME), WINDOW // FRAME, Fraction(WINDOW, SAMPLE_RATE), "pad")
 
-    def create_extractor(self) -> Extractor:
+    def create_extractor(self) -> ExtractorCore:
         splitting = AudioSplitting(self._create_splitter, {VAD_KEY: self.vad_weights}, WORDS_PER_SECOND)
         return replace(super().create_extractor(), splitting=splitting)
 

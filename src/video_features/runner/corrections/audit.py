@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from ...errors import escape_unprintable
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...inputs.tasks import Task
 from ...messages import Hint, Message, to_message
 from ...outputs.provenance import FIRST_REVISION, RANGE_RULE_VERSION, Provenance
@@ -27,7 +27,7 @@ class DefectAudit:
     def __init__(
         self,
         checker: DefectChecker,
-        extractors: Sequence[Extractor],
+        extractors: Sequence[ExtractorCore],
         provenance: Mapping[str, Provenance],
         run_log: RunLog | None,
     ) -> None:

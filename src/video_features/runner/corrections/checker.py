@@ -6,7 +6,7 @@ import logging
 import os
 
 from ..._utils.logs import log_and_ignore
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...inputs.tasks import Task
 from ...messages import Message
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
@@ -26,11 +26,11 @@ class DefectChecker:
         self._recomputed_verdicts: dict[str, dict[str, bool]] = {}  # by extractor name; see `VideoProbe`
         self._may_have_defect: dict[tuple[str, str, str, bool], bool] = {}
 
-    def create_probe(self, task: Task, extractor: Extractor) -> VideoProbe:
+    def create_probe(self, task: Task, extractor: ExtractorCore) -> VideoProbe:
         verdicts = self._recomputed_verdicts.setdefault(extractor.name, {})
         return VideoProbe(task, extractor, self._source_fps, verdicts)
 
-    def is_legacy(self, entry: CatalogEntry, extractor: Extractor) -> bool:
+    def is_legacy(self, entry: CatalogEntry, extractor: ExtractorCore) -> bool:
         """Return whether an output may have a defect of an older release, or lacks a fingerprint of its video."""
         suffix = os.path.splitext(entry.path)[1]  # noqa: PTH122  # a Path is slower
         key = extractor.name, entry.kind_text, suffix, entry.has_duration

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any
 
 from ...errors import MediaError, failure_reason
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...extraction.stream import count_embeddings
 from ...inputs.tasks import Task
 from ...media import MediaSource, ReadOptions, open_source
@@ -62,7 +62,7 @@ def find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str 
         return None
 
 
-def _find_header_defect(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> str | None:
+def _find_header_defect(source: MediaSource, extractor: ExtractorCore, metadata: Mapping[str, Any]) -> str | None:
     """Describe how the stored frame rate or number of embeddings contradicts the video's header, or return None."""
     sampler = extractor.sampler(source)
     track: Any = sampler.track
@@ -143,7 +143,7 @@ def lost_shared_palette(probe: VideoProbe, features: Features) -> bool:
         return isinstance(source, TiffStack) and source.has_shared_palette()
 
 
-def applies_container_crop(extractor: Extractor) -> bool:
+def applies_container_crop(extractor: ExtractorCore) -> bool:
     return ReadOptions.from_settings(extractor.settings).container_crop
 
 
@@ -168,7 +168,7 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
     return not is_on_chroma_grid(frame.format, margins.left, margins.top, is_interlaced=is_interlaced)
 
 
-def could_seek(extractor: Extractor) -> bool:
+def could_seek(extractor: ExtractorCore) -> bool:
     """Return whether older releases seeked in the video for this extractor."""
     takes_audio = extractor.audio is not None or extractor.audio_rate is not None
     return not takes_audio and not ReadOptions.from_settings(extractor.settings).deinterlace

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...media.source import ReadOptions
 from ...media.video_reader import VideoReader
 from ...outputs.legacy_revisions import (
@@ -43,7 +43,7 @@ def align_legacy_settings(
     return old, new
 
 
-def is_swin_22k(extractor: Extractor) -> bool:
+def is_swin_22k(extractor: ExtractorCore) -> bool:
     return extractor.feature == "timm" and any(SWIN_22K_NAME.search(stream.model) for stream in extractor.streams)
 
 
@@ -52,14 +52,14 @@ def has_predictions(probe: VideoProbe, features: Features) -> bool:
     return any(name.endswith("_pred.jsonl") for name in files) or bool(features.predictions)
 
 
-def had_other_clip_length(extractor: Extractor) -> bool:
+def had_other_clip_length(extractor: ExtractorCore) -> bool:
     """Whether a model that transformers ran with its config's clip length gets another length."""
     info = _inspect_hf_video(extractor)
     is_affected = info.get("attention") == "divided_space_time" or info.get("type", "").startswith("videoprism")
     return is_affected and vars(extractor.settings)["stack_size"] != info["frames"]
 
 
-def had_other_rotary_grid(extractor: Extractor) -> bool:
+def had_other_rotary_grid(extractor: ExtractorCore) -> bool:
     """Whether V-JEPA 2 gets another crop than its config's, from which transformers took the tokens' positions."""
     info = _inspect_hf_video(extractor)
     if info.get("type") != "vjepa2":
@@ -67,11 +67,11 @@ def had_other_rotary_grid(extractor: Extractor) -> bool:
     return bool((vars(extractor.settings)["crop_size"] or info["size"][-1]) != info["rotary_side"])
 
 
-def is_videoprism_with_texts(extractor: Extractor) -> bool:
+def is_videoprism_with_texts(extractor: ExtractorCore) -> bool:
     return _inspect_hf_video(extractor).get("type") == "videoprism"
 
 
-def _inspect_hf_video(extractor: Extractor) -> dict[str, Any]:
+def _inspect_hf_video(extractor: ExtractorCore) -> dict[str, Any]:
     if extractor.feature != "hf_video":
         return {}
     from ...models.hf_video import inspect_model  # other runs need not load this family
@@ -79,11 +79,11 @@ def _inspect_hf_video(extractor: Extractor) -> dict[str, Any]:
     return inspect_model(extractor.requested_settings or extractor.settings)
 
 
-def had_reference_padding(extractor: Extractor) -> bool:
+def had_reference_padding(extractor: ExtractorCore) -> bool:
     return has_legacy_i3d_padding(extractor.feature, vars(extractor.settings))
 
 
-def may_follow_i3d_checkpoint(extractor: Extractor) -> bool:
+def may_follow_i3d_checkpoint(extractor: ExtractorCore) -> bool:
     settings: Any = extractor.settings
     if extractor.feature != "i3d" or not settings.weights or not hasattr(settings, "epsilon"):
         return False
@@ -100,11 +100,11 @@ def has_pytorch_i3d_checkpoint(probe: VideoProbe, features: Features) -> bool:
     return bool(list_pytorch_i3d_streams(settings, probe.extractor.streams))
 
 
-def had_unaligned_warp(extractor: Extractor) -> bool:
+def had_unaligned_warp(extractor: ExtractorCore) -> bool:
     return has_legacy_pwc_warp([stream.key for stream in extractor.all_streams()], vars(extractor.settings))
 
 
-def takes_task_from_checkpoint(extractor: Extractor) -> bool:
+def takes_task_from_checkpoint(extractor: ExtractorCore) -> bool:
     """Whether Whisper's language or task comes from its generation config, which older releases ignored."""
     if extractor.feature != "speech":
         return False
@@ -129,7 +129,7 @@ def had_other_task(probe: VideoProbe, features: Features) -> bool:
     return bool(languages - {transcriber.vocabulary.get_language(transcriber.language)})
 
 
-def uses_padded_tencrop(extractor: Extractor) -> bool:
+def uses_padded_tencrop(extractor: ExtractorCore) -> bool:
     return is_padded_tencrop(extractor.feature, vars(extractor.settings))
 
 
@@ -144,7 +144,7 @@ def dropped_last_frames(probe: VideoProbe, features: Features) -> bool:
     return end is None or bool(end - features.end_seconds[-1] > 0.5 / features.fps)
 
 
-def measures_quality(extractor: Extractor) -> bool:
+def measures_quality(extractor: ExtractorCore) -> bool:
     return extractor.feature == QUALITY and extractor.tracked is None
 
 

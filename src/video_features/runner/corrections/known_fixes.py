@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...media.parsers.tiff_pages import TIFF_SUFFIXES
 from ...messages import Message
 from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION, RAW_STREAM_REVISION
@@ -80,7 +80,7 @@ class Correction:
 
     revision: int
     defect: str
-    applies: Callable[[Extractor], bool]
+    applies: Callable[[ExtractorCore], bool]
     changes: Callable[[VideoProbe, Features], bool] = lambda probe, features: True
     suffixes: tuple[str, ...] = ("",)
     concerns: Callable[[Mapping[str, Any]], bool] = lambda metadata: True
@@ -151,7 +151,7 @@ CORRECTIONS = (
 )
 
 
-def list_missing_corrections(extractor: Extractor, metadata: Mapping[str, Any]) -> list[Correction]:
+def list_missing_corrections(extractor: ExtractorCore, metadata: Mapping[str, Any]) -> list[Correction]:
     """Return the corrections that may change a stored output whose settings match the extractor's."""
     if not metadata.get("weights") and REVISION_KEY not in metadata.get("versions", {}):  # another tool's output
         return []

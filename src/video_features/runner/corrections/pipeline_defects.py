@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from ...errors import MediaError
-from ...extraction import Extractor, ImageTransform
+from ...extraction import ExtractorCore, ImageTransform
 from ...extraction.input_choices import takes_clips
 from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
 from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
@@ -38,7 +38,7 @@ NORM_TOLERANCES = {"float32": 1e-5, "float16": 1e-3, "int8": 5e-3}
 LEGACY_CLASS_FAMILIES = ("r21d", "s3d")
 
 
-def returns_integers(extractor: Extractor) -> bool:
+def returns_integers(extractor: ExtractorCore) -> bool:
     return any(stream.integer_dtypes for stream in extractor.streams)
 
 
@@ -52,12 +52,12 @@ def has_rounded_integers(probe: VideoProbe, features: Features) -> bool:
     return any(np.abs(features.read_float32(key)).max() >= largest_exact for key in keys)
 
 
-def had_padded_crop(extractor: Extractor) -> bool:
+def had_padded_crop(extractor: ExtractorCore) -> bool:
     transforms = (stream.preprocess for stream in extractor.streams)
     return any(isinstance(transform, ImageTransform) and transform.is_enlarged for transform in transforms)
 
 
-def had_wrong_sizes(extractor: Extractor) -> bool:
+def had_wrong_sizes(extractor: ExtractorCore) -> bool:
     """Whether an older release resized or cropped this model's frames to the wrong size.
 
     `ModelFamily.get_transform` used to make a non-square crop square, and did not always apply `resize` to the shorter
@@ -83,7 +83,7 @@ def had_wrong_sizes(extractor: Extractor) -> bool:
     return not is_square or default_transform.longest is not None
 
 
-def pools_unit_vectors(extractor: Extractor) -> bool:
+def pools_unit_vectors(extractor: ExtractorCore) -> bool:
     """Whether unit vectors are averaged. Older releases renormalized the mean only with `normalize`."""
     takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
     is_normalized = any(stream.is_normalized for stream in extractor.streams)
@@ -114,7 +114,7 @@ def took_window_for_clip(probe: VideoProbe, features: Features) -> bool:
         return num_stored > sum(segment.start == 0 for segment in probe.extractor.table.get_segments(source))
 
 
-def pools_frames_with_audio(extractor: Extractor) -> bool:
+def pools_frames_with_audio(extractor: ExtractorCore) -> bool:
     return extractor.audio_rate is not None and extractor.settings.shared.per == "video"
 
 
@@ -125,14 +125,14 @@ def has_other_end(probe: VideoProbe, features: Features) -> bool:
     return bool(abs(features.end_seconds[-1] - expected) > MAX_END_ERROR_SECONDS)
 
 
-def pools_numbers_with_unit_vectors(extractor: Extractor) -> bool:
+def pools_numbers_with_unit_vectors(extractor: ExtractorCore) -> bool:
     """Whether a model's dictionary has normalized vectors and single numbers, which are averaged over time."""
     takes_mean = get_segmentation_settings(extractor.settings)[1] == "mean"
     is_pooled = takes_mean or SamplingChoices.from_settings(extractor.settings).has_steps
     return is_pooled and any(stream.is_normalized and () in stream.parts.values() for stream in extractor.streams)
 
 
-def pools_predictions(extractor: Extractor) -> bool:
+def pools_predictions(extractor: ExtractorCore) -> bool:
     """Whether each time step's predictions are averaged over several model inputs."""
     if not extractor.predicts:
         return False
@@ -142,7 +142,7 @@ def pools_predictions(extractor: Extractor) -> bool:
     return takes_mean or (SamplingChoices.from_settings(extractor.settings).has_steps and not is_clip_model)
 
 
-def compares_pixels(extractor: Extractor) -> bool:
+def compares_pixels(extractor: ExtractorCore) -> bool:
     min_change = extractor.settings.shared.min_change
     return min_change is not None and 0 < min_change <= PIXEL_WEIGHT
 
@@ -186,7 +186,7 @@ def skipped_changed_frames(probe: VideoProbe, features: Features) -> bool:
         return any(_finds_detail(sampler, None) for sampler in active)
 
 
-def _create_samplers(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> list[Any]:
+def _create_samplers(source: MediaSource, extractor: ExtractorCore, metadata: Mapping[str, Any]) -> list[Any]:
     """Return a `VisualSampler` for each stored segment, or one for the source's time range."""
     if "segments" not in metadata["source"]:
         return [extractor.sampler(source)]

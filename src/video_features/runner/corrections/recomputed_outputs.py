@@ -6,7 +6,7 @@ import json
 import logging
 from collections.abc import Sequence
 
-from ...extraction import Extractor, Stream
+from ...extraction import ExtractorCore, Stream
 from ...extraction.extractor import run_extractors
 from ...extraction.inference.batching import Batcher
 from ...extraction.layers.selection import OutputSelection
@@ -31,17 +31,17 @@ LOW_PRECISION_TOLERANCE = 5e-2
 CONVERSION_TOLERANCE = 5e-4
 
 
-def had_guessed_layout(extractor: Extractor) -> bool:
+def had_guessed_layout(extractor: ExtractorCore) -> bool:
     """Whether an older release may have saved the wrong tensor or axes for this model, or mixed up a batch's inputs."""
     return any(_had_guessed_stream_layout(extractor, stream) for stream in _list_deciding_streams(extractor))
 
 
-def _list_deciding_streams(extractor: Extractor) -> Sequence[Stream]:
+def _list_deciding_streams(extractor: ExtractorCore) -> Sequence[Stream]:
     """Return the streams that decide whether an output is recomputed: only the first stream is examined."""
     return extractor.streams[:1]
 
 
-def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
+def _had_guessed_stream_layout(extractor: ExtractorCore, stream: Stream) -> bool:
     """Whether an older release had to guess this model's output tensor or axes, or may have mixed up its batches."""
     probe = get_probe(stream)
     selection = OutputSelection.from_settings(extractor.settings)
@@ -57,8 +57,8 @@ def _had_guessed_stream_layout(extractor: Extractor, stream: Stream) -> bool:
     return extractor.feature == "hf_image" and not selection.is_default
 
 
-def is_repeatable_custom_model(extractor: Extractor) -> bool:
-    signatures = [stream.model_slot.signature for stream in _list_deciding_streams(extractor)]
+def is_repeatable_custom_model(extractor: ExtractorCore) -> bool:
+    signatures = [extractor.get_host(stream).signature for stream in _list_deciding_streams(extractor)]
     return any(signature is not None and signature.samples for signature in signatures)
 
 
@@ -110,24 +110,18 @@ def _compare(video: VideoProbe, stored: Features, tolerance: float) -> bool:
     return any(measure_difference(old.read_float32(key), new.read_float32(key)) > tolerance for key in old.values)
 
 
-def _load_copy(extractor: Extractor) -> Extractor:
+def _load_copy(extractor: ExtractorCore) -> ExtractorCore:
     """Return a copy of the extractor with its own models in plain PyTorch, since the run may be using the originals."""
     probe = get_probe(extractor.streams[0])
     copied = extractor.changed(
-        streams=[_without_loaded_model(stream) for stream in extractor.streams],
+        hosts={},
         settings=copy_with(extractor.settings, {"runtime": "torch", "precision": "fp32", "batch_size": 1}),
         segmenter=None if extractor.segmenter is None else _load_copy(extractor.segmenter),
     )
     return copied.load_on(CPU if probe is None else probe.choose_device())
 
 
-def _without_loaded_model(stream: Stream) -> Stream:
-    slot = copy_with(stream.model_slot, {"host": None})
-    over = None if stream.over is None else _without_loaded_model(stream.over)
-    return copy_with(stream, {"model_slot": slot, "over": over})
-
-
-def _extract_first_steps(source: MediaSource, extractor: Extractor) -> Features | Exception:
+def _extract_first_steps(source: MediaSource, extractor: ExtractorCore) -> Features | Exception:
     if extractor.segmenter is not None:
         return run_extractors(source, [extractor])[0]
     pipeline = extractor.create_feature_pipeline(source, PipelineContext(Staging(), Batcher()), None)

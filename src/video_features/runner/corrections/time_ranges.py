@@ -13,7 +13,7 @@ import numpy as np
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...extraction.sampling.visual_sampler import VisualSampler
 from ...extraction.stream import count_embeddings
 from ...media import Frame, Identity, MediaSource, ReadOptions, open_source
@@ -66,7 +66,7 @@ def has_legacy_ranges(metadata: Mapping[str, Any]) -> bool:
     return ("segment" in source or has_table) and "fps" in source and source.get("range_rule") != RANGE_RULE_VERSION
 
 
-def find_changed_range(source: MediaSource, extractor: Extractor, metadata: Mapping[str, Any]) -> Segment | None:
+def find_changed_range(source: MediaSource, extractor: ExtractorCore, metadata: Mapping[str, Any]) -> Segment | None:
     """Return the first time range of a legacy output for which this release selects other frames, or None.
 
     Older releases had other rules for which frames belong to a time range. Each range is sampled twice, with the
@@ -103,7 +103,7 @@ def _read_presentation_times(identity: Identity, options: ReadOptions) -> FrameT
         return source.read_frame_times(options)
 
 
-def _used_frame_indices(extractor: Extractor, sampler: VisualSampler, times: FrameTimes) -> list[int]:
+def _used_frame_indices(extractor: ExtractorCore, sampler: VisualSampler, times: FrameTimes) -> list[int]:
     """Return the indices of the sampled frames that are part of at least one model input."""
     indices = [int(frame.rgb) for frame in _sample_frames(sampler, times)]
     if any(stream.window.tail != "drop" for stream in extractor.all_streams()):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...inputs.tasks import Task
 
 
@@ -17,6 +17,6 @@ class VideoProbe:
     """
 
     task: Task
-    extractor: Extractor
+    extractor: ExtractorCore
     source_fps: float | None
     recomputed_verdicts: dict[str, bool]

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from ...errors import MediaError, SettingsError
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...extraction.extractor import has_local_weights
 from ...extraction.probing.probe import get_probe
 from ...extraction.stream import list_outputs
@@ -35,7 +35,7 @@ def check_can_retry(run: RunSettings) -> None:
         )
 
 
-def check_needs_no_files(run: RunSettings, extractors: Sequence[Extractor]) -> None:
+def check_needs_no_files(run: RunSettings, extractors: Sequence[ExtractorCore]) -> None:
     """For a run that writes no files, raise SettingsError if a setting needs an output folder."""
     if any(extractor.extras.preview for extractor in extractors):
         raise SettingsError(
@@ -51,7 +51,7 @@ def check_needs_no_files(run: RunSettings, extractors: Sequence[Extractor]) -> N
             )
 
 
-def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) -> None:
+def check_distinct_folders(request: Request, extractors: Iterable[ExtractorCore]) -> None:
     """Raise SettingsError if two models would be saved in one folder, like the checkpoints `a/best` and `b/best`."""
     if not request.run.writes_files:
         return
@@ -66,7 +66,7 @@ def check_distinct_folders(request: Request, extractors: Iterable[Extractor]) ->
             )
 
 
-def check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
+def check_fits_dataset(extractor: ExtractorCore, sink: DatasetSink) -> None:
     """Fail before any download if the dataset format cannot hold an extractor's outputs."""
     # A callable shape depends on the size of the frames.
     shapes = [
@@ -79,7 +79,7 @@ def check_fits_dataset(extractor: Extractor, sink: DatasetSink) -> None:
     sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
 
 
-def check_no_broken_shards(run: RunSettings, extractors: Iterable[Extractor]) -> None:
+def check_no_broken_shards(run: RunSettings, extractors: Iterable[ExtractorCore]) -> None:
     """For a dry run, raise OutputError if a dataset has a shard that is a broken link, as the run itself does."""
     if not run.writes_files or not isinstance(run.output_path, Path) or not run.output_path.is_dir():
         return
@@ -89,16 +89,16 @@ def check_no_broken_shards(run: RunSettings, extractors: Iterable[Extractor]) ->
             sink.get_dataset(_describe_without_weights(extractor)).shards.check_no_broken_links()
 
 
-def list_model_folders(extractors: Iterable[Extractor]) -> list[str]:
+def list_model_folders(extractors: Iterable[ExtractorCore]) -> list[str]:
     """Return the folders of the extractors' outputs, relative to the output root."""
     return [get_model_folder(_describe_without_weights(extractor)) for extractor in extractors]
 
 
-def _describe_without_weights(extractor: Extractor) -> Provenance:
+def _describe_without_weights(extractor: ExtractorCore) -> Provenance:
     return Provenance(extractor.feature, get_recorded_settings(extractor.settings), {}, {})
 
 
-def check_inputs_before_download(paths: VideoInputs, extractors: Sequence[Extractor]) -> None:
+def check_inputs_before_download(paths: VideoInputs, extractors: Sequence[ExtractorCore]) -> None:
     """Raise MediaError if no input file exists, so that a mistyped path does not start a download of weights."""
     items = [paths] if isinstance(paths, (str, os.PathLike)) else paths
     # An iterator is not checked, because that would consume it.

@@ -15,7 +15,7 @@ from ..._utils.log_once import warn_if_unsupported
 from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_on_interrupt
 from ...errors import escape_unprintable
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...inputs.tasks import flatten_tasks
 from ...media.video_spec import Video
 from ...messages import Hint
@@ -174,7 +174,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
     return prepared
 
 
-def _build_extractors(request: Request, config: WorkerConfig) -> list[Extractor]:
+def _build_extractors(request: Request, config: WorkerConfig) -> list[ExtractorCore]:
     with probing_for_engine(config), garbage_collection_paused():
         extractors = request.build_extractors()
     raise_on_interrupt()  # nothing has been written up to this point
@@ -184,7 +184,7 @@ def _build_extractors(request: Request, config: WorkerConfig) -> list[Extractor]
     return extractors
 
 
-def _create_checked_sink(run: RunSettings, extractors: Sequence[Extractor]) -> Sink:
+def _create_checked_sink(run: RunSettings, extractors: Sequence[ExtractorCore]) -> Sink:
     sink = create_sink(run, cache_listings=True)
     if isinstance(sink, DatasetSink):
         for extractor in extractors:
@@ -193,7 +193,7 @@ def _create_checked_sink(run: RunSettings, extractors: Sequence[Extractor]) -> S
     return sink
 
 
-def _check_models(run: RunSettings, extractors: list[Extractor], devices: Sequence[Device]) -> None:
+def _check_models(run: RunSettings, extractors: list[ExtractorCore], devices: Sequence[Device]) -> None:
     if run.show_pred:
         warn_without_classes(extractors)
     for extractor in extractors:

@@ -9,7 +9,7 @@ from functools import partial
 import numpy as np
 
 from ...errors import pluralize
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...extraction.output_spec import FirstFrames
 from ...inputs.open_video import open_video
 from ...media.open_source import open_source
@@ -56,7 +56,9 @@ def find_other_i3d_clips(stored: Features, probe: VideoProbe) -> str | None:
     return None
 
 
-def find_other_clip_count(num_saved: int, extractor: Extractor, video: Video, source_fps: float | None) -> str | None:
+def find_other_clip_count(
+    num_saved: int, extractor: ExtractorCore, video: Video, source_fps: float | None
+) -> str | None:
     """Compare the number of clips of R(2+1)D or S3D, whose files have no timestamps. Raises MediaError."""
     if extractor.feature not in UNTIMED_CLIP_FEATURES or find_foreign_setting(extractor) is not None:
         return None
@@ -92,7 +94,7 @@ def _has_constant_rate(probe: VideoProbe, fps: float) -> bool:
         return np.allclose(video.frame_seconds * fps, np.arange(len(video)), atol=0.5)
 
 
-def find_foreign_setting(extractor: Extractor) -> str | None:
+def find_foreign_setting(extractor: ExtractorCore) -> str | None:
     """Describe a setting of the run that neither the arrays can confirm nor the reference tool can have used."""
     if extractor.feature in MODEL_DEFAULTS:
         possible = {*MODEL_DEFAULTS[extractor.feature], *MATCHING_SETTINGS}
@@ -108,7 +110,7 @@ def find_foreign_setting(extractor: Extractor) -> str | None:
     return None
 
 
-def iter_unverifiable_settings(extractor: Extractor) -> Iterator[Setting]:
+def iter_unverifiable_settings(extractor: ExtractorCore) -> Iterator[Setting]:
     """Yield the user's settings that change the values, but cannot be confirmed from the arrays alone."""
     settings = extractor.requested_settings or extractor.settings
     # The reference tool's arrays do not follow a default that has changed.

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from ...errors import OutputError
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...extraction.extractor import has_local_weights
 from ...inputs.tasks import Task
 from ...outputs.base import NullSink
@@ -39,7 +39,11 @@ class PredictedFolder:
     """
 
     def __init__(
-        self, extractors: Sequence[Extractor], run: RunSettings, model_folders: Sequence[str], origins: SettingOrigins
+        self,
+        extractors: Sequence[ExtractorCore],
+        run: RunSettings,
+        model_folders: Sequence[str],
+        origins: SettingOrigins,
     ) -> None:
         """List the saved outputs, and set up the same `UpdateDecider` as a real run would, without writing anything."""
         self._run = run
@@ -64,7 +68,7 @@ class PredictedFolder:
         self.context = RunContext(extractors, sink, run, known_videos, provenance, origins)
         self.decider = UpdateDecider(self.context)
 
-    def _get_weights(self, extractor: Extractor) -> dict[str, WeightsMetadata]:
+    def _get_weights(self, extractor: ExtractorCore) -> dict[str, WeightsMetadata]:
         label = f"{extractor.feature} {get_model_name(extractor.settings) or ''}".rstrip()
         if self.has_outputs and has_local_weights(extractor):
             return extractor.describe_weights()
@@ -83,7 +87,7 @@ class PredictedFolder:
                 self._write(decision.task, extractor, decision.actions[extractor.name])
         self.context.known.note_move(decision.updated_name, decision.origin)
 
-    def _write(self, task: Task, extractor: Extractor, action: Action) -> None:
+    def _write(self, task: Task, extractor: ExtractorCore, action: Action) -> None:
         """Simulate an action for a dry run: add its output to the listing, and remove the outputs that it replaces."""
         format = find_format(self._run.on_extraction or DEFAULT_FORMAT)
         provenance = self.context.provenance[extractor.name]

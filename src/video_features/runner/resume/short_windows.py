@@ -42,7 +42,9 @@ class ShortWindowsNotice:
             choices = SamplingChoices.from_settings(extractor.settings)
             for outcome in outcomes:
                 with log_and_ignore((MediaError, OutputError, OSError), log, "Cannot check %s", outcome.location):
-                    warn_about_short_window(extractor.streams[0], _find_window_seconds(choices, outcome), is_saved=True)
+                    host = extractor.get_host(extractor.streams[0])
+                    seconds = _find_window_seconds(choices, outcome)
+                    warn_about_short_window(extractor.filler_notice, host, seconds, is_saved=True)
 
 
 def _find_window_seconds(choices: SamplingChoices, outcome: Outcome) -> Fraction:

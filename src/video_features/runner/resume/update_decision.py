@@ -54,7 +54,7 @@ from ...errors import (
     escape_unprintable,
     is_access_error,
 )
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...inputs.row_columns import FILE_CELLS, add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
 from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
@@ -244,7 +244,7 @@ class UpdateDecider:
             )
         return Decision(task, actions)
 
-    def _get_requested(self, extractor: Extractor) -> RequestedSettings:
+    def _get_requested(self, extractor: ExtractorCore) -> RequestedSettings:
         prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
         origins = self.context.origins
         given = {name: name for name in origins.given}
@@ -296,7 +296,7 @@ class UpdateDecider:
                 actions[extractor.name] = self._choose_original(task, extractor, names, action)
         return Decision(task, actions, origin)
 
-    def _choose_original(self, task: Task, extractor: Extractor, names: Iterable[str], extract: Action) -> Action:
+    def _choose_original(self, task: Task, extractor: ExtractorCore, names: Iterable[str], extract: Action) -> Action:
         """Return a COPY of the first output among `names` that matches the video and the run, or else `extract`."""
         provenance = self.context.provenance[extractor.name]
         current = task.source_metadata(self.context.run.source_fps)

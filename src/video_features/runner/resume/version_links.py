@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from ...errors import WriteError, pluralize
-from ...extraction import Extractor
+from ...extraction import ExtractorCore
 from ...messages import Message
 from ...outputs.base import Sink
 from ...outputs.code_versions import (
@@ -34,10 +34,10 @@ log = logging.getLogger(__name__)
 
 
 def link_code_versions(
-    extractors: Iterable[Extractor],
+    extractors: Iterable[ExtractorCore],
     sink: Sink,
     run: RunSettings,
-    get_weights: Callable[[Extractor], dict[str, WeightsMetadata]] | None = None,
+    get_weights: Callable[[ExtractorCore], dict[str, WeightsMetadata]] | None = None,
     *,
     is_dry_run: bool = False,
 ) -> None:

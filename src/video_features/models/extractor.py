@@ -1,0 +1,249 @@
+"""`Extractor`: what `load` returns, and how it is pickled. Its `ExtractorCore` does the work."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Generator, Iterable, Mapping
+from dataclasses import dataclass, field, fields
+from functools import lru_cache
+from pathlib import PurePath
+from typing import Any
+
+from .._utils.process import is_user_worker
+from ..extraction.color_notice import ColorNotice
+from ..extraction.extractor import ExtractorCore
+from ..media import Source
+from ..media.identification.identity import Frames
+from ..media.video_spec import Video
+from ..messages import ALIASES
+from ..results import Features
+from ..settings import FeatureSettings, RunSettings
+from ..settings.column_map import parse_column_map
+from ..settings.parsing import get_model_name, is_model_field
+from ..settings.recipes.recipe import to_absolute_recipe
+from . import registry
+from .custom.base import FeatureRef, PackedSettings
+from .loading import build_extractors, load_extractor, watch_for_filler
+
+MAX_RESTORED_EXTRACTORS = 8  # how many unpickled extractors a worker process keeps loaded between tasks
+MAX_SETTINGS_CHARACTERS = 100  # in `repr`
+
+
+@dataclass(frozen=True, kw_only=True)
+class LoadArguments:
+    """All that is needed to build an extractor from `load` again. It is pickled in place of the extractor.
+
+    Attributes:
+        settings: The setting values of the feature, and then of its segmenter, by feature name. They are plain
+            dictionaries, because a settings class that is created at run time cannot be pickled.
+        fingerprint: A hash of the settings, checkpoints and segment table when `load` was called. Workers cache
+            extractors by their arguments, so replacing one of these files makes a worker build a new extractor.
+        reports_colors: Whether the extractor may log a notice about how it converts a video's colors (`ColorNotice`).
+        given_settings: The names of the settings that the caller or the recipe has chosen.
+    """
+
+    feature: FeatureRef
+    name: str
+    settings: Mapping[str, Mapping[str, Any]] = field(hash=False)
+    device: str | None
+    show_pred: bool
+    fingerprint: str
+    reports_colors: bool
+    recipe: str | None
+    given_settings: tuple[str, ...]
+    column_map: str | None
+
+
+class Extractor:
+    """A loaded model with its settings. Get one from `load`, and call `extract` for each video.
+
+    The model stays in memory between calls, and nothing is saved. Threads may share an extractor. It can be pickled
+    for worker processes, which load the model on first use. To save the features of many videos, pass the extractor to
+    `video_features.extract` in place of a feature name. `embed_text` also accepts an extractor.
+
+    Examples:
+        ```python
+        clip = load("clip", fps=1)
+        features = clip.extract("a.mp4")
+        features.embeddings, features.start_seconds  # (N, 512) and (N,)
+        ```
+
+    Attributes:
+        feature: The feature name, such as "clip".
+        name: The name that selected the extractor: the feature, or a model such as "siglip". Unique within a run.
+        settings: Model name, sampling rate, batch size and so on.
+    """
+
+    feature: str
+    name: str
+
+    def __init__(self, arguments: LoadArguments, core: ExtractorCore | None = None) -> None:
+        self.feature = str(arguments.feature)
+        self.name = arguments.name
+        self._arguments = arguments
+        self._core = core
+
+    @property
+    def settings(self) -> FeatureSettings:
+        return get_core(self, loads=False).settings
+
+    def extract(
+        self,
+        source: Source | Frames | Video,
+        *,
+        source_fps: float | None = None,
+        start_seconds: float | None = None,
+        end_seconds: float | None = None,
+    ) -> Features:
+        """Extract the features of one video, audio file, folder of images or array.
+
+        Args:
+            source: A path, a URL, a `Video`, which may have a time range, or uint8 frames in RGB or gray: an array or
+                tensor (T, H, W, 3) or (T, 3, H, W), or a list or generator of such frames or of PIL images. Also a
+                member of an archive (`shard.tar/a.mp4`), a `.npy` file of frames, bytes, a binary file, a cell of
+                `datasets`, or torchcodec's `VideoDecoder`.
+            source_fps: The frame rate of image folders, arrays, and raw streams that declare none, such as MJPEG.
+            start_seconds: The start of the time range to extract. By default, the start of the source.
+            end_seconds: The end of the time range, exclusive. By default, the end of the source.
+
+        Raises:
+            MediaError: The source cannot be read to the end, or is too short for one embedding.
+            SettingsError: The rate or the time range is invalid, or a time range is given twice.
+        """
+        core = get_core(self)
+        return core.extract(source, source_fps=source_fps, start_seconds=start_seconds, end_seconds=end_seconds)
+
+    def iter_extract(
+        self,
+        source: Source | Frames | Video,
+        *,
+        source_fps: float | None = None,
+        start_seconds: float | None = None,
+        end_seconds: float | None = None,
+    ) -> Generator[Features, None, None]:
+        """Yield the features of one video in pieces, while it is read. Leaving the loop stops the work.
+
+        It takes the same arguments as `extract`. A generator of frames or a pipe may be endless. Such a source is read
+        in another thread, a few frames ahead, and each frame is copied.
+
+        Yields:
+            One or more consecutive time steps. Joined together, they are the result of `extract`.
+
+        Raises:
+            MediaError: The source cannot be read to the end, or is too short for one embedding.
+            SettingsError: The source is a generator or a pipe, and a setting needs its length.
+        """
+        core = get_core(self)
+        yield from core.iter_extract(
+            source, source_fps=source_fps, start_seconds=start_seconds, end_seconds=end_seconds
+        )
+
+    def __repr__(self) -> str:
+        """Show the name, the model, the settings that differ from their defaults, and the device."""
+        core = get_core(self, loads=False)
+        items = [repr(self.name)]
+        model = get_model_name(self.settings)
+        if model and model != self.name:
+            items.append(f"model={model!r}")
+        chosen = _list_chosen_settings(core.requested_settings or core.settings)
+        if core.predicts:
+            chosen.append("show_pred=True")
+        # Drop the longest settings until the rest fit.
+        while len(", ".join(chosen)) > MAX_SETTINGS_CHARACTERS:
+            chosen.remove(max(chosen, key=len))
+            if "…" not in chosen:
+                chosen.append("…")
+        items += chosen
+        if core.device is not None:
+            items.append(f"device={str(core.device)!r}")
+        return f"Extractor({', '.join(items)})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Unpickling builds nothing: `multiprocessing.Pool` hangs if it raises, and a worker sets its threads later.
+        return Extractor, (self._arguments,)
+
+    def __copy__(self) -> Extractor:
+        return Extractor(self._arguments, self._core)
+
+    def __dask_tokenize__(self) -> str:
+        """Identify the extractor by its pickle, which Dask would otherwise load to check that it is stable."""
+        import cloudpickle
+
+        return hashlib.sha256(cloudpickle.dumps(self)).hexdigest()
+
+
+def create_extractor(core: ExtractorCore, run: RunSettings, feature: FeatureRef, given: Iterable[str]) -> Extractor:
+    """Load the models of `core`, and wrap it. `given` names the settings that the caller or the recipe has set."""
+    load_extractor(core, run)
+    values = {}
+    for item in [core] if core.segmenter is None else [core, core.segmenter]:
+        values[item.feature] = PackedSettings.from_settings(item.requested_settings or item.settings).values
+    arguments = LoadArguments(
+        feature=feature,
+        name=core.name,
+        settings=values,
+        device=run.device,
+        show_pred=run.show_pred,
+        fingerprint=core.provenance().get_fingerprint(),
+        reports_colors=core.color_notice is not None,
+        recipe=None if run.recipe is None else to_absolute_recipe(run.recipe),
+        given_settings=tuple(sorted(given)),
+        column_map=str(run.column_map) if run.column_map else None,
+    )
+    return Extractor(arguments, core)
+
+
+def get_load_arguments(extractor: Extractor) -> LoadArguments:
+    return extractor._arguments
+
+
+def get_core(extractor: Extractor, *, loads: bool = True) -> ExtractorCore:
+    """Return an extractor's core. After unpickling, this builds it and, with `loads`, loads its models."""
+    arguments = extractor._arguments
+    core = extractor._core
+    if core is None:
+        # A process pool sends the pickled extractor with every task, so its workers cache the result.
+        core = extractor._core = _rebuild_once(arguments) if is_user_worker() else _rebuild(arguments)
+    if loads and core.device is None:
+        load_extractor(core, RunSettings(device=arguments.device, show_pred=arguments.show_pred))
+    return core
+
+
+def _rebuild(arguments: LoadArguments) -> ExtractorCore:
+    """Build an extractor's core again, without loading its models."""
+    feature_by_name = {str(arguments.feature): arguments.feature}
+    features = {}
+    for name, values in arguments.settings.items():
+        features[name] = registry.family(feature_by_name.get(name, name)).Settings(**values)
+    extractors = build_extractors(
+        features,
+        predict=arguments.show_pred,
+        column_map=parse_column_map(arguments.column_map),
+        feature_by_name=feature_by_name,
+        given=arguments.given_settings,
+        device=arguments.device,
+    )
+    color_notice = ColorNotice() if arguments.reports_colors else None
+    extractor = extractors[0].changed(name=arguments.name, color_notice=color_notice)
+    watch_for_filler([extractor], arguments.recipe)
+    return extractor
+
+
+_rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
+
+
+def _list_chosen_settings(settings: FeatureSettings) -> list[str]:
+    """Return a text such as `fps=1` for each setting that differs from its default, except for the model name."""
+    chosen = []
+    for setting in fields(settings):
+        value = getattr(settings, setting.name)
+        if value == setting.default or value == {} or is_model_field(setting):
+            continue
+        if isinstance(value, float) and value.is_integer():
+            value = int(value)
+        elif isinstance(value, PurePath):
+            value = value.name
+        elif isinstance(value, dict) and setting.name == "weights":
+            value = {part: PurePath(path).name for part, path in value.items()}
+        chosen.append(f"{ALIASES.get(setting.name, setting.name)}={value!r}")
+    return chosen
