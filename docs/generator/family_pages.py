@@ -25,7 +25,7 @@ from site_links import read_for_folder
 
 from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.extraction import ExtractorCore
-from video_features.model_info.model_catalog import VISION_LANGUAGE_FEATURES
+from video_features.model_info.feature_traits import get_traits
 from video_features.weights import Weights
 from video_features.weights.resolve import list_sources
 
@@ -195,7 +195,7 @@ def _render_checkpoint_output(info: FamilyInfo) -> Iterator[str]:
     assert info.card is not None
     yield "## Output"
     yield info.card.embedding
-    if info.name in VISION_LANGUAGE_FEATURES:
+    if get_traits(info.name).prompts_chat_model:
         yield f"Output: `{info.name}` float32 {info.symbolic_shape}. `features.measures` has its columns by name."
         yield "See [Caption and question videos](../captions.md)."
         return
@@ -262,7 +262,7 @@ def _render_colors(info: FamilyInfo) -> Iterator[str]:
         return
     yield "## Color conversion"
     for value, reason in info.card.colours.items():
-        is_default = value == "tagged" and info.name in VISION_LANGUAGE_FEATURES
+        is_default = value == "tagged" and get_traits(info.name).prompts_chat_model
         yield f"{reason}. {'Colors follow the tag of the file by default.' if is_default else COLOR_ADVICE[value]}"
 
 

@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
-from ..models._library_folders import CONFIG_FILES, find_library_folder
+from ..model_info.feature_traits import get_traits
+from ..models._library_folders import find_library_folder
 from ..models._transformers.checkpoint import WEIGHT_FILES
 from ..models.custom.base import FeatureRef
-from ..models.lookup import HUB_FEATURES
 from ..models.registry import family, is_restorable
 from ..outputs.provenance import Provenance
 from ..results.selectors import name_model
@@ -79,7 +79,7 @@ def _has_model_folder(provenance: Provenance) -> bool:
     """Return whether the model's name may be that of a folder, as opposed to an architecture."""
     if "configuration" in provenance.settings:
         return True
-    if provenance.feature in CONFIG_FILES:
+    if get_traits(provenance.feature).library_config:
         return False
     return provenance.model_name not in family(provenance.feature).list_models()
 
@@ -88,7 +88,7 @@ def _needs_weights_setting(path: Path, provenance: Provenance) -> bool:
     """Return whether a checkpoint in the model's folder must be given as `weights` to be loaded as before."""
     if provenance.settings.get("weights_by_order"):
         return True
-    if provenance.feature in HUB_FEATURES:
+    if get_traits(provenance.feature).encodes_hub_models:
         return path.name not in checkpoint_names(WEIGHT_FILES)
     folder = find_library_folder(provenance.feature, str(path.parent))
     return folder is not None and folder.find_checkpoint() != folder.path / path.name

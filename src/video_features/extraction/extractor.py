@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import sys
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, fields, replace
@@ -27,12 +26,10 @@ from ..media.timeline.timestamps import FrameTimes
 from ..media.timeline.windows import AudioWindow
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, shell_quote, to_message
-from ..model_info.model_catalog import ENTRIES, VISION_LANGUAGE_FEATURES
 from ..outputs.buffers import Staging
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, TrackedModel, WeightsMetadata, get_library_versions, get_recorded_settings
 from ..results import Features
-from ..results.quality_measures import QUALITY
 from ..results.transcript import split_sentences
 from ..runtimes.base import Placement
 from ..runtimes.devices import CPU, Device, is_out_of_memory
@@ -42,7 +39,6 @@ from ..settings import FeatureSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, has_preview, is_fast
 from ..settings.parsing import get_model_name
 from ..settings.sampling_choices import list_unused_settings
-from ..settings.vision_language_settings import VisionLanguageSettings
 from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, choose_cached_source, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
@@ -75,6 +71,7 @@ log = logging.getLogger(__name__)
 
 # The frame rate of a generated test input, if the settings give no rate.
 USUAL_FPS = 25
+MODELS_PACKAGE = "video_features.models."
 
 
 class SegmentProvider(Protocol):
@@ -466,12 +463,13 @@ class ExtractorCore:
         fast = self.fast_choices.find_replaced_defaults(self.settings, settings) if is_fast(self.settings) else None
         # Only a user's model has a signature, which identifies the model by its results on test inputs.
         signatures = {key: host.signature for key, host in self.hosts.items() if host.signature is not None}
-        versions = get_library_versions()
-        if self.feature == QUALITY and "cv2" in sys.modules:  # several packages provide cv2, and overwrite each other
-            versions = versions | {"opencv": sys.modules["cv2"].__version__}
-        provenance = Provenance(self.feature, settings, weights, versions, fast, signatures)
+        provenance = Provenance(self.feature, settings, weights, self.get_versions(), fast, signatures)
         # For a user's model, `tracked` adds the version of its code and its checkpoints.
         return provenance if self.tracked is None else self.tracked.add_to(provenance)
+
+    def get_versions(self) -> dict[str, str]:
+        """Return the versions of the libraries that affect the values."""
+        return get_library_versions()
 
     def _describe_settings(
         self, get_weights: Callable[[ExtractorCore], dict[str, WeightsMetadata]] | None
@@ -565,10 +563,8 @@ class ExtractorCore:
 
 def has_built_in_models(extractor: ExtractorCore) -> bool:
     """Return whether the feature is built in, as opposed to a user's model or a plug-in."""
-    if extractor.feature in VISION_LANGUAGE_FEATURES:
-        return isinstance(extractor.settings, VisionLanguageSettings)
-    is_listed = any(entry.feature == extractor.feature for entry in ENTRIES)
-    return is_listed and not any(stream.is_custom for stream in extractor.all_streams())
+    has_our_settings = type(extractor.settings).__module__.startswith(MODELS_PACKAGE)
+    return has_our_settings and not any(stream.is_custom for stream in extractor.all_streams())
 
 
 def _log_fast_choices(extractor: ExtractorCore, placement: Placement) -> None:

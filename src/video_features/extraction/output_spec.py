@@ -14,8 +14,9 @@ from functools import partial
 
 from ..media import Frame, MediaSource, Track, iter_samples
 from ..media.timeline.windows import AudioWindow
+from ..model_info.feature_traits import get_traits
 from ..results import Features
-from ..results.vectors import SEGMENTING_FEATURES, SHOTS
+from ..results.vectors import SEGMENTING_FEATURES
 from ..settings import FeatureSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.sampling_choices import SamplingChoices
@@ -155,7 +156,7 @@ class StreamOutputSpec(OutputSpec):
             sampler,
             segments=list(zip(samplers, counts, strict=True)),
             num_saved_steps=None if saved is None else len(saved),
-            is_exact=sampler.is_count_exact and self.feature != SHOTS and segments is None,
+            is_exact=sampler.is_count_exact and not get_traits(self.feature).finds_shots and segments is None,
         )
         if self.audio is None:
             return replace(estimate, num_frames=sum(counts))

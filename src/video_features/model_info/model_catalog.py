@@ -166,8 +166,6 @@ TASKS = {
     "Shot boundaries": (Entry("shots", "shots", "", "2", 31, "mit", fp16_models=("transnetv2",)),),
     "Motion, sharpness and other quality measures": (Entry("quality", "quality", "", "8", None, "no weights"),),
 }
-# Users' models had these names before the features were built in, and may keep them.
-VISION_LANGUAGE_FEATURES = ("caption", "ask")
 ENTRIES = [entry for entries in TASKS.values() for entry in entries]
 WELL_KNOWN = {entry.name: entry for entry in ENTRIES if entry.name not in (entry.feature, entry.model)}
 
@@ -175,6 +173,11 @@ WELL_KNOWN = {entry.name: entry for entry in ENTRIES if entry.name not in (entry
 def find_short_name(feature: str, model: str | None) -> str | None:
     """Return the name that selects exactly this model, such as `siglip`, if it has one."""
     return next((name for name, entry in WELL_KNOWN.items() if (entry.feature, entry.model) == (feature, model)), None)
+
+
+def has_short_names(feature: str) -> bool:
+    """Return whether a feature runs several architectures that users know by their own names, such as `siglip`."""
+    return any(entry.feature == feature for entry in WELL_KNOWN.values())
 
 
 def list_cpu_tuned_features() -> list[str]:

@@ -12,13 +12,13 @@ from pathlib import Path
 from .._utils.log_once import log_once
 from ..errors import WeightsError, describe_os_error
 from ..messages import Hint, Message
+from ..model_info.feature_traits import get_traits
 from ..storage.paths.locations import glob_user_files, is_file
 from ..weights import Weights
 
 log = logging.getLogger(__name__)
 
 FOLDER_PREFIX = "local-dir:"  # marks a folder in both libraries' model names
-CONFIG_FILES = {"timm": "config.json", "clip": "open_clip_config.json"}  # by feature
 TIMM_WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
 OPEN_CLIP_WEIGHT_FILES = ("open_clip_model.safetensors", "open_clip_pytorch_model.bin")
 WEIGHT_FILES = {"timm": TIMM_WEIGHT_FILES, "clip": OPEN_CLIP_WEIGHT_FILES}
@@ -36,7 +36,7 @@ class LibraryFolder:
 
     @property
     def config_path(self) -> Path:
-        return self.path / CONFIG_FILES[self.feature]
+        return self.path / get_traits(self.feature).library_config
 
     def warn_about_unused_config(self, model_name: str, difference: str) -> None:
         """Warn that the folder's checkpoint runs as `model_name`, which differs from the folder's config."""
@@ -77,11 +77,11 @@ def find_library_folder(
     feature: str, name: str, list_models: Callable[[], Container[str]] = tuple
 ) -> LibraryFolder | None:
     """Return the folder that a model name means, if any. A listed model of the same name takes precedence."""
-    if not name or feature not in CONFIG_FILES:
+    if not name or not get_traits(feature).library_config:
         return None
     # Unlike `Path`, these functions raise no error for an unknown `~user` or an unreadable folder.
     path = Path(os.path.expanduser(name.removeprefix(FOLDER_PREFIX)))  # noqa: PTH111
-    if not os.path.isfile(path / CONFIG_FILES[feature]):  # noqa: PTH113
+    if not os.path.isfile(path / get_traits(feature).library_config):  # noqa: PTH113
         return None
     if name in list_models():
         hint = Hint("for the folder, give {model_name}", model_name=f"./{name}")

@@ -25,11 +25,12 @@ from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..inputs.segment_tables import SegmentFile
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, join_messages, to_message
+from ..model_info.feature_traits import get_traits
 from ..outputs.provenance import Provenance
 from ..outputs.readers.layouts.discovery import iter_outputs
-from ..results.vectors import NON_EMBEDDING_FEATURES, SEGMENTING_FEATURES, SENTENCES, SHOTS, SPEECH
+from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
 from ..runtimes.base import building_models
-from ..runtimes.devices import FEW_TOKENS_FRAMES_PER_BATCH, VGGISH_FRAMES_PER_BATCH, choose_device
+from ..runtimes.devices import choose_device
 from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import ColumnMap
@@ -40,7 +41,6 @@ from ..settings.sampling_choices import SamplingChoices
 from ..settings.shared import (
     Group,
     get_shared,
-    is_set,
     is_shared,
     list_settings,
 )
@@ -51,7 +51,7 @@ from ..storage.paths.locations import Location, absolute_path, display_location,
 from ..weights import LocalWeights
 from ..weights.resolve import UnreachableError
 from . import registry
-from ._library_folders import CONFIG_FILES, find_library_folder
+from ._library_folders import find_library_folder
 from .custom.base import CustomFeature, FeatureRef
 from .custom.identity import tie_to_code, tie_to_results, track_model
 from .custom.run_state import noting_writes
@@ -184,19 +184,8 @@ def enable_cpu_batches(extractors: Iterable[ExtractorCore]) -> None:
     Only for a run: batches would delay a live source.
     """
     for extractor in extractors:
-        settings = extractor.settings
-        size = 1
-        if extractor.feature == "vggish":
-            size = VGGISH_FRAMES_PER_BATCH
-        elif getattr(settings, "has_few_tokens", False) and _embeds_every_frame(settings):
-            size = FEW_TOKENS_FRAMES_PER_BATCH
         for stream in extractor.all_streams():
-            extractor.get_host(stream).cpu_batch_size = size
-
-
-def _embeds_every_frame(settings: FeatureSettings) -> bool:
-    names = list_settings(Group.RATE, Group.FRAMES, Group.SKIPPING, Group.STEPS, Group.SEGMENTS)
-    return not any(is_set(settings, name) for name in names)
+            extractor.get_host(stream).cpu_batch_size = extractor.settings.cpu_batch_size
 
 
 def _resolve_outputs(
@@ -246,7 +235,7 @@ def with_absolute_paths(feature: FeatureRef, settings: FeatureSettings) -> Featu
         "" if count_requests(settings) else getattr(settings, "model_name", None)
     )  # a server's name is no local path
     # `model_name` may be a checkpoint folder. If the family lists a model of that name, the listed model is meant.
-    if model and isinstance(feature, str) and feature in CONFIG_FILES:
+    if model and isinstance(feature, str) and get_traits(feature).library_config:
         folder = find_library_folder(feature, model, registry.family(feature).list_models)
         changes["model_name"] = model if folder is None else str(folder.path)
     elif model and Path(model).expanduser().is_dir() and model not in registry.family(feature).list_models():
@@ -288,7 +277,7 @@ def obtain_weights(
 def warn_without_classes(extractors: Iterable[ExtractorCore]) -> None:
     """Warn about each extractor for which `show_pred` has no effect."""
     for extractor in extractors:
-        if not extractor.predicts and extractor.feature not in NON_EMBEDDING_FEATURES:
+        if not extractor.predicts and not get_traits(extractor.feature).is_measurement:
             can_preview = any(field.name == "preview" for field in fields(extractor.settings))
             hints = [Hint("{preview} writes a video of the flow", preview=True)] if can_preview else []
             log.warning(Message("{} has no classifier, so {show_pred} has no effect", extractor.name, hints=hints))
@@ -336,7 +325,7 @@ def add_segmenting_features(
     feature_by_key = {segmenter: (feature_by_name or {}).get(segmenter, segmenter) for segmenter in features}
     for key, feature in feature_by_key.items():
         # segments=sentences applies to all features of a run, but `speech` cannot be split by its own sentences.
-        if feature == SPEECH and _get_segments_setting(features[key]) == SENTENCES:
+        if get_traits(feature).finds_words and _get_segments_setting(features[key]) == SENTENCES:
             features[key] = replace(features[key], segments=None)
     for settings in features.values():
         segmenter = SEGMENTING_FEATURES.get(_get_segments_setting(settings) or "")
@@ -394,10 +383,10 @@ def _derive_settings(feature: str, consumer: FeatureSettings, root: Location | N
     }
     provenance = _find_saved_provenance(feature, root)
     saved_settings = {} if provenance is None else _restore_settings(provenance, settings_class)
-    if feature == SHOTS and provenance is not None and "decoder" in provenance.settings:
+    if provenance is not None and "decoder" in provenance.settings:
         # Even a default decoder takes precedence over the consumer's.
         saved_settings["decoder"] = provenance.requested_settings["decoder"]
-    if feature == SHOTS and isinstance(consumer, VisualSettings):
+    if get_traits(feature).finds_shots and isinstance(consumer, VisualSettings):
         rendering_names = sorted(list_settings(Group.RENDERING, Group.REGION))
         rendering = {name: get_shared(consumer, name) for name in rendering_names}
         if not saved_settings:  # no shots are saved yet, so detect them in the frames that the consumer sees

@@ -21,8 +21,8 @@ from .._utils.logs import log_and_ignore
 from .._utils.option_names import preferred_option
 from ..errors import SettingsError, VideoFeaturesError, WeightsError, iter_causes, short_repr
 from ..messages import ALIASES, Hint, shell_quote, to_message
-from ..model_info.model_catalog import VISION_LANGUAGE_FEATURES, WELL_KNOWN, Entry
-from ..results.vectors import SPEECH
+from ..model_info.feature_traits import TRAITS, get_traits
+from ..model_info.model_catalog import WELL_KNOWN, Entry
 from ..settings import ClipSettings, FeatureSettings
 from ..settings.config_files import split_setting_name
 from ..settings.parsing import drop_empty_values, get_model_setting, get_setting_names
@@ -42,7 +42,6 @@ log = logging.getLogger(__name__)
 CONFIG_FILE = "config.json"
 TIMM_PREFIX = "hf-hub:"
 NO_REPOSITORY_STATUSES = (401, 404)  # without a login, the Hub answers 401 for a missing repository
-HUB_FEATURES = ("hf_audio", "hf_image", "hf_video", "pe_av", "embeddinggemma")
 IMAGE_CONFIG_KEYS = {"image_size", "num_channels", "patch_size", "vision_config"}
 
 
@@ -187,7 +186,7 @@ def select(name: FeatureRef, *, use_hub: bool = True) -> Selection:
     """
     if isinstance(name, CustomFeature) or registry.is_restorable(name):
         return Selection(name)
-    if name in VISION_LANGUAGE_FEATURES and not _is_checkpoint_folder(name):
+    if get_traits(name).prompts_chat_model and not _is_checkpoint_folder(name):
         return Selection(name)
     check_not_a_model_file(name)
     if name and not _is_checkpoint_folder(name) and name not in list_names():
@@ -239,7 +238,7 @@ def suggesting_feature(feature: FeatureRef, model: str | None, command: str = "e
     except (SettingsError, WeightsError) as error:
         intended = _find_other_feature(feature, model, is_unknown=isinstance(error, SettingsError))
         if intended is None:
-            if model and feature in HUB_FEATURES:
+            if model and get_traits(feature).encodes_hub_models:
                 _raise_if_misspelled(model, registry.family(feature).list_models(), error)
             raise
         raise SettingsError(_describe_wrong_feature(feature, str(model), intended, command)) from error
@@ -264,8 +263,9 @@ def _find_other_feature(feature: FeatureRef, model: str | None, *, is_unknown: b
     with log_and_ignore(VideoFeaturesError, log, "No other feature has %s", model):
         listed = registry.family(feature).list_models()
         # A Whisper checkpoint also belongs to hf_audio, and a chat model's config resembles an image encoder's.
-        if model and model not in listed and feature not in (SPEECH, *VISION_LANGUAGE_FEATURES):
-            is_typo = feature not in HUB_FEATURES and bool(find_close_names(model, listed))
+        traits = get_traits(feature)
+        if model and model not in listed and not traits.finds_words and not traits.prompts_chat_model:
+            is_typo = not traits.encodes_hub_models and bool(find_close_names(model, listed))
             intended = select(model, use_hub=is_unknown and not is_typo)
             # Video transformers are named like timm's image models, which cannot replace them.
             if is_typo and intended.feature == "timm" and issubclass(registry.family(feature).Settings, ClipSettings):
@@ -275,8 +275,12 @@ def _find_other_feature(feature: FeatureRef, model: str | None, *, is_unknown: b
     return None
 
 
+def _list_hub_features() -> list[str]:
+    return [feature for feature, traits in TRAITS.items() if traits.encodes_hub_models]
+
+
 def _list_hub_models() -> list[str]:
-    return [model for feature in HUB_FEATURES for model in registry.family(feature).list_models()]
+    return [model for feature in _list_hub_features() for model in registry.family(feature).list_models()]
 
 
 def _find_close_repositories(name: str, repositories: Sequence[str]) -> list[str]:
@@ -354,7 +358,7 @@ def _find_model(name: str, *, use_hub: bool) -> Selection | None:
 
 def _find_listed_model(name: str) -> Selection | None:
     """Look a name up in the families' lists of models. It may have a Hub revision after `@`, or the prefix `timm/`."""
-    if owners := _find_owners(name.partition("@")[0], HUB_FEATURES):
+    if owners := _find_owners(name.partition("@")[0], _list_hub_features()):
         return Selection(owners[0], name)
     if name.startswith("timm/") and _find_owners(name.removeprefix("timm/"), ["timm"]):
         return Selection("timm", name.removeprefix("timm/"))

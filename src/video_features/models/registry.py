@@ -24,7 +24,8 @@ from .._utils.printable import PrintableDict
 from .._utils.signals import signals_blocked
 from .._utils.text_tables import UNLIMITED_WIDTH, fit_paragraphs, format_table, get_terminal_columns
 from ..errors import SettingsError, missing_dependency_error, short_repr
-from ..model_info.model_catalog import ENTRIES, TASKS, VISION_LANGUAGE_FEATURES, Entry
+from ..model_info.feature_traits import get_traits
+from ..model_info.model_catalog import ENTRIES, TASKS, Entry
 from ..settings import unknown_name_message
 from .custom.base import CustomFeature, FeatureRef
 
@@ -60,7 +61,7 @@ def is_restorable(name: str) -> bool:
 
     The built-in `caption` and `ask` have no embeddings, and a user's model may have their names.
     """
-    if name in VISION_LANGUAGE_FEATURES:
+    if get_traits(name).prompts_chat_model:
         return _modules()[name] != _builtin_modules()[name]  # a plug-in
     return name in _modules()
 

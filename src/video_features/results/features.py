@@ -17,13 +17,14 @@ from .._installation import suggest_install
 from .._utils.hints import render
 from .._utils.logs import log_and_ignore
 from ..errors import Fault, OutputError, SettingsError, short_repr
+from ..model_info.feature_traits import get_traits
 from ..storage.paths.locations import Location, display_location
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
 from .quality_measures import get_measure_units, split_measures
 from .selectors import format_model_title
 from .time_ranges import TimeRanges, check_timestamps, find_steps, find_words, to_nanosecond_ranges
-from .vectors import SPEECH, get_measurement
+from .vectors import holds_words
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -280,7 +281,7 @@ class Features(Generic[Array]):
             )
         check_timestamps(self.start_seconds, self.end_seconds, self._label)
         if rule == "midpoint":
-            assign_to_ranges = find_words if self.feature == SPEECH else find_steps
+            assign_to_ranges = find_words if get_traits(self.feature).finds_words else find_steps
             # The lookup handles many ranges at once. Pass a single range, and take the first result.
             lookup = assign_to_ranges(self, TimeRanges(np.array([start], float), np.array([end], float)))
             return self._take(list(self.values), np.unique(lookup.steps[lookup.slices()[0]]))
@@ -540,7 +541,7 @@ def _to_data_frame(features: Features[Any]) -> pd.DataFrame:
         columns["text"] = pd.Series(features.texts, dtype=str)
     for key, array in embeddings.items():
         prefix = f"{key}_" if len(embeddings) > 1 else ""
-        if get_measurement(key, array.shape) == SPEECH:
+        if holds_words(key, array.shape):
             columns[f"{prefix}probability"] = array[:, 0]
         elif get_measure_units(key, array.shape, features.record):
             measures = split_measures(array, features.record)

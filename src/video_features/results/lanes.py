@@ -19,8 +19,9 @@ from functools import cached_property
 import numpy as np
 import numpy.typing as npt
 
+from ..model_info.feature_traits import get_traits
 from .predictions import Prediction
-from .quality_measures import QUALITY, get_measure_units, split_measures
+from .quality_measures import get_measure_units, split_measures
 from .time_ranges import ROUNDING_TOLERANCE_SECONDS
 from .transcript import split_sentences
 from .vectors import (
@@ -33,7 +34,7 @@ from .vectors import (
     Vectors,
     compute_principal_axes,
     cosine_similarity_matrix,
-    get_measurement,
+    holds_words,
     is_flow,
     l2_normalize,
     sample_evenly,
@@ -90,7 +91,7 @@ class LaneBuilder:
     """Reduces one feature to lanes, the strips of a timeline. Raises ValueError without time steps or timestamps."""
 
     def __init__(self, features: FeaturesLike) -> None:
-        self._is_speech = SPEECH in features.values and get_measurement(SPEECH, features.values[SPEECH].shape) == SPEECH
+        self._is_speech = SPEECH in features.values and holds_words(SPEECH, features.values[SPEECH].shape)
         if self._is_speech and not features.texts:
             raise ValueError("no speech was detected")
         self._measures_key = _find_measures_key(features)
@@ -131,7 +132,7 @@ class LaneBuilder:
         num_bins = min(max_bins, stop - first)
         bounds = np.linspace(first, stop, num_bins + 1).astype(np.intp)  # the bin edges, as step indices
         features = self._features
-        if SHOTS in features.values:
+        if any(get_traits(key).finds_shots for key in features.values):
             return [self._build_segment_lane(SHOTS, np.stack([features.start_seconds, features.end_seconds], axis=1))]
         if self._is_speech:
             lanes = [self._sentence_lane]
@@ -211,7 +212,7 @@ class LaneBuilder:
         values = self._features.values[key]
         edges = self._edges[bounds]
         is_exact = bool(np.diff(bounds).max() == 1)  # every bin has a single time step
-        if _is_scalar(values) and key not in (SHOTS, SPEECH, self._measures_key):
+        if _is_scalar(values) and not get_traits(key).finds_segments and key != self._measures_key:
             firsts = self._firsts[bounds]
             numbers = to_vectors(self._features, key, self._order[firsts[0] : firsts[-1]])[:, 0]
             highest = np.fmax.reduceat(numbers, firsts[:-1] - firsts[0])
@@ -275,7 +276,7 @@ class LaneBuilder:
 def _find_measures_key(features: FeaturesLike) -> str | None:
     values = features.values
     # Reading a shape may load the array, so skip the arrays that cannot hold measures.
-    candidates = [key for key in values if key == QUALITY or features.record.get("measures")]
+    candidates = [key for key in values if get_traits(key).measures_quality or features.record.get("measures")]
     return next((key for key in candidates if get_measure_units(key, values[key].shape, features.record)), None)
 
 

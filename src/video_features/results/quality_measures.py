@@ -11,6 +11,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from ..model_info.feature_traits import get_traits
+
 QUALITY = "quality"  # the feature name, and the key of its only array
 SILENCE_LUFS = -70.0  # the absolute gate of ITU-R BS.1770, and the lowest loudness that is saved
 # In the order of the saved columns.
@@ -33,7 +35,7 @@ def get_measure_units(key: str, shape: Sequence[int], metadata: Mapping[str, Any
     The shape is checked too, because a plug-in may use the key `quality` for an embedding.
     """
     units = dict.fromkeys(metadata.get("measures", ()), LISTED_MEASURE_UNIT)
-    if not units and key == QUALITY:
+    if not units and get_traits(key).measures_quality:
         units = MEASURE_UNITS
     return units if units and tuple(shape[1:]) == (len(units),) else {}
 

@@ -19,12 +19,11 @@ from pathlib import Path
 from .._utils.log_once import log_once
 from .._utils.logs import log_and_ignore
 from ..errors import escape_unprintable
-from ..model_info.model_catalog import WELL_KNOWN, find_short_name
+from ..model_info.model_catalog import WELL_KNOWN, find_short_name, has_short_names
 
 log = logging.getLogger(__name__)
 
 FILE_ARGUMENT = re.compile(r"(?P<path>.+\.py)(:(?P<class_name>[\w-]+))?")
-MULTI_ARCHITECTURE_FEATURES = {entry.feature for entry in WELL_KNOWN.values()}
 
 
 def matches_selector(selector: str | None, feature: str, model: str) -> bool:
@@ -87,7 +86,7 @@ def _find_strings(statements: Iterable[ast.stmt], constants: dict[str, str]) -> 
 
 def suggest_selector(feature: str, model: str) -> str:
     """Return the name to suggest in a hint: the feature, or the model for generic features such as hf_image."""
-    return model if model and feature in MULTI_ARCHITECTURE_FEATURES else feature
+    return model if model and has_short_names(feature) else feature
 
 
 def name_model(label: str) -> str:
@@ -101,7 +100,7 @@ def name_models(labels: Iterable[str]) -> list[str]:
     names = []
     for feature, model in models:
         name = f"{feature} {model}".rstrip()
-        if model and feature in MULTI_ARCHITECTURE_FEATURES:
+        if model and has_short_names(feature):
             others = [other for other in models if other != (feature, model)]
             for candidate in (find_short_name(feature, model) or model, model):
                 if not any(matches_selector(candidate, *other) for other in others):

@@ -21,7 +21,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ..errors import SettingsError
-from .quality_measures import QUALITY
+from ..model_info.feature_traits import get_traits
 from .vectors import FeaturesLike
 
 Times = npt.NDArray[np.float64]
@@ -137,7 +137,7 @@ def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
     # A step belongs to the range that contains its frame, which is at the step's start or at its midpoint.
     times = starts.clip(0) + KEYFRAME_MARGIN if starts_with_frame(settings) else (starts + ends) / 2
     lookup = _find_by_time(steps, times, ends - starts, ranges)
-    if ranges.are_shots and (are_keyframes or features.feature == QUALITY):
+    if ranges.are_shots and (are_keyframes or get_traits(features.feature).measures_quality):
         return lookup
     return _fill_empty_ranges(lookup, ranges, times, starts, ends)
 

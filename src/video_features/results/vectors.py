@@ -8,9 +8,10 @@ from typing import Any, Protocol
 import numpy as np
 import numpy.typing as npt
 
+from ..model_info.feature_traits import get_traits
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
-from .quality_measures import MEASURE_UNITS, QUALITY
+from .quality_measures import get_measure_units
 
 Floats = npt.NDArray[np.floating[Any]]
 Vectors = npt.NDArray[np.float32]
@@ -22,7 +23,6 @@ TRUNCATED_MEASURE = "caption_truncated"  # the only measure of `caption`
 SENTENCES = "sentences"
 BOX, KEYPOINTS = "box", "keypoints"
 SEGMENTING_FEATURES = {SHOTS: SHOTS, SENTENCES: SPEECH}  # {value of the setting `segments`: the feature it needs}
-NON_EMBEDDING_FEATURES = (SHOTS, SPEECH, QUALITY)  # each has one array of measurements, named after the feature
 
 
 class FeaturesLike(Protocol):
@@ -63,13 +63,14 @@ def is_detection(key: str, shape: Sequence[int]) -> bool:
     return (key == BOX and tuple(shape[1:]) == (4,)) or (key == KEYPOINTS and tuple(shape[2:]) == (2,))
 
 
-def get_measurement(key: str, shape: Sequence[int]) -> str | None:
-    """Return SPEECH or QUALITY if an array holds that feature's measurements, or else None.
+def holds_words(key: str, shape: Sequence[int]) -> bool:
+    """Return whether an array holds the probabilities of words. A plug-in may use the same key for an embedding."""
+    return get_traits(key).finds_words and tuple(shape[1:]) == (1,)
 
-    The shape is checked too, because a plug-in may use the same key for an embedding.
-    """
-    width = {SPEECH: 1, QUALITY: len(MEASURE_UNITS)}.get(key)
-    return key if tuple(shape[1:]) == (width,) else None
+
+def is_measurement(key: str, shape: Sequence[int]) -> bool:
+    """Return whether an array holds shots, words or quality measures."""
+    return get_traits(key).finds_shots or holds_words(key, shape) or bool(get_measure_units(key, shape, {}))
 
 
 def has_vector_shapes(
@@ -79,10 +80,10 @@ def has_vector_shapes(
 
     `settings` and `measures` are those of the output's metadata.
     """
-    is_measurement = bool(measures) or SHOTS in shapes or any(map(get_measurement, shapes, shapes.values()))
+    has_measurements = bool(measures) or any(map(is_measurement, shapes, shapes.values()))
     return (
         bool(shapes)
-        and not is_measurement
+        and not has_measurements
         and all(shape[0] and not is_flow(shape, settings) for shape in shapes.values())
     )
 

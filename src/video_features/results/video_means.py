@@ -6,12 +6,12 @@ from typing import Any
 
 import numpy as np
 
+from ..model_info.feature_traits import get_traits
 from .features import Features
 from .vectors import l2_normalize
 
 UNEVEN_STEP_SETTINGS = ("keyframes", "min_change", "per")  # with these, a time step counts by its duration
 MIN_STEP_SECONDS = 1e-6  # the weight of a time step without duration
-NORMALIZED_FEATURES = ("embeddinggemma", "sscd")  # their embeddings have unit length without `normalize`
 UNIT_LENGTH_TOLERANCE = 0.02  # allows for the rounding of float16 and int8
 
 
@@ -31,7 +31,7 @@ def average_video(features: Features[Any], key: str) -> Features:
         values, weights = values[is_measured], weights[is_measured]
     mean = np.einsum("n,n...->...", weights / weights.sum(), values).astype(np.float32)[None]
     # The lengths are checked too, because a plug-in's own setting `normalize` may mean something else.
-    if values.ndim > 1 and (settings.get("normalize") or features.feature in NORMALIZED_FEATURES):
+    if values.ndim > 1 and (settings.get("normalize") or get_traits(features.feature).is_normalized):
         lengths = np.linalg.norm(values, axis=-1)
         if np.allclose(lengths, 1, atol=UNIT_LENGTH_TOLERANCE):
             mean = l2_normalize(mean)

@@ -28,12 +28,13 @@ from ..inputs.tasks import Task, flatten_tasks, select_shard
 from ..media import MediaSource
 from ..media.video_spec import Video
 from ..messages import Message, to_message
+from ..model_info.feature_traits import get_traits
 from ..models.loading import has_several_videos, match_labels_by_stem, watch_for_filler
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.load_features import load_features
 from ..results import Change, Features
 from ..results.selectors import format_output_title
-from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
+from ..results.vectors import SENTENCES
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
@@ -355,7 +356,7 @@ def _build_extractors(request: Request) -> tuple[list[ExtractorCore], dict[str, 
             weights_errors[name] = to_message(error)
             if len(weights_errors) == len(features):  # no extractor is left to plan
                 raise
-    if any(extractor.feature == SHOTS for extractor in extractors):
+    if any(get_traits(extractor.feature).finds_shots for extractor in extractors):
         log.info("A dry run does not detect shots: a video whose shots are not saved yet counts as one shot")
     if any(get_segmentation_settings(settings)[0] == SENTENCES for settings in features.values()):
         log.info("A dry run does not transcribe: a video whose speech is not saved yet counts as one sentence")
@@ -386,7 +387,7 @@ def _load_segmenting_outputs(task: Task, extractors: list[ExtractorCore], run: R
     outputs = {}
     for extractor in extractors:
         feature = extractor.feature
-        if run.output_path is not None and feature in SEGMENTING_FEATURES.values():
+        if run.output_path is not None and get_traits(feature).finds_segments:
             with log_and_ignore(OutputError, log, "No saved %s for %s", feature, task.name):  # not saved yet
                 folder = join_location(run.output_path, feature)
                 outputs[feature] = load_features(folder, video=task.name, feature=feature)

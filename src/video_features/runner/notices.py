@@ -14,11 +14,11 @@ from ..extraction.color_notice import ColorNotice
 from ..extraction.filler_notice import is_mostly_padding
 from ..extraction.truncation_notice import describe_truncation
 from ..messages import Hint, Message, Setting, either, to_message
+from ..model_info.feature_traits import get_traits
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import get_model_folder
 from ..outputs.readers.index import describe_paths
 from ..results import Outcome
-from ..results.vectors import NON_EMBEDDING_FEATURES
 from ..runtimes.devices import Device
 from ..settings import FeatureSettings
 from ..settings.feature_settings import is_fast
@@ -188,7 +188,7 @@ def has_default_colors(request: Request, name: str) -> bool:
     """Return True for an embedding model, unless the user has set `colors` or chosen a built-in recipe."""
     is_given = not request.given_settings.isdisjoint(["colours", f"{name}.colours"])
     is_benchmark = request.run.recipe in list_recipes()
-    return not is_given and not is_benchmark and request.get_feature_name(name) not in NON_EMBEDDING_FEATURES
+    return not is_given and not is_benchmark and not get_traits(request.get_feature_name(name)).is_measurement
 
 
 def warn_about_stride_gaps(request: Request, extractors: Iterable[ExtractorCore]) -> None:

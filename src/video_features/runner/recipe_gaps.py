@@ -14,9 +14,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from ..model_info.feature_traits import get_traits
 from ..outputs.provenance import SourceMetadata
 from ..results import Features
-from ..results.vectors import SHOTS
 
 Seconds = npt.NDArray[np.float64]
 Rows = npt.NDArray[np.intp]
@@ -36,7 +36,11 @@ def fill_gaps(features: Features) -> Rows:
     """Return the index of the time step for each row. A gap repeats the step before it, or else the step after it."""
     rows = np.arange(len(features))
     settings = features.record["settings"]
-    is_uneven = features.feature == SHOTS or features.texts is not None or any(map(settings.get, UNEVEN_SETTINGS))
+    is_uneven = (
+        get_traits(features.feature).finds_shots
+        or features.texts is not None
+        or any(map(settings.get, UNEVEN_SETTINGS))
+    )
     if is_uneven or settings.get("first_clip") or not len(features):
         return rows
     source = SourceMetadata.from_json(features.record["source"])

@@ -11,6 +11,7 @@ from .._utils.hints import ConfigKeys, is_command_running, render
 from .._utils.option_names import find_spellings
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting, either
+from ..model_info.feature_traits import get_traits
 from ..models.custom.base import FeatureRef
 from ..models.lookup import Selection, format_config_command, resolve_settings, select
 from ..models.registry import family, list_features, names
@@ -487,7 +488,7 @@ def _list_features_with(name: str, classes: Mapping[str, type[Any]]) -> list[str
 def _check_prompt_is_unambiguous(owners: Sequence[str], classes: Mapping[str, type[Any]]) -> None:
     """Raise SettingsError if one `prompt` would be both a request for a caption and Whisper's example of spelling."""
     captions = [owner for owner in owners if issubclass(classes[owner], VisionLanguageSettings)]
-    if captions and SPEECH in owners:
+    if captions and any(get_traits(owner).finds_words for owner in owners):
         hint = Hint("give {} or {}", Setting(f"{captions[0]}.prompt"), Setting(f"{SPEECH}.prompt"))
         raise SettingsError(Message("{prompt} means different things to {} and {}", captions[0], SPEECH), hints=[hint])
 

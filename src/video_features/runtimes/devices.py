@@ -28,8 +28,6 @@ log = logging.getLogger(__name__)
 
 DEFAULT_FRAMES_PER_BATCH = {"cuda": 128, "mps": 16}  # in fp32, a CPU gains nothing from batching
 BF16_FRAMES_PER_BATCH = 8  # for bf16 on a CPU, where smaller batches are limited by reading the weights from memory
-FEW_TOKENS_FRAMES_PER_BATCH = 4  # on a CPU, for the same reason, if a frame has only about 50 tokens
-VGGISH_FRAMES_PER_BATCH = 8  # likewise: its dense layers have 270 MB
 LARGEST_DEFAULT_BATCH = max(DEFAULT_FRAMES_PER_BATCH.values())
 MAX_PROCESSES_PER_GPU = 4
 BYTES_PER_PROCESS = 16 * 10**9  # GPU memory for the models and a large batch

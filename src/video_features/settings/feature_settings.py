@@ -275,6 +275,11 @@ class FeatureSettings:
         """Whether the models and one input of the default size need less than 2 GB of GPU memory."""
         return False
 
+    @property
+    def cpu_batch_size(self) -> int:
+        """A run's batch size in OpenVINO. Batches pay only if single inputs are limited by reading the weights."""
+        return 1
+
 
 def _check_segmentation(settings: FeatureSettings) -> None:
     """Raise SettingsError if `per`, `segments` and `preview` contradict each other."""

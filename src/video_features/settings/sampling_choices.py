@@ -8,24 +8,15 @@ from dataclasses import dataclass
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
+from ..model_info.feature_traits import get_traits
 from .conflicts import find_replacements
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
-from .shared import Group, get_group, is_shared
+from .shared import Group, get_group, is_set, is_shared, list_settings
 from .vision_language_settings import VisionLanguageSettings, explain_removed_setting
 from .visual_settings import ClipSettings
 
 log = logging.getLogger(__name__)
-
-_WHOLE_FRAME_FLOW = Message("it computes the flow of whole frames, whose size {side_size} sets")
-# {built-in visual feature: why it has no `resize` and `crop_size`}
-FIXED_SIZE_REASONS = {
-    "embeddinggemma": Message("it takes whole frames, at the size that fills {image_tokens}"),
-    "pwc": _WHOLE_FRAME_FLOW,
-    "quality": "it measures whole frames",
-    "raft": _WHOLE_FRAME_FLOW,
-    "shots": "its model takes whole frames of 48x27 pixels",
-}
 
 
 @dataclass(frozen=True)
@@ -66,6 +57,12 @@ class SamplingChoices:
     def spreads_clips(self) -> bool:
         """Whether a clip's frames are spread evenly over a time window, instead of sampled at a frame rate."""
         return self.always_spreads or self.window is not None or self.steps is not None
+
+
+def uses_every_frame(settings: FeatureSettings) -> bool:
+    """Return whether no setting selects frames, time steps or segments."""
+    names = list_settings(Group.RATE, Group.FRAMES, Group.SKIPPING, Group.STEPS, Group.SEGMENTS)
+    return not any(is_set(settings, name) for name in names)
 
 
 def list_unused_settings(settings: FeatureSettings) -> list[str]:
@@ -111,8 +108,8 @@ def explain_missing_setting(name: str, feature: str, cls: type, option: str | No
         reason = f"applies only to models with a state every 20 ms, such as wav2vec 2.0, and not to {feature}"
     elif group is Group.STEPS:
         reason = f"does not apply to {feature}: its outputs are not embeddings, and have their own time steps"
-    elif group is Group.SIZE and feature in FIXED_SIZE_REASONS:
-        reason = Message("does not apply to {}: {}", feature, FIXED_SIZE_REASONS[feature])
+    elif group is Group.SIZE and get_traits(feature).fixed_size_reason:
+        reason = Message("does not apply to {}: {}", feature, Message(get_traits(feature).fixed_size_reason))
     elif group in (Group.FRAMES, Group.PIXELS):
         reason = f"does not apply to {feature}: it takes no frames, or needs them unmodified"
     else:

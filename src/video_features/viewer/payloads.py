@@ -21,9 +21,10 @@ from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import MediaError, OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..messages import Message
+from ..model_info.feature_traits import get_traits
 from ..results.lanes import Lane, Palette
 from ..results.transcript import get_words, restore_spacing, split_sentences
-from ..results.vectors import SPEECH, is_flow
+from ..results.vectors import is_flow
 from ..settings.column_map import parse_column_map
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import display_location, is_remote
@@ -89,7 +90,7 @@ class ViewerApi:
             "tables": [table.title for table in self._tables],
             "searchable": list(_searchable_payload(searchable)),
             "has_speech": bool(contents.transcripts),
-            "has_other_texts": any(item.output.feature != SPEECH for item in contents.transcripts),
+            "has_other_texts": any(not get_traits(item.output.feature).finds_words for item in contents.transcripts),
         }
 
     def silent_videos(self) -> list[int]:
@@ -306,7 +307,7 @@ def _feature_summary(item: FeatureItem) -> JsonObject:
         "title": escape_unprintable(item.title),
         "rows": num_steps,
         "settings": settings,
-        "is_transcript": item.output.feature == SPEECH,
+        "is_transcript": get_traits(item.output.feature).finds_words,
         "has_captions": item.has_captions,
         "is_searchable": item.is_searchable,
         "has_detections": bool(item.detection_keys and num_steps),

@@ -19,8 +19,8 @@ from ..analysis.search.folder_items import VideoItem
 from ..errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
+from ..model_info.feature_traits import get_traits
 from ..outputs.readers.guard_inputs import folder_inputs
-from ..results.vectors import SPEECH
 from ..storage.journal import WrittenFile
 from ..storage.owned_files import OwnedFiles
 from ..storage.paths.locations import display_location, is_system_file
@@ -100,7 +100,7 @@ def _collect_responses(api: ViewerApi, video: VideoItem) -> dict[str, Any]:
         f"api/videos/{video.id}/lanes": [*api.table_lanes(video.id), *lanes],
     }
     for item in video.features:
-        if item.output.feature == SPEECH:
+        if get_traits(item.output.feature).finds_words:
             responses[f"api/features/{item.id}/transcript"] = api.transcript(item.id)
         if item.has_captions:
             responses[f"api/features/{item.id}/texts"] = texts = api.texts(item.id)

@@ -22,6 +22,7 @@ class Standard:
     ddof: int  # covariances are divided by N − ddof
     description: str  # of the standard embeddings, as a noun phrase
     deviations: tuple[str, ...] = ()
+    model_word: str = ""  # which the model's name must contain, if the feature has other kinds of model too
 
 
 FVD_INPUT = "on the first {stack_size} frames of each video, resized to 224×224"
@@ -33,7 +34,7 @@ STANDARDS = {
     "i3d": Standard("fvd-i3d-tfhub-{stack_size}f", "fvd", 1, f"the 400 logits of TF-Hub's I3D {FVD_INPUT}"),
     "videomae_v2": Standard("fvd-videomae-ssv2-{stack_size}f", "fvd-videomae", 0, VIDEOMAE),
     "vggish": Standard("fad-vggish", "fad-vggish", 1, VGGISH),
-    "hf_audio": Standard("fad-clap-laion-audio", "fad-clap", 1, CLAP),
+    "hf_audio": Standard("fad-clap-laion-audio", "fad-clap", 1, CLAP, model_word="clap"),
 }
 IGNORED_SETTINGS = {
     *("video_stream", "audio_stream", "decoder"),  # select the input
@@ -45,10 +46,11 @@ IGNORED_SETTINGS = {
 def match_standard(provenance: Provenance) -> Standard | None:
     """Return the published metric that uses this kind of embedding, with any deviations from its settings, or None."""
     feature = provenance.feature
-    is_audio_without_clap = feature == "hf_audio" and "clap" not in provenance.model_name.lower()
-    if feature not in STANDARDS or is_audio_without_clap or provenance.settings.get("streams") == "flow":
+    standard = STANDARDS.get(feature)
+    if standard is None or standard.model_word not in provenance.model_name.lower():
         return None
-    standard = STANDARDS[feature]
+    if provenance.settings.get("streams") == "flow":
+        return None
     family = registry.find_family(import_module(f"video_features.models.{feature}"), feature)
     recipe_values = {
         name.removeprefix(f"{feature}."): value for name, value in find_recipe(standard.recipe).settings.items()

@@ -14,6 +14,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, SettingsError
 from ...media.sources.source_paths import source_exists
 from ...media.timeline.segments import Segment
+from ...model_info.feature_traits import get_traits
 from ...outputs.comparability import changes_embedding_space
 from ...outputs.provenance import OutputMetadata
 from ...outputs.readers.base import SavedOutput
@@ -23,7 +24,7 @@ from ...results import Features
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title, name_model
 from ...results.time_ranges import starts_with_frame
-from ...results.vectors import SPEECH, get_vector_dim, has_vector_shapes, is_detection
+from ...results.vectors import get_vector_dim, has_vector_shapes, is_detection
 from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import is_remote, split_location
 from ..classification.layer_keys import get_array_key, list_layers, select_array
@@ -264,7 +265,9 @@ class FolderItems:
 
     @cached_property
     def transcripts(self) -> list[FeatureItem]:
-        return [self.get(position) for position, output in self._iter_chosen() if output.feature == SPEECH]
+        return [
+            self.get(position) for position, output in self._iter_chosen() if get_traits(output.feature).finds_words
+        ]
 
     def list_spaces(self) -> list[SpaceItems]:
         """Group the searchable outputs by embedding space, with one output per video and model."""

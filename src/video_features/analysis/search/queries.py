@@ -42,6 +42,7 @@ from ...media.source import ReadOptions, SourceWarnings
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, shell_quote, to_message
+from ...model_info.feature_traits import get_traits
 from ...models.custom.base import FeatureRef
 from ...models.registry import family, is_restorable
 from ...outputs.code_versions import find_differences
@@ -648,7 +649,8 @@ def _explain_missing_embeddings(index: OutputIndex, spaces: Sequence[SpaceItems]
         choices = name_choices("feature", models)
         return Message("{} has no embeddings of {!r}", folder, feature, hints=[Hint("use {}", choices)])
     features = sorted({output.feature for output in index.listing.outputs if output.entry.kind_text})
-    spoken = [Hint("use {said} to find spoken words", said="WORDS")] if SPEECH in features else []
+    has_words = any(get_traits(name).finds_words for name in features)
+    spoken = [Hint("use {said} to find spoken words", said="WORDS")] if has_words else []
     if not spoken and any(output.has_texts for output in index.listing.outputs):
         spoken = [SAID_HINT]
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")

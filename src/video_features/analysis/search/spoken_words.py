@@ -25,6 +25,7 @@ from functools import lru_cache
 from itertools import accumulate, pairwise
 
 from ...errors import OutputError, SettingsError, short_repr
+from ...model_info.feature_traits import get_traits
 from ...results import Features
 from ...results.transcript import (
     SENTENCE_PAUSE_SECONDS,
@@ -145,7 +146,9 @@ def list_searched_texts(items: FolderItems, feature: str | None) -> list[Feature
     with_texts = [items.get(position) for position, output in outputs if output.has_texts and position not in unchosen]
     requested = [saved for saved in with_texts if saved.output.matches(feature)]
     if items.transcripts:  # which have the same words as their sentences, with exact times
-        requested = [saved for saved in requested if saved.output.has_model_texts or saved.output.feature == SPEECH]
+        requested = [
+            saved for saved in requested if saved.output.has_model_texts or get_traits(saved.output.feature).finds_words
+        ]
     return requested or items.transcripts or with_texts
 
 
@@ -203,7 +206,7 @@ def _find_phrase(saved: FeatureItem, patterns: PhrasePatterns, cache: IndexCache
     word_ranges = dict.fromkeys(
         (bisect_right(word_ends, match.start()), bisect_right(word_ends, match.end() - 1)) for match in matches
     )
-    if features.feature == SPEECH:
+    if get_traits(features.feature).finds_words:
         yield from _iter_spoken_hits(saved.video, features, word_ranges)
         return
     # Several time steps may have the same text and times, such as two boxes of one class in a frame. They are one hit.
@@ -245,7 +248,7 @@ def _get_number_style(speech: Features) -> NumberStyle:
 def _fold_words(features: Features) -> list[str]:
     """Return the folded text of each time step, with the separator before it."""
     texts = get_words(features)
-    if features.feature == SPEECH:
+    if get_traits(features.feature).finds_words:
         return list(map(_fold, restore_spacing(texts)))
     separators = (" " if _continues_phrase(features, step) else PHRASE_BARRIER for step in range(len(texts)))
     return [separator + _fold(text) for separator, text in zip(separators, texts, strict=True)]

@@ -16,6 +16,7 @@ import numpy.typing as npt
 from ...errors import SettingsError
 from ...inputs.segment_tables import read_segment_table
 from ...messages import Hint, Message, name_choices
+from ...model_info.feature_traits import get_traits
 from ...outputs.export.text_files import list_truncated
 from ...outputs.readers.index import OutputIndex
 from ...outputs.segments import SEGMENT_COLUMNS
@@ -24,7 +25,7 @@ from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...results.selectors import name_model
 from ...results.time_ranges import ROUNDING_TOLERANCE_SECONDS, Indices, TimeRanges, Times, find_steps, find_words
 from ...results.transcript import drop_unfinished_sentence, get_words, join_words
-from ...results.vectors import NON_EMBEDDING_FEATURES, l2_normalize
+from ...results.vectors import l2_normalize
 from ...storage import open_storage
 from ...storage.paths.locations import Location, display_location, join_location, parse_location, split_location
 from ..duplicates.duplicate_pairs import KEEP_FILE, REPORT_FORMATS
@@ -148,7 +149,7 @@ def find_number_columns(run: SavedRun, other_columns: Iterable[str]) -> Iterator
     taken = {name.lower() for name in (*other_columns, *LIST_COLUMNS)}
     for model_label, outputs in run.by_label.items():
         metadata = outputs[0].metadata
-        if not metadata.is_from_own_model or metadata.provenance.measures or model_label in NON_EMBEDDING_FEATURES:
+        if not metadata.is_from_own_model or metadata.provenance.measures or get_traits(model_label).is_measurement:
             continue
         keys_by_column = {}
         for key in _list_number_keys(run, model_label):

@@ -13,6 +13,7 @@ import numpy as np
 from ...errors import SettingsError, escape_unprintable, pluralize
 from ...media.timeline.segments import is_empty_range
 from ...messages import Hint, Message, name_choices, shell_quote
+from ...model_info.feature_traits import get_traits
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...outputs.segments import SegmentRow, SegmentTable
@@ -104,7 +105,7 @@ class TableBuilder:
             # Unless the user has chosen a feature, prefer the time steps of the quality measures.
             labels = [QUALITY] if feature is None and QUALITY in run.by_label else run.find_labels(feature)
             if labels != [SHOTS]:  # shots serve as time steps only if nothing else is selected
-                labels = [label for label in labels if label != SHOTS]
+                labels = [label for label in labels if not get_traits(label).finds_shots]
             label = run.choose_label(run.narrow_labels(labels, feature), "time steps")
         else:
             return None
@@ -177,7 +178,7 @@ class TableBuilder:
         features = video.get(label)
         if features is None:  # this feature was not extracted for this video
             return
-        are_shots = label == SHOTS
+        are_shots = get_traits(label).finds_shots
         steps_of = None if are_shots else features
         ranges = TimeRanges(features.start_seconds.clip(0), features.end_seconds, steps_of, are_shots)
         times = zip(ranges.starts.tolist(), ranges.ends.tolist(), strict=True)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, escape_unprintable, shorten
 from ...messages import shell_quote
-from ...model_info.model_catalog import VISION_LANGUAGE_FEATURES
+from ...model_info.feature_traits import get_traits
 from ...results import Features, Outcome
 from ...storage.paths.locations import Location, display_location
 
@@ -28,7 +28,7 @@ class CaptionSample:
         self._outcomes: list[Outcome] = []
 
     def add_video(self, outcomes: Sequence[Outcome]) -> None:
-        saved = [item for item in outcomes if item.feature in VISION_LANGUAGE_FEATURES and item.files]
+        saved = [item for item in outcomes if get_traits(item.feature).prompts_chat_model and item.files]
         if not self._outcomes or (_has_news(saved) and not _has_news(self._outcomes)):
             self._outcomes = saved
 

@@ -19,7 +19,7 @@ import click
 from ..._utils.hints import render
 from ...errors import SettingsError, VideoFeaturesError
 from ...messages import Hint, Message, Setting, shell_quote, to_message
-from ...model_info.model_catalog import VISION_LANGUAGE_FEATURES
+from ...model_info.feature_traits import get_traits
 from ...models import registry
 from ...models.custom.arguments import open_features
 from ...models.custom.base import FeatureRef
@@ -209,7 +209,7 @@ def load_config_file(file: str, features: Sequence[FeatureRef] = ()) -> ParsedCo
             )
         except SettingsError as error:
             section, _ = split_setting_name(name, selections)
-            if features or section not in VISION_LANGUAGE_FEATURES:  # a user's model may have one of these names
+            if features or not get_traits(section).prompts_chat_model:  # a user's model may have one of these names
                 raise
             raise SettingsError(to_message(error, hints=[OWN_MODEL_HINT])) from error
     return parsed

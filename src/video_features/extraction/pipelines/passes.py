@@ -18,6 +18,7 @@ from typing import Generic, Protocol, TypeVar
 from ...media import MediaSource
 from ...media.audio.shared_pass import SharedPasses
 from ...media.containers.media_file import MediaFile
+from ...model_info.feature_traits import get_traits
 from ...results import Features
 from ...results.vectors import SEGMENTING_FEATURES, SHOTS
 from ...runtimes.memory_budget import get_memory_budget
@@ -133,7 +134,7 @@ class PassPlanner(Generic[ExtractorT]):
     def read_segments(self, group: SegmentedGroup[ExtractorT], segmenter_result: Features | None) -> None:
         """Finish reading the source for a group of extractors, now that their shots or sentences are known."""
         key = group.segmenter.feature
-        if key == SHOTS and self._follower.pipelines:
+        if get_traits(key).finds_shots and self._follower.pipelines:
             assert segmenter_result is not None
             self._follower.finish(segmenter_result, partial(self._on_progress, FIRST_PASS))
         self._read(key, self._start_pass(key, segmenter_result))
@@ -147,7 +148,7 @@ class PassPlanner(Generic[ExtractorT]):
                 continue
             pipelines.append(pipeline)
             self.passes[key].names.append(extractor.name)
-            if extractor.name == SHOTS and isinstance(pipeline, FeaturePipeline):
+            if get_traits(extractor.name).finds_shots and isinstance(pipeline, FeaturePipeline):
                 self._detector = pipeline
         return pipelines
 

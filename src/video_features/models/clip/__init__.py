@@ -26,6 +26,7 @@ from ...messages import Hint, Message, either
 from ...settings import setting
 from ...settings.feature_settings import LibrarySettings
 from ...settings.model_kwargs import ModelKwargs
+from ...settings.sampling_choices import uses_every_frame
 from ...settings.visual_settings import CropRoundingSettings
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.resolve import resolve_weights
@@ -83,6 +84,7 @@ OPEN_CLIP = Paper(
     url="https://doi.org/10.5281/zenodo.5143773",
 )
 CUSTOM = "custom"
+FEW_TOKENS_BATCH_SIZE = 4  # 50 tokens per frame are too few to pay for reading the weights
 HERO_SIDES = {"ViT-B/32": 224, "ViT-B/16": 224, "ViT-L/14": 224, "RN50x4": 288}  # input sizes
 CARD = ModelCard(
     embedding="One frame: its embedding in the joint image-text space, not normalized.",
@@ -148,10 +150,11 @@ class Settings(PatchSettings, CropRoundingSettings, LibrarySettings):
         return self.model_name.startswith("ViT-B") and not self.model_kwargs
 
     @property
-    def has_few_tokens(self) -> bool:
-        """Whether the model is a ViT with patches of 32 pixels, at its own input size."""
+    def cpu_batch_size(self) -> int:
+        """Batch a ViT with patches of 32 pixels at its own input size, if the run embeds every frame."""
         has_own_size = not self.crop_size and not self.model_kwargs
-        return has_own_size and re.search(r"ViT-[SMB][-/]32", self.model_name) is not None
+        has_few_tokens = has_own_size and re.search(r"ViT-[SMB][-/]32", self.model_name) is not None
+        return FEW_TOKENS_BATCH_SIZE if has_few_tokens and uses_every_frame(self) else 1
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type

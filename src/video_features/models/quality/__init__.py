@@ -11,6 +11,7 @@ Five frames per second are reduced to small grayscale images. Each is measured, 
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from importlib.util import find_spec
@@ -78,6 +79,12 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
 
 class QualityExtractor(ExtractorCore):
     """An extractor that reads the audio track, if there is one, as well as the frames, to measure loudness."""
+
+    def get_versions(self) -> dict[str, str]:
+        versions = super().get_versions()
+        if "cv2" not in sys.modules:
+            return versions
+        return versions | {"opencv": sys.modules["cv2"].__version__}  # several packages provide cv2
 
     def segment_sampler(
         self,

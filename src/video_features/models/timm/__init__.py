@@ -24,12 +24,13 @@ from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, VideoFeaturesError
 from ...extraction import ModelCard, Paper, StreamFields, from_pil
 from ...messages import Message
+from ...model_info.feature_traits import get_traits
 from ...settings import setting, unknown_name_message
 from ...settings.feature_settings import LibrarySettings
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.resolve import fetch_command, find_packaged_file, resolve_weights
-from .._library_folders import CONFIG_FILES, FOLDER_PREFIX, TIMM_WEIGHT_FILES, LibraryFolder, find_library_folder
+from .._library_folders import FOLDER_PREFIX, TIMM_WEIGHT_FILES, LibraryFolder, find_library_folder
 from .._library_kwargs import explain_rejected_kwargs
 from .._library_transforms import build_image_transform, describe_transform, get_input_size
 from .._patches import PATCH_STRUCTURE, PatchSettings, select_patch_layers
@@ -65,7 +66,7 @@ CARD = ModelCard(
 )
 
 HUB_PREFIX = "hf-hub:"
-CONFIG_FILE = CONFIG_FILES["timm"]
+CONFIG_FILE = get_traits("timm").library_config
 
 
 class _Architecture(NamedTuple):

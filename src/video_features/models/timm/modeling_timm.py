@@ -28,6 +28,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import WeightsError, one_line_message
 from ...extraction.predictions.heads import TwoPassClassifier, WithHead
 from ...messages import Hint, Message
+from ...model_info.feature_traits import get_traits
 from ...settings.model_kwargs import ModelKwargs
 from ...weights import ModelVariants, check_finite, load_state_dict_strict, read_checkpoint
 from ...weights.checkpoint import StateDict, get_backbone_shapes, try_loading
@@ -35,7 +36,7 @@ from ...weights.load_warnings import warn_about_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.order_matching import OrderMatcher
 from ...weights.selection import check_classifier_unused, has_component, is_within, select_backbone, strip_prefix
-from .._library_folders import CONFIG_FILES, FOLDER_PREFIX
+from .._library_folders import FOLDER_PREFIX
 from .._library_kwargs import GENERAL_KWARGS_HINT, check_not_reserved, list_grid_sides, suggest_kwargs
 from .._patches.modeling_patches import FeatureMap, PatchEncoder
 
@@ -195,7 +196,7 @@ def load(name: str, kwargs: Kwargs, path: Path, *, is_custom: bool, packaged_nam
 
 def _warn_about_ignored_config(model: Any, name: str, kwargs: Kwargs, path: Path) -> None:
     """Warn if a config records an input size or a pooling that timm does not apply when it reads the config."""
-    config = json.loads(Path(name.removeprefix(FOLDER_PREFIX), CONFIG_FILES["timm"]).read_bytes())
+    config = json.loads(Path(name.removeprefix(FOLDER_PREFIX), get_traits("timm").library_config).read_bytes())
     ignored = ModelKwargs()
     size = (config.get("model_args") or {}).get("img_size")
     _, height, width = get_data_config(model, kwargs)["input_size"]

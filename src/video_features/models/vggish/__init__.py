@@ -63,6 +63,7 @@ LOG_OFFSET = 0.01
 @dataclass(frozen=True, kw_only=True)
 class Settings(AudioSettings):
     is_small = True
+    cpu_batch_size = 8  # its dense layers have 270 MB
     in_16_bits: ClassVar[bool] = True
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # two files with post_process
         None,

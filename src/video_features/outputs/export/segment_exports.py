@@ -22,6 +22,7 @@ from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unp
 from ...media.file_kinds import DATA_SUFFIXES, IGNORED_SUFFIXES, VIDEO_SUFFIXES
 from ...media.identification.identity import get_stem
 from ...messages import Hint, Message, name_choices, to_message
+from ...model_info.feature_traits import get_traits
 from ...results import Features, LazyFeatures, Outcome
 from ...results.transcript import Phrase, get_words, make_phrase, split_cues, split_sentences
 from ...results.vectors import CAPTION, SHOTS, SPEECH, TRUNCATED_MEASURE
@@ -129,7 +130,7 @@ def export_segments(
     if not with_texts:
         return start(outputs, units)
     name = with_texts[0].feature
-    shot_units = [unit for unit in units if unit.feature == SHOTS]
+    shot_units = [unit for unit in units if get_traits(unit.feature).finds_shots]
     columns: dict[str, type] = {"text": str}
     if format in TABLE_FORMATS and any(map(_has_truncated_captions, with_texts)):
         columns[TRUNCATED_MEASURE] = int  # for `cut`
@@ -180,10 +181,10 @@ def _choose_model_texts(
     `exported` has the shots and transcripts among the `outputs` that the format takes. If several models have texts,
     none is chosen. That is an error, unless there are shots to export.
     """
-    if any(output.feature == SPEECH for output in exported):
+    if any(get_traits(output.feature).finds_words for output in exported):
         report_other_texts(outputs, "converting")
         return []
-    with_texts = (output for output in outputs if output.has_model_texts and output.feature != SHOTS)
+    with_texts = (output for output in outputs if output.has_model_texts and not get_traits(output.feature).finds_shots)
     by_label = _group_by(with_texts, lambda output: output.model_label)
     if len(by_label) <= 1:
         return next(iter(by_label.values()), [])
@@ -237,7 +238,7 @@ def _choose_units(format: str, per: str | None) -> list[_Unit]:
             Message("{per} writes time ranges, which {} cannot hold", format, per=per),
             hints=["use csv, json or parquet"],
         )
-    if format in TEXT_FORMATS and UNITS[per].feature != SPEECH:
+    if format in TEXT_FORMATS and not get_traits(UNITS[per].feature).finds_words:
         raise SettingsError(f"{format} needs text, which a {per} does not have", hints=[Hint("omit {per}, or use csv")])
     return [UNITS[per]]
 
@@ -246,13 +247,14 @@ def _check_single_texts(outputs: Iterable[SavedOutput]) -> None:
     """Raise SettingsError if a video has two transcripts, or two outputs of a model, with different settings."""
     first: dict[object, SavedOutput] = {}
     for output in outputs:
-        if output.feature == SHOTS:
+        if get_traits(output.feature).finds_shots:
             continue
-        video = output.source if output.feature == SPEECH else get_file_key(output)  # regions have their own settings
+        is_transcript = get_traits(output.feature).finds_words
+        video = output.source if is_transcript else get_file_key(output)  # regions have their own settings
         other = first.setdefault((video, output.metadata.source.segment), output)
         if other.metadata.provenance.get_compared_settings() != output.metadata.provenance.get_compared_settings():
             files = " and ".join(display_location(item.files[0]) for item in (other, output))
-            kind = "transcripts" if output.feature == SPEECH else f"outputs of {output.feature}"
+            kind = "transcripts" if is_transcript else f"outputs of {output.feature}"
             raise SettingsError(f"{output.source} has two {kind}, {files}; convert the folder of one of them")
 
 

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ...errors import DamagedError
+from ...model_info.feature_traits import get_traits
 from ...results import TEXTS_KEY, Features, LazyArrays, LazyFeatures
 from ...results.selectors import matches_selector
 from ...results.vectors import (
     CAPTION,
     SENTENCES,
-    SPEECH,
     Vectors,
     get_vector_dim,
     has_vector_shapes,
@@ -202,7 +202,7 @@ class SavedOutput(ABC):
     @property
     def has_model_texts(self) -> bool:
         """Whether the texts are a model's own, such as captions, and not the words or sentences of a transcript."""
-        if not self.has_texts or self.feature == SPEECH:
+        if not self.has_texts or get_traits(self.feature).finds_words:
             return False
         provenance = self.entry.kind.provenance
         if provenance.settings.get("segments") != SENTENCES:
