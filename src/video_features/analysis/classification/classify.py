@@ -27,7 +27,7 @@ from ...settings.validation import check_number
 from ...storage.paths.locations import display_location
 from ...storage.write_guard import WriteGuard
 from ..progress import with_progress_bar
-from ..unused_options import DefaultNumber, warn_about_unused
+from ..unused_options import warn_about_unused
 from .base import Method
 from .classification import (
     Classification,
@@ -51,8 +51,8 @@ from .samples import Overlap, Per, Samples, collect_samples
 
 log = logging.getLogger(__name__)
 
-DEFAULT_NEIGHBORS = DefaultNumber(5)
-DEFAULT_FOLDS = DefaultNumber(5)
+DEFAULT_NEIGHBORS = 5
+DEFAULT_FOLDS = 5
 
 Predict = Literal["unlabeled", "all", "evaluated"]
 
@@ -88,10 +88,10 @@ def classify(
     key: str | None = None,
     method: Literal["linear", "knn"] = "linear",
     balance: bool = False,
-    neighbors: int = DEFAULT_NEIGHBORS,
+    neighbors: int | None = None,
     label_column: str = "label",
     group: str | None = None,
-    folds: int = DEFAULT_FOLDS,
+    folds: int | None = None,
     background: str | int | None = None,
     overlap: Overlap = "refuse",
     per: Per | None = None,
@@ -130,11 +130,11 @@ def classify(
             key such as "layer8" selects one layer instead of the mean of the layers.
         method: Logistic regression on standardized embeddings, or a vote of the nearest neighbors by cosine.
         balance: With "linear", give rare classes as much weight as frequent ones.
-        neighbors: With "knn", the number of neighbors that vote.
+        neighbors: With "knn", the number of neighbors that vote. By default, 5.
         label_column: The column that holds the classes.
         group: A column, such as the subject, whose values are never split between training and test. By default, each
             video is a group. With a held-out split, a warning counts the values that are on both sides.
-        folds: The number of folds, at most the number of groups.
+        folds: The number of folds, at most the number of groups. By default, 5.
         background: A class name for the unlabeled time in labeled videos, which is otherwise ignored. Predictions
             omit this class.
         overlap: What to do where two labels overlap: "refuse" raises an error, "combine" forms a class such as
@@ -170,8 +170,10 @@ def classify(
     _check_choice("overlap", overlap, get_args(Overlap))
     _check_choice("per", per or "step", get_args(Per))
     _check_choice("predict", predict, get_args(Predict))
-    check_number("folds", folds, minimum=2, is_integer=True)
-    check_number("neighbors", neighbors, minimum=1, is_integer=True)
+    if folds is not None:
+        check_number("folds", folds, minimum=2, is_integer=True)
+    if neighbors is not None:
+        check_number("neighbors", neighbors, minimum=1, is_integer=True)
     check_number("smooth_seconds", smooth_seconds or 0, minimum=0)
     if balance and method != "linear":
         raise SettingsError(Message("{balance} needs {method}", method="linear"))
@@ -209,7 +211,7 @@ def classify(
         chosen = _train(
             feature_sets,
             known_labels,
-            LinearProbe(balance) if method == "linear" else NearestNeighbors(int(neighbors)),
+            LinearProbe(balance) if method == "linear" else NearestNeighbors(int(neighbors or DEFAULT_NEIGHBORS)),
             key=key,
             group=group,
             folds=folds,
@@ -322,7 +324,7 @@ def _train(
     *,
     key: str | None,
     group: str | None,
-    folds: int,
+    folds: int | None,
     per: Per,
     background: str | None,
     overlap: Overlap,
@@ -360,6 +362,7 @@ def _train(
         if len(results) > 1:
             warnings.append("the best feature is chosen on the held-out videos, so its accuracy is somewhat too high")
     else:
+        folds = folds or DEFAULT_FOLDS
         group_folds = assign_folds(list(usable.values()), folds)
         num_folds = len(set(group_folds.values()))
         expects_one_group_per_fold = group is not None and len(group_folds) == folds

@@ -23,7 +23,7 @@ from ...results.time_ranges import has_uneven_steps
 from ...settings import unknown_name_message
 from ...settings.validation import check_number
 from ...storage.write_guard import WriteGuard
-from ..unused_options import DefaultNumber, warn_about_unused
+from ..unused_options import warn_about_unused
 from .base import MIN_GROUPS, Metric, MetricContext, MetricValues, PerVideoMetric, bootstrap_margins
 from .baseline import BaselineEstimator
 from .comparability import check_comparable, find_confounders, match_common_standard
@@ -40,7 +40,7 @@ from .text_alignment import ClapScore, ClipScore, match_texts, read_texts
 
 log = logging.getLogger(__name__)
 
-DEFAULT_SAMPLE_ROWS = DefaultNumber(10_000)
+DEFAULT_SAMPLE_ROWS = 10_000
 
 DISTANCES = (FrechetDistance, CubicKernelDistance, Jedi, KernelAudioDistance, Prdc, FadInfinity, PerVideoFrechet)
 SINGLE_SET_METRICS = (ClipScore, ClapScore, TemporalConsistency, InceptionScore)
@@ -61,7 +61,7 @@ def compare(
     key: str | None = None,
     texts: str | PathLike[str] | Mapping[str, str] | None = None,
     output: str | PathLike[str] | None = None,
-    sample_rows: int = DEFAULT_SAMPLE_ROWS,
+    sample_rows: int | None = None,
     ddof: int | None = None,
     force: bool = False,
     progress: bool = False,
@@ -84,6 +84,7 @@ def compare(
         texts: The prompt or caption of each video: a mapping, or a file with the columns `video` and `text`.
         output: An `.npz` file to write the reference statistics to. It can be passed as `reference` later.
         sample_rows: Maximum number of embeddings per set for `kd`, `kad`, `prdc`, `fad_inf` and `inception_score`.
+            By default, 10,000.
         ddof: `fd` divides covariances by N − ddof (0 or 1). By default, as in the published metric, or else 1.
         force: Compare features extracted with different weights or settings. The result lists the mismatches.
         progress: Show progress bars on standard error.
@@ -119,7 +120,9 @@ def compare(
     context = MetricContext(provenance, fake.metadata.key, standard, video_texts, ddof)
     scorers = [cls(context) for cls in metric_classes]
     # Only some metrics need a random sample of the embeddings.
-    sample_size = sample_rows if any(metric.sampled_sets for metric in scorers) else 0
+    sample_size = 0
+    if any(metric.sampled_sets for metric in scorers):
+        sample_size = sample_rows or DEFAULT_SAMPLE_ROWS
     _warn_about_unused_arguments(scorers, sample_rows=sample_rows, ddof=ddof, texts=texts)
     if real is not None:
         context.reference = real.read([metric for metric in scorers if not metric.is_distance], sample_size, progress)
@@ -132,16 +135,18 @@ def compare(
     return _build_comparison(results, real, fake, forced_mismatches, sample_size)
 
 
-def _check_arguments(ddof: int | None, sample_rows: int, output: str | PathLike[str] | None) -> None:
+def _check_arguments(ddof: int | None, sample_rows: int | None, output: str | PathLike[str] | None) -> None:
     if ddof not in (None, 0, 1):
         raise SettingsError(Message("{ddof} must be 0 or 1, got {}", ddof))
-    if sample_rows != math.inf:  # infinity selects all embeddings
+    if sample_rows is not None and sample_rows != math.inf:  # infinity selects all embeddings
         check_number("sample_rows", sample_rows, minimum=2)
     if output is not None and not fspath(output).endswith(SUMMARY_SUFFIX):
         raise SettingsError(Message("{output} must end with {}, got {!r}", SUMMARY_SUFFIX, fspath(output)))
 
 
-def _warn_about_unused_arguments(metrics: list[Metric], *, sample_rows: int, ddof: int | None, texts: object) -> None:
+def _warn_about_unused_arguments(
+    metrics: list[Metric], *, sample_rows: int | None, ddof: int | None, texts: object
+) -> None:
     reason = Message("with these {metrics}")
     if not any(metric.sampled_sets for metric in metrics):
         warn_about_unused(reason, sample_rows=sample_rows)

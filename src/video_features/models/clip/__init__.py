@@ -95,7 +95,7 @@ CARD = ModelCard(
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(PatchSettings, CropRoundingSettings, LibrarySettings):
+class CLIPSettings(PatchSettings, CropRoundingSettings, LibrarySettings):
     model_name: str = setting(
         "ViT-B/32",
         Message(
@@ -157,21 +157,18 @@ class Settings(PatchSettings, CropRoundingSettings, LibrarySettings):
         return FEW_TOKENS_BATCH_SIZE if has_few_tokens and uses_every_frame(self) else 1
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class Clip(FrameModel):
     name = "clip"
     card = CARD
     accepts_unlisted_models = True
     returns_logits = True
     structure = PATCH_STRUCTURE
-    Settings = Settings
-    settings: _Settings
+    Settings = CLIPSettings
+    settings: CLIPSettings
     info: ClipInfo
     folder: LibraryFolder | None = None
 
-    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+    def __init__(self, settings: CLIPSettings, *, predict: bool = False) -> None:
         folder = find_library_folder("clip", settings.model_name, lambda: [CUSTOM, *self.list_models()])
         if folder is not None:
             self.folder = folder
@@ -179,7 +176,7 @@ class Clip(FrameModel):
         super().__init__(settings, predict=predict)
         self.model_name = settings.model_name
         name = self._library_name
-        self.is_custom = settings.weights is not None  # the user's own checkpoint, under any model name
+        self.has_own_weights = settings.weights is not None  # under any model name
         weights = self.select_checkpoint()
         if name == CUSTOM:  # the architecture is inferred from the tensor shapes
             self.info = _inspect_openai_checkpoint(resolve_weights(weights, model=name), settings.weights_key)
@@ -239,7 +236,7 @@ class Clip(FrameModel):
         return replace(weights, filenames=OPEN_CLIP_WEIGHT_FILES)
 
     @classmethod
-    def check_settings(cls, settings: _Settings, given: Container[str]) -> None:
+    def check_settings(cls, settings: CLIPSettings, given: Container[str]) -> None:
         name, kwargs = settings.model_name, settings.model_kwargs or ModelKwargs()
         if settings.weights is None or name == CUSTOM:
             return
@@ -263,7 +260,9 @@ class Clip(FrameModel):
                 )
 
     def select_checkpoint(self) -> Weights:
-        return Weights(path=self.settings.weights) if self.is_custom else self.published_weights(self._library_name)
+        return (
+            Weights(path=self.settings.weights) if self.has_own_weights else self.published_weights(self._library_name)
+        )
 
     def get_transform(self) -> Callable[[Any], Any]:
         transform, preprocessing = self.info["transform"], self.info["preprocessing"]
@@ -302,7 +301,7 @@ class Clip(FrameModel):
     def load_text_encoder(self, path: Path) -> TextEncoder:
         self._check_tokenizer()
         load_tower = partial(self._load_text_tower, path)
-        variant = f"{self.model_name} {self.is_custom} {self._kwargs} {self._config_sha256}"
+        variant = f"{self.model_name} {self.has_own_weights} {self._kwargs} {self._config_sha256}"
         return TextEncoder(
             self.model_name,
             load_tower,
@@ -331,9 +330,9 @@ class Clip(FrameModel):
         if name == CUSTOM:
             return load_openai(path), OPENAI_ARCHITECTURES["ViT-B/32"]
         architecture, _ = split_model_name(name)
-        others = list_alternative_models(name) if self.is_custom else {}
+        others = list_alternative_models(name) if self.has_own_weights else {}
         # open_clip's own loader would ignore `weights_key`.
-        is_custom = self.is_custom or (self.folder is not None and self.settings.weights_key is not None)
+        is_custom = self.has_own_weights or (self.folder is not None and self.settings.weights_key is not None)
         return load_open_clip(name, path, is_custom=is_custom, kwargs=self._kwargs, others=others), architecture
 
 
@@ -408,7 +407,7 @@ def _inspect_openai_checkpoint(weights: LocalWeights, key: str | None) -> ClipIn
     return inspect_checkpoint(weights.sha256, key)
 
 
-def _inspect_patches(name: str, config_sha256: str, settings: Settings, weights: Weights) -> dict[str, Any]:
+def _inspect_patches(name: str, config_sha256: str, settings: CLIPSettings, weights: Weights) -> dict[str, Any]:
     """Return how the model's layers arrange their patch tokens. The result is cached on disk.
 
     For the model name "custom", the architecture is inferred from the checkpoint `weights`.
