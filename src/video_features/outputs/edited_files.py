@@ -17,22 +17,12 @@ from posixpath import basename
 
 from ..errors import DamagedError
 from ..storage import Storage
-from ..storage.owned_files import EDITED_SUFFIX, choose_free_suffix, set_aside_edited, warn_about_set_aside
+from ..storage.owned_files import set_aside_edited
 from .checksums import checksum_file
 from .formats import list_array_formats, pt
 from .integrity import check_array_file
 from .provenance import OutputMetadata
 from .readers.layouts.array_files import open_stored_file, translate_read_errors
-
-__all__ = [
-    "EDITED_SUFFIX",
-    "can_open",
-    "choose_free_suffix",
-    "is_edited",
-    "set_aside_edited",
-    "set_aside_if_extended",
-    "warn_about_set_aside",
-]
 
 
 def can_open(storage: Storage, name: str) -> bool:

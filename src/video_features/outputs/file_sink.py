@@ -22,12 +22,13 @@ from ..results import Features, LazyArrays, LazyFeatures
 from ..results.predictions import dump_predictions
 from ..storage import Storage, open_storage
 from ..storage.atomic_write import create_file, remove_temporary, translate_write_errors
+from ..storage.owned_files import set_aside_edited
 from ..storage.paths.locations import Location, display_location
 from ..storage.paths.spellings import fold_name
 from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import Array, NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
-from .edited_files import is_edited, set_aside_edited, set_aside_if_extended
+from .edited_files import is_edited, set_aside_if_extended
 from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, is_foreign_bundle, list_array_endings
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format, list_array_formats
 from .integrity import check_reference_output, check_sidecar_output

@@ -13,7 +13,7 @@ from ..media.video_spec import Video
 from ..messages import Message
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import Packer
-from ..outputs.edited_files import is_edited, set_aside_edited, set_aside_if_extended
+from ..outputs.edited_files import is_edited, set_aside_if_extended
 from ..outputs.file_names import is_foreign_bundle
 from ..outputs.formats import DatasetFormat
 from ..outputs.readers.caching.cached_folder import CachedFolder
@@ -24,6 +24,7 @@ from ..settings import RunSettings
 from ..storage import Storage, open_storage
 from ..storage.locks.claims import ClaimManager
 from ..storage.locks.folder_lock import folder_lock
+from ..storage.owned_files import set_aside_edited
 from ..storage.paths.locations import URL_PREFIX, Location, absolute_path, relative_parent
 from .resume.update_decision import Removal
 

@@ -38,9 +38,9 @@ from ...media.formats.npy import has_frames
 from ...media.parsers.tiff_pages import TIFF_SUFFIXES
 from ...media.sources.source_paths import source_exists
 from ...messages import AnyHint, Hint, Message, name_choices
-from ...outputs.edited_files import EDITED_SUFFIX
 from ...outputs.formats import SIDECAR_SUFFIX, list_array_formats
 from ...storage.base import SMALL_BUFFER_BYTES
+from ...storage.owned_files import EDITED_SUFFIX
 from ...storage.paths.locations import Location, display_location, is_remote
 from ...storage.paths.member_paths import (
     PART_NAME,

@@ -23,9 +23,9 @@ from ...errors import DamagedError, OutputError, VideoFeaturesError, format_exce
 from ...messages import to_message
 from ...results import Features
 from ...storage import FileStat, Storage
+from ...storage.owned_files import choose_free_suffix, set_aside_edited
 from ...storage.paths.locations import Location, display_location
 from ..checksums import checksum_features, checksum_texts
-from ..edited_files import choose_free_suffix, set_aside_edited
 from ..formats import UNPACKED_FORMAT, DatasetFormat, ShardReader
 from ..integrity import check_finite
 from ..metadata_format import NewerFormatError

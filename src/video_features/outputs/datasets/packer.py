@@ -25,9 +25,9 @@ from ...messages import to_message
 from ...results import Features, Outcome
 from ...storage import FileStat
 from ...storage.locks.folder_lock import folder_lock
+from ...storage.owned_files import EDITED_SUFFIX, choose_free_suffix, warn_about_set_aside
 from ...storage.paths.locations import display_location
 from ..base import Sink
-from ..edited_files import EDITED_SUFFIX, choose_free_suffix, warn_about_set_aside
 from ..formats import UNPACKED_FORMAT, ShardReader, VideoArrays
 from ..provenance import Provenance
 from ..readers.layouts.array_files import translate_read_errors
