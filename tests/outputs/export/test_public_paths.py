@@ -15,6 +15,7 @@ import pytest
 
 from support.media.media_files import gray_frames, write_video
 from support.mocks.dataset_hub import Hub, serve_fake_hub
+from support.mocks.servers import serving
 from support.outputs.packed_datasets import SUFFIXES
 from video_features import OutputError, extract, iter_features, open_index, push
 
@@ -91,7 +92,7 @@ def test_downloaded_copy_has_no_folders_and_resumes(hub: Hub, project: Path, tmp
     assert len(open_index(copy).videos) == 3
 
 
-@pytest.mark.parametrize("format", ["numpy", "parquet", "webdataset", "lance", "safetensors"])
+@pytest.mark.parametrize("format", ["numpy", *SUFFIXES])
 def test_added_source_uploads_only_its_own_files(hub: Hub, project: Path, tmp_path: Path, format: str) -> None:
     run(project / "videos", project / "out", format)
     _, first = push(project / "out", TARGET)
@@ -122,6 +123,24 @@ def test_sources_of_any_kind(hub: Hub, project: Path, tmp_path: Path, saved: lis
         edit_sidecar(sidecar, source={"path": path, "relative_path": None})
     push(project / "out", TARGET)
     assert list_sources(download(hub, tmp_path / "copy")) == expected
+
+
+def test_downloaded_outputs_of_urls_resume(hub: Hub, project: Path, tmp_path: Path) -> None:
+    video = (project / "videos/day1/a.mp4").read_bytes()
+    with serving(lambda request: request.send_part(video)) as (address, _):
+        url = f"{address}/{PRIVATE}/a.mp4"
+        assert [outcome.status for outcome in extract(url, "colour", output=project / "out")] == ["done"]
+        push(project / "out", TARGET)
+        copy = download(hub, tmp_path / "copy")
+        assert [outcome.status for outcome in extract(url, "colour", output=copy)] == ["skipped"]
+
+
+def test_downloaded_outputs_of_partly_read_files_resume(hub: Hub, project: Path, tmp_path: Path) -> None:
+    run(project / "videos", project / "out")
+    for sidecar in project.glob("out/colour/*.json"):
+        edit_sidecar(sidecar, source={"sha256": None})
+    push(project / "out", TARGET)
+    assert run(project / "videos", download(hub, tmp_path / "copy")) == ["skipped", "skipped"]
 
 
 def test_moved_project_uploads_nothing_again(hub: Hub, project: Path, tmp_path: Path) -> None:

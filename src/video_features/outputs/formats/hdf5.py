@@ -28,6 +28,8 @@ LINK_PROPS = h5p.create(h5p.LINK_CREATE)
 LINK_PROPS.set_char_encoding(h5t.CSET_UTF8)
 DATASET_PROPS = h5p.create(h5p.DATASET_CREATE)
 DATASET_PROPS.set_obj_track_times(False)  # makes the files reproducible
+GROUP_PROPS = h5p.create(h5p.GROUP_CREATE)
+GROUP_PROPS.set_obj_track_times(False)
 _REMOTE_READ_LOCK = threading.Lock()  # costs nothing, as h5py serializes all calls anyway
 on_fork(before=_REMOTE_READ_LOCK.acquire, in_parent=_REMOTE_READ_LOCK.release, in_child=_REMOTE_READ_LOCK.release)
 
@@ -38,9 +40,9 @@ def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
     with h5py.File(path, "w-", libver=("v108", "v108"), locking=False) as file:
         file.attrs["creator"] = "video_features"
         file[INDEX_DATASET] = np.frombuffer(index.encode(), np.uint8)
-        groups = file.create_group(VIDEOS_GROUP).id
+        groups = h5g.create(file.id, VIDEOS_GROUP.encode(), LINK_PROPS, GROUP_PROPS)
         for video in videos:
-            group = h5g.create(groups, _escape_group_name(video.name).encode(), LINK_PROPS)
+            group = h5g.create(groups, _escape_group_name(video.name).encode(), LINK_PROPS, GROUP_PROPS)
             for key, array in video.as_dict().items():
                 _add_dataset(group, key, array)
             if video.texts is not None:

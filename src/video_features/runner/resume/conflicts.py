@@ -87,7 +87,8 @@ def compare_sources(
     """
     path = redact_location(stored.path)  # legacy metadata may contain credentials
     has_same_size_and_time = is_unchanged(stored, current)
-    if path == current.path:
+    is_published_url = not current.is_local and has_same_size_and_time and _is_public_path_of(stored, current.path)
+    if path == current.path or is_published_url:
         if has_same_size_and_time:
             match = SourceMatch.SAME
         else:
@@ -109,6 +110,11 @@ def compare_sources(
     return match if stored.has_segment(current.segment) else SourceMatch.OTHER_SEGMENT
 
 
+def _is_public_path_of(stored: SourceMetadata, url: str) -> bool:
+    """Return whether `push` may have shortened this URL to the stored path. A URL has no time and no hash."""
+    return stored.modified_ns is None and url.endswith(f"/{stored.path.removeprefix('./')}")
+
+
 def _is_place_of(stored: SourceMetadata, path: str, output_folder: str | None) -> bool:
     location = locate_video(stored, output_folder, in_full=False)
     return path == location.path or path in location.iter_new_paths()
@@ -120,6 +126,8 @@ def _is_original_of(stored: SourceMetadata, content: Content) -> bool:
     The caller has already compared the size, modification time and sampled bytes. If the stored file is gone,
     that comparison is accepted as proof. If the file still exists, both files are hashed in full.
     """
+    if not stored.is_local:  # a downloaded output, whose original is on another machine
+        return True
     state = get_file_state(stored.path, stored)
     original = get_fingerprint(stored.path) if state is FileState.PRESENT else None
     if original is None:
