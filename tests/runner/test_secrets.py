@@ -147,6 +147,7 @@ def test_legacy_outputs_with_a_session_count_as_done(server: str, tmp_path: Path
         (again,) = extract(given, "quality", output=tmp_path)
         assert (again.status, again.files) == ("skipped", done.files)
         assert open_index(tmp_path).find(given).path == redact_urls(url)
+    assert [state.left for state in status(tmp_path)] == [0]
 
 
 def test_session_of_an_archive_stays_with_the_archive() -> None:

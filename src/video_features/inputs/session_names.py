@@ -11,13 +11,13 @@ from ..errors import SESSION_PARAMETER, VideoFeaturesError
 from ..media.video_spec import Video
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.layouts.discovery import list_outputs
-from ..storage.paths.locations import Location, is_http_url
+from ..storage.paths.locations import Location, is_http_url, is_redacted
 
 log = logging.getLogger(__name__)
 
 
 class SessionNames:
-    """Lists the output folder once, and only if a video's URL has a session. Any thread may call `find`."""
+    """Lists the output folder once, and only if a video's URL may have a session. Any thread may call `find`."""
 
     def __init__(self, output_path: Location | None) -> None:
         self._output_path = output_path
@@ -26,7 +26,7 @@ class SessionNames:
 
     def find(self, video: Video) -> str | None:
         """Return the legacy name of a video's outputs, even if its session is another one now."""
-        if not is_http_url(video.path) or not SESSION_PARAMETER.search(video.path):
+        if not is_http_url(video.path) or not _may_have_session(video.path):
             return None
         with self._lock:
             if self._outputs_by_url is None:
@@ -48,3 +48,8 @@ class SessionNames:
                     if SESSION_PARAMETER.search(output.name):
                         outputs[output.source].append(output)
         return outputs
+
+
+def _may_have_session(url: str) -> bool:
+    """`status` takes its URLs from the run log, which only marks that something was removed."""
+    return is_redacted(url) or SESSION_PARAMETER.search(url) is not None
