@@ -594,10 +594,10 @@ FAULTS = [
         "analysis/test_incomplete_folders.py",
     ),
     Fault(
-        "the viewer is served to other sites",
-        "viewer/app.py",
-        "return self._app if is_local else",
-        "return self._app if host else",
+        "the viewer is served without its token",
+        "viewer/access.py",
+        "return hmac.compare_digest(given.encode(), secret.encode())",
+        "return len(given) == len(secret)",
         "viewer/test_viewer_app.py",
     ),
     # Labels and tables
