@@ -597,8 +597,8 @@ FAULTS = [
         "the viewer is served without its token",
         "viewer/access.py",
         "return hmac.compare_digest(given.encode(), secret.encode())",
-        "return len(given) == len(secret)",
-        "viewer/test_viewer_app.py",
+        "return bool(given)",
+        "viewer/test_access.py",
     ),
     # Labels and tables
     Fault(
