@@ -43,7 +43,7 @@ from .models.base import ModelFamily
 from .models.custom.arguments import open_models
 from .models.custom.base import CustomFeature, FeatureRef
 from .models.custom.model_file import is_model_file
-from .models.extractor import Extractor, create_extractor, get_core
+from .models.extractor import Extractor, load_and_wrap, load_core
 from .models.loading import with_absolute_paths
 from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
@@ -496,7 +496,7 @@ def load(
     given_setting_names = [
         name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES
     ]
-    loaded = create_extractor(extractor, request.run, request.get_feature(extractor.name), given_setting_names)
+    loaded = load_and_wrap(extractor, request.run, request.get_feature(extractor.name), given_setting_names)
     defer_conversions(loaded)  # any conversion to OpenVINO runs in the background
     return loaded
 
@@ -682,7 +682,7 @@ def embed_text(
     (extractor,) = request.build_extractors()
     # If the caller passed a loaded extractor, use it. The extractor built above only validated the arguments.
     if isinstance(feature, Extractor):
-        extractor = get_core(feature)
+        extractor = load_core(feature)
         if extractor.settings.shared.pool == "tokens":
             raise SettingsError(
                 f"{extractor.name} was loaded for the tokens of frames, and so has no text encoder",

@@ -32,7 +32,7 @@ from .extraction.stream import list_outputs
 from .media.video_spec import Video
 from .messages import Message
 from .models import registry
-from .models.extractor import Extractor, get_core
+from .models.extractor import Extractor, load_core
 from .outputs.edited_files import can_open
 from .outputs.file_names import OutputPaths
 from .outputs.formats import Format, check_format, numpy, pickle
@@ -199,7 +199,7 @@ class BaseExtractor:
                     setattr(self, key, getattr(self._extractor.settings, key))
             self._loaded_settings = self._collect_settings()
             self.name2module = {"model": self._extractor}
-            core = get_core(self._extractor)
+            core = load_core(self._extractor)
             keys = [output.key for output in list_outputs(core.streams)]
             self.output_feat_keys = [*keys, *self._timing_keys]
             assert core.device is not None
@@ -300,7 +300,7 @@ class BaseExtractor:
     def _warn_if_other_clips(self, num_saved: int, video_path: PathLike) -> None:
         BaseExtractor.load_model(self)  # the program may have changed an attribute
         with log_and_ignore(MediaError, log, "Cannot count the clips of %s", video_path):
-            mismatch = find_other_clip_count(num_saved, get_core(self._extractor), Video(video_path), self.source_fps)
+            mismatch = find_other_clip_count(num_saved, load_core(self._extractor), Video(video_path), self.source_fps)
             if mismatch is not None:
                 hint = "to extract it again, delete its file, or choose another output_path"
                 log.warning(Message("{}: its features are kept, but {}", video_path, mismatch, hints=[hint]))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pickle
-from dataclasses import dataclass
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
@@ -12,11 +11,9 @@ import pandas as pd
 import pytest
 from click.testing import CliRunner
 
-from plugins import colour
 from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, cut, extract, load, load_features, read_list, read_segment_table, table
 from video_features.cli.main import cli
-from video_features.settings import FrameSettings, setting
 
 THUMOS = "video-name,t-init,t-end,f-init,f-end,frame-rate\na.mp4,1.5,2.5,15,25,10\n"
 MAP = "path=loc,start_seconds=p,end_seconds=q"
@@ -186,16 +183,6 @@ def test_loaded_extractor_keeps_the_map(annotated: None) -> None:
     assert outcome.features is not None and outcome.features.start_seconds == pytest.approx([0.2, 0.3])
     with pytest.raises(SettingsError, match="column_map needs a table"):
         extract("a.mp4", "colour", column_map=MAP)
-
-
-def test_plugin_keeps_its_own_setting_of_this_name(annotated: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    @dataclass(frozen=True, kw_only=True)
-    class Settings(FrameSettings):
-        column_map: str = setting("wide", "The plug-in's own.")
-
-    monkeypatch.setattr(colour.Colour, "Settings", Settings)
-    run("extract colour a.mp4 --column-map narrow -o out")
-    assert load_features("out").record["settings"]["column_map"] == "narrow"
 
 
 @pytest.mark.parametrize(

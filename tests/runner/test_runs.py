@@ -292,7 +292,7 @@ def test_claimed_video_is_awaited_and_not_extracted_twice(
 ) -> None:
     extract_trouble(videos[:1], tmp_path / "elsewhere")
     out = tmp_path / "out"
-    sidecar = out / FileSink(out, NUMPY).record("a", Provenance("trouble", {}, {}, {}))
+    sidecar = out / FileSink(out, NUMPY).get_marker_name("a", Provenance("trouble", {}, {}, {}))
     claim = ClaimManager(out, 60).claim([sidecar])
     assert claim is not None
 
@@ -348,7 +348,7 @@ def test_status_during_a_run(videos: list[Path], tmp_path: Path) -> None:
         status(out)
     outcomes = extract([*videos, tmp_path / "missing.mp4"], "trouble", output=out, device="cpu")
     sink = FileSink(out, NUMPY)
-    sidecars = (out / sink.record(name, Provenance("trouble", {}, {}, {})) for name in ("b", "c"))
+    sidecars = (out / sink.get_marker_name(name, Provenance("trouble", {}, {}, {})) for name in ("b", "c"))
     others = [ClaimManager(out, 60).claim([sidecar]) for sidecar in sidecars]
     assert statuses([next(outcomes), next(outcomes)]) == ["done", "failed"]  # a.mp4 and missing.mp4
     others[1].release()  # type: ignore[union-attr]

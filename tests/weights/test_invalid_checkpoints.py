@@ -83,7 +83,7 @@ def test_published_clip_weights_are_checked(
     torch.save(state, path) if content == "inf" else path.write_text("<html></html>")
     monkeypatch.setattr(open_clip, "create_model", lambda *_, **__: model)
     with pytest.raises(WeightsError, match=message):
-        clip.load_open_clip("ViT-B-32/laion2b_s34b_b79k", path, is_custom=False)
+        clip.load_open_clip("ViT-B-32/laion2b_s34b_b79k", path, must_fit_exactly=False)
 
 
 def test_every_dtype_is_checked_and_large_finite_numbers_are_accepted() -> None:

@@ -184,11 +184,11 @@ def list_cpu_tuned_features() -> list[str]:
     return [entry.feature for entry in ENTRIES if entry.is_cpu_tuned]
 
 
-def tolerates_fp16(feature: str, model: str) -> bool:
+def is_listed_for_fp16(feature: str, model: str) -> bool:
     """Return whether `fast` may run a model's published weights in fp16."""
     return any(entry.feature == feature and model in entry.fp16_models for entry in ENTRIES)
 
 
-def tolerates_bf16(feature: str, model: str) -> bool:
+def is_listed_for_bf16(feature: str, model: str) -> bool:
     """Return whether `fast` may run a model's published weights in bf16."""
     return any(entry.feature == feature and model in entry.bf16_models for entry in ENTRIES)

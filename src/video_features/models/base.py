@@ -34,7 +34,7 @@ from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
 from ..media.video_reader import VideoReader
 from ..messages import Message, Setting
-from ..model_info.model_catalog import list_cpu_tuned_features, tolerates_bf16, tolerates_fp16
+from ..model_info.model_catalog import is_listed_for_bf16, is_listed_for_fp16, list_cpu_tuned_features
 from ..runtimes.base import Array
 from ..settings import (
     AudioSettings,
@@ -73,6 +73,10 @@ def _required() -> Any:
 class ModelFamily(ABC):
     """A family of models. The class describes the family, and an instance is one model with its settings.
 
+    A family must define `name`, `transform`, `weights` and `build_model`; everything else has a default. If the
+    preprocessing or the checkpoint depends on the model, override `get_transform`, or `list_models` and
+    `published_weights`, instead of setting the attribute.
+
     To support search by text, define `embed_texts(self, model, texts)`, which returns one vector per text, (texts, D).
     Its argument `model` is the result of `build_model` or, for a `VideoModel`, of `load_model`.
 
@@ -100,8 +104,8 @@ class ModelFamily(ABC):
         settings: The settings of this instance.
         model_name: The name of the selected model. If the family has no setting that selects a model, this is the
             family's `name`, or the first key of `weights`.
-        predicts: Whether class predictions are requested. A subclass's `__init__` passes the argument `predict` to
-            `super().__init__`.
+        predicts: Whether class predictions are requested. To read it inside `__init__`, take the keyword `predict`,
+            and pass it to `super().__init__`.
         given_settings: The names of the settings that the user has set. Available after `__init__`.
     """
 
@@ -416,6 +420,7 @@ class VideoModel(ModelFamily):
 
 
 def _is_built_in(model: ModelFamily) -> bool:
+    """Return whether the catalog's measurements hold for a model. A user's subclass may run other code."""
     return type(model).__module__ == f"{__package__}.{model.name}"
 
 
@@ -428,9 +433,9 @@ def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> li
     settings: FeatureSettings = model.settings
     is_published = not settings.weights and not settings.shared.model_kwargs
     if is_published and OutputSelection.from_settings(settings) == OutputSelection(pool=model.default_pool):
-        if all(tolerates_fp16(model.name, stream.model) for stream in streams):
+        if all(is_listed_for_fp16(model.name, stream.model) for stream in streams):
             formats.append("fp16")
-        if all(tolerates_bf16(model.name, stream.model) for stream in streams):
+        if all(is_listed_for_bf16(model.name, stream.model) for stream in streams):
             formats.append("bf16")
     return formats
 

@@ -85,7 +85,7 @@ class Extractor:
 
     @property
     def settings(self) -> FeatureSettings:
-        return get_core(self, loads=False).settings
+        return get_core(self).settings
 
     def extract(
         self,
@@ -110,7 +110,7 @@ class Extractor:
             MediaError: The source cannot be read to the end, or is too short for one embedding.
             SettingsError: The rate or the time range is invalid, or a time range is given twice.
         """
-        core = get_core(self)
+        core = load_core(self)
         return core.extract(source, source_fps=source_fps, start_seconds=start_seconds, end_seconds=end_seconds)
 
     def iter_extract(
@@ -133,14 +133,14 @@ class Extractor:
             MediaError: The source cannot be read to the end, or is too short for one embedding.
             SettingsError: The source is a generator or a pipe, and a setting needs its length.
         """
-        core = get_core(self)
+        core = load_core(self)
         yield from core.iter_extract(
             source, source_fps=source_fps, start_seconds=start_seconds, end_seconds=end_seconds
         )
 
     def __repr__(self) -> str:
         """Show the name, the model, the settings that differ from their defaults, and the device."""
-        core = get_core(self, loads=False)
+        core = get_core(self)
         items = [repr(self.name)]
         model = get_model_name(self.settings)
         if model and model != self.name:
@@ -172,7 +172,7 @@ class Extractor:
         return hashlib.sha256(cloudpickle.dumps(self)).hexdigest()
 
 
-def create_extractor(core: ExtractorCore, run: RunSettings, feature: FeatureRef, given: Iterable[str]) -> Extractor:
+def load_and_wrap(core: ExtractorCore, run: RunSettings, feature: FeatureRef, given: Iterable[str]) -> Extractor:
     """Load the models of `core`, and wrap it. `given` names the settings that the caller or the recipe has set."""
     load_extractor(core, run)
     values = {}
@@ -197,14 +197,21 @@ def get_load_arguments(extractor: Extractor) -> LoadArguments:
     return extractor._arguments
 
 
-def get_core(extractor: Extractor, *, loads: bool = True) -> ExtractorCore:
-    """Return an extractor's core. After unpickling, this builds it and, with `loads`, loads its models."""
+def get_core(extractor: Extractor) -> ExtractorCore:
+    """Return an extractor's core. After unpickling, this builds it, without loading its models."""
     arguments = extractor._arguments
     core = extractor._core
     if core is None:
         # A process pool sends the pickled extractor with every task, so its workers cache the result.
         core = extractor._core = _rebuild_once(arguments) if is_user_worker() else _rebuild(arguments)
-    if loads and core.device is None:
+    return core
+
+
+def load_core(extractor: Extractor) -> ExtractorCore:
+    """Return an extractor's core, with its models loaded."""
+    arguments = extractor._arguments
+    core = get_core(extractor)
+    if core.device is None:
         load_extractor(core, RunSettings(device=arguments.device, show_pred=arguments.show_pred))
     return core
 

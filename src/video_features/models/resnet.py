@@ -100,7 +100,8 @@ class ResNet(FrameModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from ._torchvision.modeling_torchvision import load
 
-        return load(self.model_name, checkpoint, others={other: other for other in NAMES})
+        others = {name: name for name in NAMES}  # so that the error for a wrong checkpoint can name the right model
+        return load(self.model_name, checkpoint, others=others)
 
 
 @disk_cached("torchvision")

@@ -99,7 +99,7 @@ class Sink(Protocol):
             OutputError: A file name would be too long, or would collide with a file of another video.
         """
 
-    def record(self, name: str, provenance: Provenance) -> str:
+    def get_marker_name(self, name: str, provenance: Provenance) -> str:
         """Return the name in `storage` of the file that is written last, which marks the output as complete."""
 
     def stage(self, name: str, provenance: Provenance, extras: ExtraFiles) -> Staging:
@@ -128,7 +128,7 @@ class Sink(Protocol):
             OutputError: The output is damaged, or writing failed.
         """
 
-    def stored(self, name: str, features: Features) -> Features:
+    def to_lazy_features(self, name: str, features: Features) -> Features:
         """Return saved features in a lazy form, which reads the arrays from the files on first access."""
 
 
@@ -146,7 +146,7 @@ class NullSink:
     def check_name(self, name: str, provenance: Provenance, extras: ExtraFiles) -> None:
         pass
 
-    def record(self, name: str, provenance: Provenance) -> str:
+    def get_marker_name(self, name: str, provenance: Provenance) -> str:
         return ""
 
     def stage(self, name: str, provenance: Provenance, extras: ExtraFiles) -> Staging:
@@ -161,7 +161,7 @@ class NullSink:
     def update_source(self, name: str, provenance: Provenance, source: SourceMetadata) -> None:
         pass
 
-    def stored(self, name: str, features: Features) -> Features:
+    def to_lazy_features(self, name: str, features: Features) -> Features:
         return features
 
 

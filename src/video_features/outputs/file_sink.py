@@ -81,7 +81,7 @@ class FileSink:
     def note_fresh(self, name: str, provenance: Provenance) -> None:
         """Note that a worker has just written this output, so that the next lookup skips the check for damage."""
         if not self._verify:
-            self._fresh_sidecars.add(self.record(name, provenance))
+            self._fresh_sidecars.add(self.get_marker_name(name, provenance))
 
     def find(self, name: str, provenance: Provenance, extras: ExtraFiles) -> ExistingOutput | None:
         paths = OutputPaths.for_video(name, provenance)
@@ -134,12 +134,12 @@ class FileSink:
         paths.check_length(self._format, extras, self._limits)
         paths.check_no_collision(self.storage)
 
-    def record(self, name: str, provenance: Provenance) -> str:
+    def get_marker_name(self, name: str, provenance: Provenance) -> str:
         return OutputPaths.for_video(name, provenance).sidecar
 
     def stage(self, name: str, provenance: Provenance, extras: ExtraFiles) -> FileStaging:
         check_characters(name, self.storage)
-        new_path = partial(self.storage.temporary_path, self.record(name, provenance))
+        new_path = partial(self.storage.temporary_path, self.get_marker_name(name, provenance))
         return FileStaging(new_path, stream_to_files=self._format.is_npy, with_preview=extras.preview)
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
@@ -296,7 +296,7 @@ class FileSink:
         set_aside_if_extended(self.storage, paths.sidecar, metadata)
         self.storage.write(paths.sidecar, metadata.updated(source, provenance).as_text().encode())
 
-    def stored(self, name: str, features: Features) -> Features:
+    def to_lazy_features(self, name: str, features: Features) -> Features:
         metadata = OutputMetadata.from_json(features.record)
         paths = OutputPaths.for_video(name, metadata.provenance)
         record = metadata.as_json()

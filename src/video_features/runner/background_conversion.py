@@ -21,7 +21,7 @@ from typing import Any
 from ..errors import SettingsError
 from ..extraction.extractor import ExtractorCore, model_cache_key
 from ..extraction.stream import Stream
-from ..models.extractor import Extractor, get_core
+from ..models.extractor import Extractor, get_core, load_core
 from ..runtimes.devices import CPU
 from ..runtimes.model_runner import create_torch_runtime
 from ..storage.caches.disk_cache import torch_hub_folder
@@ -51,7 +51,7 @@ def defer_conversions(extractor: Extractor) -> None:
     if os.environ.get(CONVERT_FIRST_VARIABLE, "0") not in ("", "0"):
         return
     runners = {}
-    for index, (owner, stream) in enumerate(_list_streams(get_core(extractor))):
+    for index, (owner, stream) in enumerate(_list_streams(load_core(extractor))):
         runner = owner.get_host(stream).runner
         if owner.settings.runtime == "auto" and runner.runtime.name.startswith("openvino"):
             runners[index] = runner
@@ -120,7 +120,7 @@ def _convert_for_batch(hub_folder: Path, pickled: bytes, stream_index: int, meth
     from ..runtimes.openvino import OpenVinoRuntime
 
     torch.hub.set_dir(hub_folder)  # our cache is inside this folder
-    extractor, stream = _list_streams(get_core(pickle.loads(pickled), loads=False))[stream_index]
+    extractor, stream = _list_streams(get_core(pickle.loads(pickled)))[stream_index]
     spec = extractor.get_host(stream).describe_model(model_cache_key(extractor.settings))
     placement = extractor.placement(CPU)
     OpenVinoRuntime(spec, placement, partial(create_torch_runtime, spec, placement)).convert(method, batch)

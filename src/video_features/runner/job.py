@@ -141,7 +141,9 @@ class Job:
             on_decision=notices.add_decision,
         )
         outcomes = self._process_videos(scheduler, executor, notices, observer, is_writable=is_writable)
-        yield from outcomes if claims is None else allow_takeover(outcomes, claims)
+        if claims is not None:
+            outcomes = allow_takeover(outcomes, claims)
+        yield from outcomes
         self._finish(scheduler, notices, is_writable=is_writable)
 
     def _process_videos(

@@ -16,7 +16,7 @@ from typing import Any
 from ..errors import SettingsError
 from ..extraction import ExtractorCore
 from ..messages import Hint, Message, Setting, either
-from ..models.extractor import Extractor, LoadArguments, get_core, get_load_arguments
+from ..models.extractor import Extractor, LoadArguments, get_load_arguments, load_core
 from ..runtimes.devices import choose_device
 from ..settings import FeatureSettings
 from ..settings.parsing import coerce, get_model_name, get_setting_names
@@ -106,7 +106,7 @@ def name_extractors(models: Iterable[object]) -> tuple[list[object], dict[str, L
                 f"{name} is given twice",
                 hints=[Hint("for other settings, extract it in another run with another {output_path}")],
             )
-        loaded[name] = LoadedExtractor(get_core(item), arguments)
+        loaded[name] = LoadedExtractor(load_core(item), arguments)
         named.append(name)
     return named, loaded
 

@@ -392,20 +392,12 @@ def check_setting_name(
         raise SettingsError(f"{where}: {render(message, ConfigKeys(spellings))}")
 
 
-def list_run_settings(classes: Iterable[type[Any]]) -> set[str]:
-    """Return the names of the run's settings. A plug-in whose settings class declares `column_map` keeps that name."""
-    if any("column_map" in get_setting_names(cls) for cls in classes):
-        return RUN_SETTING_NAMES - {"column_map"}
-    return RUN_SETTING_NAMES
-
-
 def _split_settings(
     selections: Mapping[str, Selection], settings: Mapping[str, Any], loaded: Mapping[str, LoadedExtractor]
 ) -> tuple[RunSettings, dict[str, FeatureSettings]]:
     """Distribute the settings to the run and the extractors, and return the parsed settings of both."""
     classes = {name: family(selection.feature).Settings for name, selection in selections.items()}
-    run_names = list_run_settings(classes.values())
-    run_values = {name: value for name, value in settings.items() if name in run_names}
+    run_values = {name: value for name, value in settings.items() if name in RUN_SETTING_NAMES}
     feature_settings = {name: value for name, value in settings.items() if name not in run_values}
     values_by_name, unprefixed = _separate_prefixed(feature_settings, classes)
     # DEPENDENT_SETTINGS come last, because a feature's other settings decide whether they apply to it.
@@ -436,7 +428,7 @@ def _separate_prefixed(
 ) -> tuple[dict[str, dict[str, Any]], dict[str, Any]]:
     """Return the settings with a prefix, such as `clip.batch_size`, by extractor name, and the unprefixed settings."""
     by_owner: dict[str, dict[str, Any]] = {name: {} for name in classes}
-    shared = {}
+    unprefixed = {}
     feature_setting_names = {field.name for cls in classes.values() for field in fields(cls)}
     for name, value in settings.items():
         owner, setting = split_setting_name(name, by_owner)
@@ -446,8 +438,8 @@ def _separate_prefixed(
         elif dot and prefix not in feature_setting_names:  # `weights.rgb` has a dot, but names no extractor
             raise SettingsError(unknown_name_message("feature of this run", prefix, by_owner))
         else:
-            shared[name] = value
-    return by_owner, shared
+            unprefixed[name] = value
+    return by_owner, unprefixed
 
 
 def _report_partial_use(
@@ -494,12 +486,12 @@ def _check_prompt_is_unambiguous(owners: Sequence[str], classes: Mapping[str, ty
 
 
 def _find_owners(
-    name: str, classes: Mapping[str, type[Any]], values: Mapping[str, Mapping[str, Any]], shared: Mapping[str, Any]
+    name: str, classes: Mapping[str, type[Any]], values: Mapping[str, Mapping[str, Any]], unprefixed: Mapping[str, Any]
 ) -> list[str]:
     """Return the features to which the setting `name` applies when it is given without a feature prefix.
 
-    `classes` has each feature's settings class, and `values` has the settings assigned to each feature so far. `shared`
-    has all settings that were given without a prefix.
+    `classes` has each feature's settings class, and `values` has the settings assigned to each feature so far.
+    `unprefixed` has all settings that were given without a prefix.
     """
     owners = _list_features_with(name, classes)
 
@@ -511,12 +503,12 @@ def _find_owners(
         return any(values[feature].get(setting) is not None for setting in settings)
 
     def has_other_rate(feature: str) -> bool:
-        others = RATE_SETTINGS.difference(shared)
+        others = RATE_SETTINGS.difference(unprefixed)
         return is_shared(classes[feature], "frame_step") and has_any(feature, others)
 
     def has_choice(feature: str) -> bool:
         choices = list_choices(classes[feature], name)
-        return not choices or str(shared[name]) in choices
+        return not choices or str(unprefixed[name]) in choices
 
     # A user's own setting, such as `window="hann"`, keeps its option. A flag is valid for all features.
     if not all(isinstance(getattr(classes[feature], name, None), bool) for feature in owners):
@@ -524,7 +516,7 @@ def _find_owners(
     owners = prefer(has_choice)  # only I3D has `--tail cycle`
     if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
         return prefer(lambda feature: not has_clip_total(classes[feature]))
-    if name == "sampling" and "extraction_total" in shared:
+    if name == "sampling" and "extraction_total" in unprefixed:
         return prefer(lambda feature: has_any(feature, ["extraction_total", "extraction_fps", "every", "steps"]))
     if name == "token_grid":
         return prefer(lambda feature: values[feature].get("pool") == "tokens")

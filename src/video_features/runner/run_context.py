@@ -50,7 +50,7 @@ class RunContext:
         storage = self.sink.storage
         if storage is None:
             return []
-        names = (self.sink.record(task.name, provenance) for provenance in self.provenance.values())
+        names = (self.sink.get_marker_name(task.name, provenance) for provenance in self.provenance.values())
         paths = (storage.local_path(name) for name in names)
         return [path for path in paths if path is not None]
 

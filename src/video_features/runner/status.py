@@ -28,6 +28,7 @@ from ..errors import (
 from ..inputs.scanning.archive_scan import is_whole_archive
 from ..inputs.tasks import Task
 from ..messages import Message, Setting, to_message
+from ..model_info.feature_traits import get_traits
 from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import ExtraFiles
@@ -41,7 +42,6 @@ from ..outputs.readers.videos.saved_videos import may_differ_in_copy
 from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE
-from ..results.vectors import ASK, CAPTION
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
 from ..storage.file_versions import is_unchanged_at
@@ -214,7 +214,8 @@ def _describe_progress(state: Status) -> Iterator[str]:
     """Yield the lines that count the videos that are done, in progress and left."""
     yield f"{state.done:8} done"
     if state.videos_with_losses:
-        losses = "refused time steps or lost frames" if state.feature in (CAPTION, ASK) else "lost frames or audio"
+        is_chat = get_traits(state.feature).prompts_chat_model
+        losses = "refused time steps or lost frames" if is_chat else "lost frames or audio"
         yield f"{DETAIL_INDENT}{len(state.videos_with_losses):8} with {losses}"
         yield from _name_videos(state.videos_with_losses, MAX_VIDEOS_PER_REASON, REASON_INDENT)
     yield f"{len(state.under_way):8} in progress"

@@ -57,7 +57,7 @@ log = logging.getLogger(__name__)
 
 # The maximum number of decoded videos whose last model inputs may wait for a batch to fill up.
 MAX_WAITING_VIDEOS = 64
-VIDEOS_PER_REQUEST = 4
+VIDEOS_PER_REQUEST = 4  # so that a server stays busy while one slow reply holds up the videos behind it
 ProgressCallback = Callable[[float, float | None], object]  # finished seconds, and the duration if it is known
 
 
@@ -69,8 +69,8 @@ class WorkerConfig:
         by_feature: The settings of each extractor, by name.
         run: The settings of the run.
         weights: Checkpoints that are already verified, by extractor name and stream key.
-        has_several_videos: Whether the run has several videos. If so, a label file applies only to the video with the
-            same file stem.
+        matches_labels_by_stem: Whether a label file applies only to the video with the same file stem, as it does in a
+            run with several videos.
         feature_by_name: See `Request.feature_by_name`.
         tracked: The parent process's `ExtractorCore.tracked` for each user-defined model. It tells workers which other
             versions of the model's code count as the same model.
@@ -82,7 +82,7 @@ class WorkerConfig:
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
     run: RunSettings
     weights: dict[tuple[str, str], LocalWeights] = field(default_factory=dict)
-    has_several_videos: bool = False
+    matches_labels_by_stem: bool = False
     feature_by_name: dict[str, FeatureRef] = field(default_factory=dict)
     tracked: dict[str, TrackedModel] = field(default_factory=dict)
     has_conversion_failed: bool = False
@@ -130,7 +130,7 @@ class WorkerConfig:
                 extractor.tracked = replace(
                     extractor.tracked, counts_as=linked.counts_as, linked_versions=linked.linked_versions
                 )
-        if self.has_several_videos:
+        if self.matches_labels_by_stem:
             match_labels_by_stem(extractors)
         share_run_folder(extractors, self.run_folder)
         return extractors
@@ -366,7 +366,7 @@ class VideoInProgress:
         self.staging: dict[str, Staging] = {}
         self.passes: dict[str, DecodingPass] = {}
         self.duration_seconds: float | None = None
-        self.get_warnings: Callable[[], tuple[str, ...]] = tuple
+        self.get_warnings: Callable[[], tuple[str, ...]] = lambda: ()
         self.has_device_failed = False
         self.lacked_gpu_memory = False
         self._context = context

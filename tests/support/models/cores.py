@@ -8,7 +8,7 @@ from video_features.runtimes.model_runner import ModelRunner
 
 def get_core(extractor: Extractor | ExtractorCore) -> ExtractorCore:
     """Return the core of what `load` returned. A core that a family has built is returned as it is."""
-    return public.get_core(extractor) if isinstance(extractor, Extractor) else extractor
+    return public.load_core(extractor) if isinstance(extractor, Extractor) else extractor
 
 
 def get_runner(extractor: Extractor | ExtractorCore, stream: Stream | None = None) -> ModelRunner:

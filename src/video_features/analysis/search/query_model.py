@@ -144,12 +144,12 @@ def open_query_model(feature: FeatureInput | None, folder: str | PathLike[str]) 
     """
     if feature is None or (isinstance(feature, str) and not is_model_file(feature)):
         return feature, None
-    from ...models.extractor import Extractor, get_core, get_load_arguments
+    from ...models.extractor import Extractor, get_load_arguments, load_core
 
     root = parse_location(folder)
     if isinstance(feature, Extractor):
         name = get_load_arguments(feature).feature
-        core = get_core(feature)
+        core = load_core(feature)
         return core.provenance().model_label, QueryModel(name, root, version=id(core), loaded=core)
     (name,), _ = open_models([feature], {})
     if not isinstance(name, CustomFeature):  # the class of an installed feature

@@ -19,7 +19,7 @@ from ...extraction import ExtractorCore
 from ...extraction.probing.device_check import FRAME_HEIGHT, FRAME_WIDTH, make_test_frame
 from ...models import registry
 from ...models.custom.base import FeatureRef
-from ...models.extractor import get_core
+from ...models.extractor import load_core
 from ...runtimes.devices import CPU, Device, choose_device
 from ...runtimes.fallbacks import record_fallbacks
 from ...settings import SettingsError
@@ -56,13 +56,13 @@ def check_model(feature: FeatureRef, options: dict[str, str]) -> ModelReport:
     device = choose_device(settings.pop("device", None))
     model: Any = feature  # `load` also takes a `CustomFeature`
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
-        extractor = get_core(load(model, device=str(device), **settings))
+        extractor = load_core(load(model, device=str(device), **settings))
         clip = Path(folder, "clip.mp4")
         _write_clip(clip, extractor.output_spec.choose_test_seconds(FPS))
         # The allowed differences from the CPU, by stream. Empty for a model whose results need not agree.
         tolerances = {} if device == CPU else extractor.output_spec.get_device_tolerances()
         if tolerances:
-            reference = get_core(load(model, device="cpu", runtime="torch", **settings))
+            reference = load_core(load(model, device="cpu", runtime="torch", **settings))
             report = _check_gpu(extractor, reference, device, clip, tolerances)
         else:  # there is nothing to compare
             report = ModelReport(_describe_run(extractor, observe_run(extractor, clip)))

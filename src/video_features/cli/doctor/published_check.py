@@ -21,7 +21,7 @@ from ...api import load
 from ...errors import WeightsError, error_message
 from ...extraction.preprocessing.device_transform import FrameBatch
 from ...media import iter_frames, open_source
-from ...models.extractor import get_core
+from ...models.extractor import load_core
 from ...models.loading import obtain_weights
 from ...runner.request import Request
 from ...runtimes.base import Array
@@ -147,7 +147,7 @@ def _download(case: PublishedCase, device: Device) -> Sample:
 
 def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) -> Measurement:
     """Extract the sample's features, on a GPU several times. Every run is compared, and the last is timed."""
-    extractor = get_core(
+    extractor = load_core(
         load(case.feature, device=str(device), runtime=mode.runtime, fast=mode.is_fast, **case.settings)
     )
     runners = [extractor.get_host(stream).runner for stream in extractor.all_streams()]

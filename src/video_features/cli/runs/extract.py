@@ -26,7 +26,7 @@ from ...models import lookup, registry
 from ...models.custom.arguments import open_features
 from ...models.custom.base import FeatureRef
 from ...outputs.formats import describe_formats
-from ...runner.request import Request, list_run_settings
+from ...runner.request import Request
 from ...runtimes.devices import Device, assign_gpu_processes, available_devices, choose_device
 from ...runtimes.gpu_lock import try_locking_gpu
 from ...settings import RunSettings
@@ -154,8 +154,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
     def run(**options: Any) -> None:
         sys.exit(_run_extract(selections, **options))
 
-    run_names = list_run_settings(registry.family(feature).Settings for feature in features.values())
-    run_fields = [field for field in dataclasses.fields(RunSettings) if field.name in run_names]
+    run_fields = dataclasses.fields(RunSettings)
     taken = _setting_names(features.values())  # an option's short name must not collide with these names
     epilog = "--SETTING applies to all features that have it, --FEATURE.SETTING to one." if len(features) > 1 else None
     command = GroupedCommand(
@@ -225,18 +224,18 @@ def _feature_options(features: dict[str, FeatureRef]) -> Iterator[click.Option]:
     for feature, own_fields in fields.items():
         for setting in own_fields:
             owners_by_setting.setdefault(setting, []).append(feature)
-    shared = set()  # the settings that all features inherit from the same class
+    common_to_all = set()  # the settings that all features inherit from the same class
     for setting, owners in owners_by_setting.items():
         owner = min(owners, key=lambda owner: _rank_declaration(classes[owner], fields[owner][setting]))
         field = fields[owner][setting]
         if all(own_fields.get(setting) is field for own_fields in fields.values()):
-            shared.add(setting)
-        yield from _setting_options(classes[owner], field, owners, taken, hidden=setting not in shared)
+            common_to_all.add(setting)
+        yield from _setting_options(classes[owner], field, owners, taken, hidden=setting not in common_to_all)
     feature_by_prefix = {name: str(feature) for name, feature in features.items()}
     feature_by_prefix |= {feature: feature for feature in classes}
     for name, feature in feature_by_prefix.items():
         for field in fields[feature].values():
-            hidden = field.name in shared or name not in features
+            hidden = field.name in common_to_all or name not in features
             yield from _setting_options(
                 classes[feature], field, [feature], fields[feature], prefix=f"{name}.", hidden=hidden
             )

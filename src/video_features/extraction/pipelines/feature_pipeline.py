@@ -534,7 +534,8 @@ class FiniteCheck:
             name = "flow_dtype" if "flow_dtype" in self._settings else "dtype"
             return Hint("the values are too large for {}: use {}", str(dtype), Setting(name, "float32"))
         precision = self._settings.get("precision", "fp32")
-        if precision != "fp32":  # bf16 has the range of fp32, so it cannot overflow
+        if precision != "fp32":
+            # bf16 has the range of fp32, so it cannot overflow.
             cause = "be too large for" if precision == "fp16" else "come from the rounding of"
             return Hint("they may {} {}: use {precision}", cause, precision, precision="fp32")
         return f"{self._stream.model} cannot compute this video with these weights: check them, or omit the video"
@@ -586,6 +587,7 @@ def _use_long_audio_chunks(pipelines: Sequence[FeaturePipeline]) -> None:
 
 
 def _cuts_regular_windows(sampler: Sampler) -> bool:
+    # The other subclasses of `AudioSampler` choose their own windows.
     return type(sampler) is AudioSampler or isinstance(sampler, ContinuousSampler)
 
 

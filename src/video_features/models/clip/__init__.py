@@ -174,7 +174,6 @@ class Clip(FrameModel):
             self.folder = folder
             settings = replace(settings, model_name=folder.get_recorded_name(settings.weights))
         super().__init__(settings, predict=predict)
-        self.model_name = settings.model_name
         name = self._library_name
         self.has_own_weights = settings.weights is not None  # under any model name
         weights = self.select_checkpoint()
@@ -184,7 +183,7 @@ class Clip(FrameModel):
             self.info = describe_openai_model(name)
         else:
             self.info = _inspect_model(name, self._kwargs, self._config_sha256)
-            check_text_library(self.model_name, self.info, predict=False)
+            check_text_library(self.model_name, self.info, needs_tokenizer=False)
         self.dimension = self.info["embedding_size"]
         if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
             patch_info = _inspect_patches(name, self._config_sha256, settings, weights)
@@ -267,7 +266,7 @@ class Clip(FrameModel):
     def get_transform(self) -> Callable[[Any], Any]:
         transform, preprocessing = self.info["transform"], self.info["preprocessing"]
         if self.settings.preprocessing == HERO:
-            transform["fields"]["rounds_centre_down"] = True  # as FFmpeg does
+            transform = {**transform, "fields": {**transform["fields"], "rounds_centre_down": True}}  # as FFmpeg does
         return build_image_transform(
             transform, lambda: from_pil(build_open_clip_transform(preprocessing)), self.settings
         )
@@ -314,7 +313,7 @@ class Clip(FrameModel):
 
     def _check_tokenizer(self) -> None:
         if self._library_name != CUSTOM:
-            check_text_library(self.model_name, self.info, predict=True)
+            check_text_library(self.model_name, self.info, needs_tokenizer=True)
 
     def _load_text_tower(self, path: Path) -> TextTower:
         from .modeling_clip import ClipTextTower
@@ -332,8 +331,9 @@ class Clip(FrameModel):
         architecture, _ = split_model_name(name)
         others = list_alternative_models(name) if self.has_own_weights else {}
         # open_clip's own loader would ignore `weights_key`.
-        is_custom = self.has_own_weights or (self.folder is not None and self.settings.weights_key is not None)
-        return load_open_clip(name, path, is_custom=is_custom, kwargs=self._kwargs, others=others), architecture
+        must_fit_exactly = self.has_own_weights or (self.folder is not None and self.settings.weights_key is not None)
+        clip = load_open_clip(name, path, must_fit_exactly=must_fit_exactly, kwargs=self._kwargs, others=others)
+        return clip, architecture
 
 
 def _inspect_model(name: str, kwargs: Mapping[str, Any], config_sha256: str) -> ClipInfo:

@@ -256,18 +256,19 @@ def load_open_clip(
     name: str,
     path: Path,
     *,
-    is_custom: bool,
+    must_fit_exactly: bool,
     kwargs: Mapping[str, Any] = MappingProxyType({}),
     others: Mapping[str, str] = MappingProxyType({}),
 ) -> Any:
     """Create an open_clip model with the user's `kwargs`, and load a checkpoint.
 
-    With `is_custom`, `path` is the user's own checkpoint, which must fit exactly. Otherwise, open_clip may adapt the
-    weights to `kwargs`. `others` maps other model names to their architectures. If the checkpoint belongs to one of
-    those models, the error names that model.
+    A user's own checkpoint `must_fit_exactly`. Otherwise, open_clip may adapt the weights to `kwargs`.
+
+    `others` maps other model names to their architectures. If the checkpoint belongs to one of those models, the error
+    names that model.
     """
     clip = build_without_init(partial(_create_model, name, kwargs))
-    if not is_custom and _load_with_library(clip, path):
+    if not must_fit_exactly and _load_with_library(clip, path):
         if name.startswith(FOLDER_PREFIX) and "force_image_size" not in kwargs:
             _warn_if_resampled(name, kwargs, clip, path)
         return clip

@@ -248,12 +248,9 @@ def build_open_clip_transform(preprocessing: dict[str, Any]) -> Any:
     return image_transform_v2(PreprocessCfg(**preprocessing), is_train=False)
 
 
-def check_text_library(name: str, info: ClipInfo, *, predict: bool) -> None:
-    """Raise SettingsError if the model's text encoder or tokenizer needs transformers, and it is not installed.
-
-    The tokenizer is checked only with `predict`.
-    """
-    needed = info["text_model"] or (predict and info["text_tokenizer"])
+def check_text_library(name: str, info: ClipInfo, *, needs_tokenizer: bool) -> None:
+    """Raise SettingsError if the model's text encoder or tokenizer needs transformers, and it is not installed."""
+    needed = info["text_model"] or (needs_tokenizer and info["text_tokenizer"])
     if needed and importlib.util.find_spec("transformers") is None:
         raise SettingsError(missing_extra_message(f"clip {name}", "transformers"))
 

@@ -28,7 +28,7 @@ def to_meaning(value: object, feature: str) -> object:
     `feature` is the name of the model that holds the object.
     """
     if isinstance(value, Extractor):
-        return _describe_extractor(get_core(value, loads=False))
+        return _describe_extractor(get_core(value))
     if isinstance(value, Outcome):
         return [value.location, value.features]
     if isinstance(value, Features):

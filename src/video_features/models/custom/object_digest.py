@@ -183,7 +183,7 @@ class _ObjectHasher:
 
     def hash_checkpoints(self) -> str:
         """Return a digest of the weights of the extractors that were hashed, or "" if there are none."""
-        extractors = [get_core(value, loads=False) for value, _ in self._seen.values() if isinstance(value, Extractor)]
+        extractors = [get_core(value) for value, _ in self._seen.values() if isinstance(value, Extractor)]
         checkpoints = [weights for extractor in extractors for weights in extractor.describe_weights().values()]
         digests = {weights.requested_sha256 for weights in checkpoints if not weights.file.endswith(".py")}
         for extractor in extractors:

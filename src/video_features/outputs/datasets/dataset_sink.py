@@ -150,12 +150,14 @@ class DatasetSink:
     def check_name(self, name: str, provenance: Provenance, extras: ExtraFiles) -> None:
         """Do nothing. In a dataset, file names cannot collide, and `find` has already checked the name's length."""
 
-    def record(self, name: str, provenance: Provenance) -> str:
+    def get_marker_name(self, name: str, provenance: Provenance) -> str:
         return self.get_dataset(provenance).get_unpacked_path(name, provenance.feature)
 
     def stage(self, name: str, provenance: Provenance, extras: ExtraFiles) -> FileStaging:
         check_characters(name, self.storage)
-        return FileStaging(partial(self.storage.temporary_path, self.record(name, provenance)), stream_to_files=True)
+        return FileStaging(
+            partial(self.storage.temporary_path, self.get_marker_name(name, provenance)), stream_to_files=True
+        )
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
         """Save one video's features, with checksums, as a file of their own, which is later packed into a shard."""
@@ -171,7 +173,7 @@ class DatasetSink:
         predictions = None if features.predictions is None else dump_predictions(features.predictions)
         checksums = checksum_features(features, predictions), checksum_texts(features.texts)
         entry = ShardEntry(name, uuid.uuid4().hex, metadata, features.fps, predictions, *checksums)
-        file = self.record(name, metadata.provenance)
+        file = self.get_marker_name(name, metadata.provenance)
         video = ShardVideo.from_entry(file, entry)
         with self._keeping_one_schema(video), self.storage.atomic_write(video.file) as path:
             UNPACKED_FORMAT.write(path, ShardIndex([entry]).as_text(), [entry.to_video_arrays(features)])
@@ -297,7 +299,7 @@ class DatasetSink:
         features = dataset.load(video, verify=True)
         write_copy(self, name, features, video.entry.metadata.updated(source, provenance))
 
-    def stored(self, name: str, features: Features) -> Features:
+    def to_lazy_features(self, name: str, features: Features) -> Features:
         load = partial(self._load, name, OutputMetadata.from_json(features.record))
         return LazyFeatures(load, features.record, features.predictions)
 

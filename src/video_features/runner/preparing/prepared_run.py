@@ -158,7 +158,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
             devices=devices,
             context=context,
             decider=decider,
-            worker_config=replace(config, has_several_videos=inputs.matches_labels_by_stem),
+            worker_config=replace(config, matches_labels_by_stem=inputs.matches_labels_by_stem),
             processor=VideoProcessor(decider, run),
             run_log=run_log,
             recipe=recipe,

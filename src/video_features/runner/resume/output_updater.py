@@ -102,7 +102,7 @@ class OutputUpdater:
                 preview = stack.enter_context(storage.open(preview_path))
             metadata = metadata.updated(source, self._context.provenance[name])
             written = write_copy(self._sink, task.name, features, metadata, preview)
-        stored = self._sink.stored(task.name, written.features)
+        stored = self._sink.to_lazy_features(task.name, written.features)
         feature, reason = metadata.provenance.feature, escape_unprintable(action.reason)
         return Outcome(task.location, feature, "done", reason, stored, written.files, extractor_name=name)
 

@@ -107,4 +107,4 @@ def _create_task_without_naming(expected: ExpectedVideo) -> Task | None:
 
 
 def get_claim_holder(sink: Sink, name: str, provenance: Provenance) -> LeaseHolder | None:
-    return None if sink.storage is None else sink.storage.get_claim_holder(sink.record(name, provenance))
+    return None if sink.storage is None else sink.storage.get_claim_holder(sink.get_marker_name(name, provenance))

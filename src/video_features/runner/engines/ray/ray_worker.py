@@ -178,6 +178,6 @@ class RayWorker:
         assert self._processor is not None
         sink, name = self._processor.context.sink, completed.task.name
         return [  # empty features have no files
-            replace(outcome, features=sink.stored(name, outcome.features)) if outcome.features else outcome
+            replace(outcome, features=sink.to_lazy_features(name, outcome.features)) if outcome.features else outcome
             for outcome in completed.outcomes
         ]
