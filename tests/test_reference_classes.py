@@ -12,6 +12,7 @@ import torch
 import yaml
 
 from support.media.media_files import gray_frames, tones, write_audio, write_video
+from support.models.cores import get_core
 from support.models.light_flow import LightFlow
 from support.models.synthetic_weights import GOLDEN
 from support.running import extract_all
@@ -363,7 +364,7 @@ def test_calls_of_2022_are_explained(small_r21d):
 def test_hint_about_tensor_cores(settings, num_hints, small_r21d, monkeypatch, caplog):
     loaded = reference.load("r21d", weights=small_r21d, **settings)
     monkeypatch.setattr(reference, "load", lambda feature, **settings: loaded)
-    monkeypatch.setattr(type(loaded), "device", devices.Device("cuda", 0))
+    monkeypatch.setattr(type(get_core(loaded)), "device", devices.Device("cuda", 0))
     monkeypatch.setattr("video_features.extraction.inference.fast_mode.list_native_formats", lambda device: ["tf32"])
     for _ in range(2):
         ExtractR21D(Namespace(**settings))

@@ -192,16 +192,15 @@ def test_predictions_come_from_the_whole_model(video, tmp_path):
 
 def test_token_grid_applies_to_the_features_that_get_the_pool():
     features = Request.from_settings(
-        ["clip", "resnet", "s3d"], {"pool": "tokens", "token_grid": 3, "s3d.pool": "tokens"}
+        ["clip", "resnet", "s3d"], {"clip.pool": "tokens", "token_grid": 3, "s3d.pool": "tokens"}
     ).features
     assert [settings.token_grid for settings in features.values()] == [3, None, 3]
 
 
-def test_setting_that_reaches_only_some_features_is_reported(caplog):
-    Request.from_settings(["clip", "resnet"], {"pool": "cls", "resnet.pool": "mean"})
+def test_plain_setting_reaches_every_feature_that_has_it(caplog):
+    features = Request.from_settings(["clip", "resnet", "r21d"], {"pool": "tokens", "r21d.pool": "mean"}).features
+    assert [settings.pool for settings in features.values()] == ["tokens", "tokens", "mean"]
     assert not caplog.text
-    Request.from_settings(["clip", "resnet"], {"pool": "tokens"})
-    assert "pool applies only to clip; for resnet too, give" in caplog.text
 
 
 def test_layers_without_a_pool_are_averaged():

@@ -44,13 +44,14 @@ def main() -> None:
     from video_features import load
     from video_features.cli.demo import packaged_video
     from video_features.media import iter_frames, open_source
+    from video_features.models.extractor import load_core
 
     with tempfile.TemporaryDirectory() as folder:
         weights = {}
         for family, name in (("i3d", "i3d_flow"), ("raft", "raft")):
             weights[name.removeprefix("i3d_")] = path = Path(folder, f"{name}.pth")
             torch.save(synthetic_weights.state_dict(family, name), path)
-        flow = load("i3d", streams="flow", weights=weights, device="cpu").streams[0].over
+        flow = load_core(load("i3d", streams="flow", weights=weights, device="cpu")).streams[0].over
         assert flow is not None
         with open_source(packaged_video("bikes")) as source:
             frames = [flow.preprocess(frame.rgb) for frame in itertools.islice(iter_frames(source), PAIRS + 1)]

@@ -19,8 +19,9 @@ from support.media.packet_loss import lossy
 from support.media.yuv_frames import FULL, assert_equal, read, write
 from support.mocks.simulated_nvdec import GPU, FakeGpuContext, side_data_of_fake_frames  # noqa: F401
 from support.models.cores import get_core
-from video_features import Extractor, MediaError, load
+from video_features import MediaError, load
 from video_features.cli.demo import packaged_video
+from video_features.extraction import ExtractorCore
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.media.video import nvdec
 from video_features.runtimes import pytorch
@@ -104,7 +105,7 @@ def test_gpu_embeddings_match_cpu_embeddings(
     expected = load("resnet", device="cpu", **settings).extract(bikes, **part).values["resnet"]
     codecs = gpu()
     monkeypatch.setattr(pytorch, "PREPROCESSING_DEVICES", ["cpu"])
-    monkeypatch.setattr(Extractor, "placement", lambda self, device: Placement(CPU))
+    monkeypatch.setattr(ExtractorCore, "placement", lambda self, device: Placement(CPU))
     extractor = get_core(load("resnet", device="cpu", decoder="nvdec", **settings)).load_on(Device("cuda", GPU))
     found = extractor.extract(bikes, **part).values["resnet"]
     assert codecs and len(found) and found.any() and np.array_equal(found, expected)
@@ -178,7 +179,7 @@ def test_damage_detection_uses_the_cpu(
     installed_families: None,
 ) -> None:
     codecs = gpu()
-    monkeypatch.setattr(Extractor, "placement", lambda self, device: Placement(CPU))
+    monkeypatch.setattr(ExtractorCore, "placement", lambda self, device: Placement(CPU))
     extractor = get_core(load("colour", device="cpu", decoder="nvdec", damaged="fail")).load_on(Device("cuda", GPU))
     with pytest.raises(MediaError, match="is damaged"):
         extractor.extract(FILES["damaged"](tmp_path))

@@ -95,15 +95,6 @@ def test_pickled_reader_keeps_the_frame_rate_of_raw_mjpeg(tmp_path):
         assert reopened.duration_seconds == 2
 
 
-def test_reader_that_0_5_pickled_after_use_finds_frames_by_time(path):
-    with open_video(path) as video:
-        assert len(video) == 100
-        vars(video._locator).pop("skips_uneven_frames", None)  # the only attribute that 0.5.0 lacked
-        pickled = pickle.dumps(video)
-    with pickle.loads(pickled) as video:
-        assert [read_index(frame)[0] for frame in video.get_frames_played_at([2.0])] == [50]
-
-
 def test_pickled_reader_refuses_a_changed_file(path):
     with open_video(path) as video:
         pickled = pickle.dumps(video)

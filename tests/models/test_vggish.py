@@ -110,9 +110,8 @@ def test_surround_audio_at_48_khz(extractor: ExtractorCore, bigbuckbunny: Path) 
 
 
 def test_quantization_matches_audioset(load_with_pca: Load, pca: Path) -> None:
-    (stream,) = get_core(load_with_pca(pca)).streams
     embeddings, expected = GOLDEN["vggish/features"], GOLDEN["vggish_pca/quantized"]
-    actual = get_runner(extractor, stream)(embeddings)[0]
+    actual = get_runner(load_with_pca(pca))(embeddings)[0]
     arrays = pca_arrays()
     whitened = (embeddings.astype(np.float64) - arrays["pca_means"]) @ arrays["pca_eigen_vectors"].T.astype(np.float64)
     levels = (np.clip(whitened, -2, 2) + 2) * 255 / 4

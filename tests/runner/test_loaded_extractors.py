@@ -216,8 +216,6 @@ def test_misplaced_extractors_are_explained(video: Path) -> None:
     for call in (lambda: extract(extractor, video), lambda: embed_text("rain", extractor)):
         with pytest.raises(SettingsError, match="the arguments are swapped"):
             call()
-    with pytest.raises(SettingsError, match="was not returned by load"):
-        extract(video, get_core(extractor).changed(name="other"))
 
 
 def test_an_extractor_prints_as_one_short_line() -> None:

@@ -21,6 +21,7 @@ from torch import nn
 from plugins import command, install
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import tones, write_audio
+from support.models.cores import get_core
 from support.running import extract_all
 from support.waiting import wait_until
 from video_features import Features, MediaError, Outcome, Video, load, open_video
@@ -281,7 +282,7 @@ def test_pooled_frames_with_audio_end_with_the_video(tmp_path: Path) -> None:
         (outcome,) = extract_all([row], FramesWithAudio, output, fps=8, per="video")
         assert outcome.features.end_seconds.tolist() == [6]
     correction = next(one for one in CORRECTIONS if one.changes is has_other_end)
-    assert correction.applies(load(FramesWithAudio, fps=8, per="video", device="cpu"))
+    assert correction.applies(get_core(load(FramesWithAudio, fps=8, per="video", device="cpu")))
     probe = mock.Mock(**{"task.video": Video(path)})
     for end, is_outdated in ((2.0, True), (6.0, False)):
         assert has_other_end(probe, mock.Mock(record=outcome.features.record, end_seconds=[end])) == is_outdated

@@ -234,6 +234,8 @@ class Stream:
         Raises:
             TypeError: A name is not a field.
         """
+        if "build_model" in fields:  # the tuning was checked only for the original model
+            fields.setdefault("is_cpu_tuned", False)
         stream = copy_with(self, fields)
         stream._check_fields()
         return stream

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from ..messages import Message
+
 
 @dataclass(frozen=True, kw_only=True)
 class FeatureTraits:
@@ -23,7 +25,7 @@ class FeatureTraits:
         is_normalized: The embeddings have unit length without `normalize`.
         encodes_hub_models: `model_name` is an encoder's repository on the Hugging Face Hub, or its folder.
         library_config: The config file of a folder that the family's library has saved, such as timm or open_clip.
-        fixed_size_reason: Why a visual family has no `resize` and `crop_size`, as a `Message` template.
+        fixed_size_reason: Why a visual family has no `resize` and `crop_size`.
     """
 
     finds_shots: bool = False
@@ -46,7 +48,7 @@ class FeatureTraits:
         return self.finds_shots or self.finds_words
 
 
-_FLOW = FeatureTraits(fixed_size_reason="it computes the flow of whole frames, whose size {side_size} sets")
+_FLOW = FeatureTraits(fixed_size_reason=Message("it computes the flow of whole frames, whose size {side_size} sets"))
 TRAITS = {
     "ask": FeatureTraits(prompts_chat_model=True),
     "caption": FeatureTraits(prompts_chat_model=True),
@@ -58,7 +60,7 @@ TRAITS = {
     "embeddinggemma": FeatureTraits(
         encodes_hub_models=True,
         is_normalized=True,
-        fixed_size_reason="it takes whole frames, at the size that fills {image_tokens}",
+        fixed_size_reason=Message("it takes whole frames, at the size that fills {image_tokens}"),
     ),
     "pwc": _FLOW,
     "quality": FeatureTraits(measures_quality=True, fixed_size_reason="it measures whole frames"),

@@ -141,9 +141,10 @@ class Job:
             on_decision=notices.add_decision,
         )
         outcomes = self._process_videos(scheduler, executor, notices, observer, is_writable=is_writable)
-        if claims is not None:
-            outcomes = allow_takeover(outcomes, claims)
-        yield from outcomes
+        if claims is None:
+            yield from outcomes
+        else:
+            yield from allow_takeover(outcomes, claims)
         self._finish(scheduler, notices, is_writable=is_writable)
 
     def _process_videos(

@@ -109,7 +109,7 @@ def explain_missing_setting(name: str, feature: str, cls: type, option: str | No
     elif group is Group.STEPS:
         reason = f"does not apply to {feature}: its outputs are not embeddings, and have their own time steps"
     elif group is Group.SIZE and get_traits(feature).fixed_size_reason:
-        reason = Message("does not apply to {}: {}", feature, Message(get_traits(feature).fixed_size_reason))
+        reason = Message("does not apply to {}: {}", feature, get_traits(feature).fixed_size_reason)
     elif group in (Group.FRAMES, Group.PIXELS):
         reason = f"does not apply to {feature}: it takes no frames, or needs them unmodified"
     else:

@@ -31,8 +31,8 @@ def cut_before(monkeypatch: pytest.MonkeyPatch, cuts: Sequence[int]) -> None:
     """Replace TransNet V2 by a detector that finds a cut before each of these frames."""
     build = shots.Shots.build
 
-    def without_model(settings: shots.Settings, *, predict: bool) -> Any:
-        extractor = build(settings, predict=predict)
+    def without_model(settings: shots.Settings, **options: Any) -> Any:
+        extractor = build(settings, **options)
         stream = extractor.streams[0]
         extractor.streams = [
             stream.changed(build_model=colour.build_identity, preprocess=lambda rgb: np.zeros(3, "f4"))

@@ -57,7 +57,6 @@ def _select_in_stream(
         build_model=probe.build_reader,
         postprocess=identity,  # the family's postprocessing suits only its final embedding
         is_normalized=False,
-        is_cpu_tuned=False,
         load_text_encoder=None,
     )
     extractor.get_host(stream).stream = selected  # the probe has created the host with the original stream
