@@ -10,7 +10,7 @@ import pytest
 
 from support.media.media_files import gray_frames, write_video
 from support.platforms import skip_on_windows
-from video_features import SegmentRow, cut
+from video_features import SegmentRow, SettingsError, cut, read_list
 
 
 @pytest.fixture(autouse=True)
@@ -61,8 +61,7 @@ def test_moved_project_resumes(tmp_path, monkeypatch):
     assert read_column("file_name") == files
 
 
-def test_folder_with_absolute_paths_resumes_and_loses_them():
-    cut_videos("day1/a", "day1/b")
+def write_full_paths():
     journal = Path("clips/.cut.jsonl")
     entries = [json.loads(line) for line in journal.read_text().splitlines()]
     for entry in entries:  # as 0.15.0 wrote them
@@ -71,6 +70,30 @@ def test_folder_with_absolute_paths_resumes_and_loses_them():
         if entry["origin"]:
             entry["origin"][0] = str(Path("videos/day1", entry["origin"][0]).resolve())
     journal.write_text("\n".join(map(json.dumps, entries)))
+
+
+def test_copy_of_a_folder_with_absolute_paths_uses_the_copied_videos(tmp_path, monkeypatch):
+    cut_videos("day1/a", "day1/b")
+    write_full_paths()
+    monkeypatch.chdir(shutil.copytree(".", tmp_path / "backup"))
+    assert cut_videos("day1/a", "day1/b") == ["skipped", "skipped"]
+    assert read_column("path") == ["a.mp4", "b.mp4"]
+
+
+def test_clip_is_not_taken_for_its_source_of_the_same_name():
+    cut([SegmentRow("videos/day1/a.mp4", 0.1, 0.3, {"id": "a"})], output="clips", progress=False)
+    assert read_column("path") == read_column("file_name") == ["a.mp4"]
+    with pytest.raises(SettingsError, match="is the clip, but"):
+        read_list("clips/metadata.csv", "clips")
+    (source,) = read_list("clips/metadata.csv", "videos/day1")
+    assert (Path(source.path), source.start_seconds) == (Path("videos/day1/a.mp4"), 0.1)
+    (clip,) = read_list("clips/metadata.csv", "clips", precut=True)
+    assert (Path(clip.path), clip.start_seconds) == (Path("clips/a.mp4"), None)
+
+
+def test_folder_with_absolute_paths_resumes_and_loses_them():
+    cut_videos("day1/a", "day1/b")
+    write_full_paths()
     Path("clips/a_0_0.2.txt").write_text("Mine.")
     assert cut_videos("day1/a", "day2/a") == ["skipped", "done"]
     assert read_column("path") == ["day1/b.mp4", "day1/a.mp4", "day2/a.mp4"]
@@ -85,6 +108,12 @@ def test_paths_in_other_columns_are_shortened():
         "weights": (str(here / "my models" / "best.pth"), "best.pth"),
         "foreign": ("C:\\Users\\private\\best.pth", "best.pth"),
         "note": ("24/7 on /r/videos, see https://example.com/a/b.html",) * 2,
+        "elsewhere": ("like /mnt9/private/a.MP4@3, or ../private/b.png.", "like a.MP4@3, or b.png."),
+        "above": ("../../private/labels.json", "labels.json"),
+        "screen": ("A terminal shows cd /usr/local/bin and ~/src/x, then C:\\Users\\x.",) * 2,
+        "title": ("/r/aww post of a cat from example.com",) * 2,
+        "concept": ("/c/en/dog.noun",) * 2,
+        "formula": ("x\\\\y \\\\frac, plan A:/B",) * 2,
     }
     cut_videos("day1/a", "day2/a", columns={name: cell for name, (cell, _) in cells.items()})
     assert {name: read_column(name)[0] for name in cells} == {name: shown for name, (_, shown) in cells.items()}

@@ -11,7 +11,7 @@ from PIL import Image
 
 from support.media.ffmpeg_cli import ffmpeg
 from support.outputs.viewer_run import hash_frames, write_features
-from video_features import Video, extract
+from video_features import Video, extract, load_features
 from video_features.viewer.static_export import export_viewer
 
 SECRET = "SECRET"
@@ -93,6 +93,16 @@ def test_only_the_extracted_ranges_at_their_times(as_table: bool, tmp_path: Path
     assert {round(time + 0.01, 1) for time in loud} == {k / 10 for k in [*range(20, 51), *range(80, 91)]}
     tiles = np.asarray(Image.open(page / "strip.jpg"))[36, 48::96, 0]
     assert tiles.tolist() == pytest.approx([56, 70, 82, 96, 170, 182], abs=6)  # 2.3, 3, 3.6, 4.3, 8 and 8.6 s
+
+
+def test_only_the_first_clip(tmp_path: Path) -> None:
+    ffmpeg(RAMP, video := tmp_path / "a.mp4")
+    write_features(tmp_path / "out", video, "net", np.eye(4)[:1], settings={"first_clip": True})
+    (end_seconds,) = load_features(tmp_path / "out").end_seconds
+    page = export_viewer(tmp_path / "out", tmp_path / "page").parent
+    with av.open(str(page / "video.mp4")) as container:
+        shown = [frame.time for frame in container.decode(video=0) if frame.to_ndarray(format="rgb24").max() > 10]
+    assert 0 < max(shown) < end_seconds < 12
 
 
 def test_no_absolute_path(tmp_path: Path) -> None:

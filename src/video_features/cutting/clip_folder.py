@@ -22,7 +22,7 @@ from typing import Any
 from .._utils.logs import log_and_ignore
 from .._utils.signals import signals_blocked
 from ..errors import OutputError, escape_unprintable, pluralize
-from ..inputs.tables.root_listing import CUT_JOURNAL_NAME
+from ..inputs.tables.clip_tables import CLIP_TABLE_NAME, CUT_JOURNAL_NAME
 from ..messages import to_message
 from ..outputs.export.text_files import TEXT_JOURNAL_NAME, open_text_files
 from ..outputs.segments import SEGMENT_COLUMNS, SegmentRow, parse_cell
@@ -50,7 +50,6 @@ log = logging.getLogger(__name__)
 
 JOURNAL_NAME, LOCK_NAME = CUT_JOURNAL_NAME, ".cut.lock"
 
-METADATA_NAME = "metadata.csv"
 CLIP_COLUMNS = ("file_name", "actual_start_seconds", "actual_end_seconds", "actual_frames")
 # Hugging Face's `videofolder` loader would try to open these columns as videos, or replace them with the clip.
 RESERVED_COLUMN = re.compile(r"(.*_)?file_names?|video|audio")
@@ -85,8 +84,8 @@ class ClipFolder:
         # A user's file keeps its name: a trainer would not find it under another.
         policy = Policy(set_aside=(), command="`cut`")
         self._files = OwnedFiles(storage, journal, policy=policy, is_input=guard.is_input, records_times=True)
-        self.check_writable(METADATA_NAME)
-        self._had_metadata = storage.has_entry(METADATA_NAME)
+        self.check_writable(CLIP_TABLE_NAME)
+        self._had_metadata = storage.has_entry(CLIP_TABLE_NAME)
         self._read_clips()
         self._names = sources.name_sources(self.clips.values(), with_current=True)
         text_files = [path / name_text_file(name) for name in journal.versions]
@@ -96,7 +95,7 @@ class ClipFolder:
         """The journal lists every version of each clip. Keep the latest version that matches the file on disk."""
         entries, present = {}, set()
         for name, versions in self._files.journal.versions.items():
-            if name == METADATA_NAME or Path(name).name != name:  # ignore an entry that points outside the folder
+            if name == CLIP_TABLE_NAME or Path(name).name != name:  # ignore an entry that points outside the folder
                 continue
             entry = None
             with log_and_ignore(OutputError, log, "%s counts as changed", name):
@@ -132,7 +131,7 @@ class ClipFolder:
         elif is_same_footage:
             entry = replace(entry, text_column=entry.text_column or earlier.text_column)
         else:
-            self._files.remove_if_ours(METADATA_NAME)  # it has the old captions too, and `save` writes it again
+            self._files.remove_if_ours(CLIP_TABLE_NAME)  # it has the old captions too, and `save` writes it again
             for name in dict.fromkeys([earlier.file, entry.file]):
                 self.texts.release(name)
         with signals_blocked():
@@ -185,13 +184,13 @@ class ClipFolder:
         self._files.journal.rewrite(entries)
 
     def _save_metadata(self, content: bytes) -> FileEntry:
-        entry = self._files.find_entry(METADATA_NAME)
+        entry = self._files.find_entry(CLIP_TABLE_NAME)
         if entry is not None and entry.sha256 == hashlib.sha256(content).hexdigest():
             return entry
         temporary = self.create_temporary_path()
-        with translate_write_errors(self.path / METADATA_NAME):
+        with translate_write_errors(self.path / CLIP_TABLE_NAME):
             temporary.write_bytes(content)
-        return self._files.publish(FileEntry(METADATA_NAME), temporary)
+        return self._files.publish(FileEntry(CLIP_TABLE_NAME), temporary)
 
     def _apply_edited_text(self, entry: FileEntry) -> FileEntry:
         """Return an entry with the user's text file in place of the cells that the file was written from."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,13 +10,16 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from ..media import Identity
+from ..errors import MediaError
+from ..media import Identity, identify
 from ..media.identification.fingerprint import Fingerprint
 from ..media.sources.source_paths import source_exists
 from ..storage.journal import WrittenFile
 from ..storage.paths.locations import canonical_location, is_remote
 from ..storage.paths.spellings import fold_name
 from .source_names import SourceNames, find_hashed_folders, join_source_name
+
+log = logging.getLogger(__name__)
 
 SOURCE_VERSION = "version of the source"  # the key of [size, modification time] in `FileEntry.inputs`
 
@@ -126,11 +130,19 @@ class ClipSources:
         file_name = Path(source).name
         if folder_hash in folders:
             source, folder_hash = self._add_address(join_source_name(folders[folder_hash], source)), ""
-        if not folder_hash and (is_remote(source) or os.path.lexists(source) or source_exists(source)):
-            return source, ""
-        # The source has moved if exactly one source of the run has the same file name and content.
         size_bytes, _ = entry.inputs[SOURCE_VERSION]
-        namesakes = self._by_name_and_size.get((file_name, size_bytes), ())
+        namesakes = self._by_name_and_size.get((file_name, size_bytes), set())
+        if not folder_hash and (is_remote(source) or os.path.lexists(source) or source_exists(source)):
+            may_be_copied = not entry.source_folder and bool(namesakes) and source not in self._fingerprints
+            if not may_be_copied:
+                return source, ""
+            # A legacy journal has full paths, which in a copied project lead to the original's videos.
+            try:
+                entry = replace(entry, source_digest=Fingerprint(identify(source)).sample_digest)
+            except MediaError as error:
+                log.debug("Not comparing %s with the sources of this run: %s", source, error)
+                return source, ""
+        # The source has moved if exactly one source of the run has the same file name and content.
         matches = [other for other in namesakes if self._has_content(other, entry)]
         if len(matches) > 1:
             matches = self._select_by_folders(matches, entry.source)

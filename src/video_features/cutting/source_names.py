@@ -18,6 +18,7 @@ from pathlib import Path, PureWindowsPath
 from typing import Any, NamedTuple
 
 from .._utils.logs import log_and_ignore
+from ..inputs.scanning.selection import MEDIA_SUFFIXES
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import is_remote
 
@@ -25,9 +26,9 @@ log = logging.getLogger(__name__)
 
 HASH_DIGITS = 16
 PATH_START = r"(?<![\w/\\:.~])(?:file://)?"
-# The folders of an absolute path within a text, such as `/home/me/` in `like /home/me/a.mp4@3`.
-FOLDERS_IN_TEXT = re.compile(rf"{PATH_START}(?:(?P<top>/[^\s/]+)/|~/|[A-Za-z]:[/\\]|\\\\)(?:[^\s/\\]+[/\\])*")
-FILE_SUFFIX = re.compile(r"\.[A-Za-z]\w{1,11}(@\S+)?$")  # `search` appends a time
+# An absolute path, or one that leaves the working directory, such as `/home/me/a.mp4@3` in `like /home/me/a.mp4@3`.
+PATH_IN_TEXT = re.compile(rf"{PATH_START}(?:(?P<top>/[^\s/]+)/|~/|\.\.[/\\]|[A-Za-z]:[/\\]|\\\\)\S+")
+FILE_SUFFIX = re.compile(r"(?P<suffix>\.[A-Za-z3]\w{1,11})(@\S+)?[.,;]?$")  # `search` appends a time
 
 Parts = tuple[str, ...]
 
@@ -54,7 +55,10 @@ class SourceNames:
         return self._names[address]
 
     def hide_folders(self, cell: Any) -> Any:
-        """Shorten the absolute paths in a cell: to the path below the common folder, or else to the file's name."""
+        """Shorten the paths in a cell: to the path below the common folder, or else to the file's name.
+
+        A sentence such as "She types cd /usr/bin" stays whole: within a text, only paths of media files are shortened.
+        """
         if isinstance(cell, list):
             return [self.hide_folders(item) for item in cell]
         if isinstance(cell, dict):
@@ -65,9 +69,9 @@ class SourceNames:
             return cell
         if self._prefix is not None:
             cell = self._prefix.sub("", cell)
-        if FOLDERS_IN_TEXT.match(cell) and FILE_SUFFIX.search(cell) and "\n" not in cell:
-            return PureWindowsPath(cell).name  # the whole cell is a path, which may have spaces
-        return FOLDERS_IN_TEXT.sub(lambda match: "" if _is_local_path(match) else match[0], cell)
+        if _is_path(cell):
+            return PureWindowsPath(cell).name
+        return PATH_IN_TEXT.sub(_shorten_media_path, cell)
 
 
 def find_hashed_folders(hashes: Collection[str], addresses: Iterable[str]) -> dict[str, str]:
@@ -129,9 +133,25 @@ def _list_neighbors(folder: Parts) -> Iterator[Parts]:
             yield from ((*parent, entry.name) for entry in entries if entry.is_dir(follow_symlinks=False))
 
 
-def _is_local_path(match: re.Match[str]) -> bool:
-    """Return False for a text that only resembles a path, such as `/r/videos`."""
-    return match["top"] is None or _is_folder(match["top"])
+def _is_path(cell: str) -> bool:
+    """Return whether a whole cell is a path, and does not only resemble one, as `/r/videos` does."""
+    match = PATH_IN_TEXT.match(cell)
+    if match is None or "\n" in cell:
+        return False
+    has_spaces = match.end() < len(cell)
+    if has_spaces and not FILE_SUFFIX.search(cell):
+        return False
+    return match["top"] is None or _is_folder(match["top"]) or _names_media_file(cell)
+
+
+def _shorten_media_path(match: re.Match[str]) -> str:
+    path = match[0]
+    return PureWindowsPath(path).name if _names_media_file(path) else path
+
+
+def _names_media_file(text: str) -> bool:
+    match = FILE_SUFFIX.search(text)
+    return match is not None and match["suffix"].lower() in MEDIA_SUFFIXES
 
 
 @cache

@@ -13,6 +13,7 @@ from .._utils.data_frames import is_data_frame
 from ..errors import SettingsError, short_repr
 from ..inputs.segment_tables import read_segment_table
 from ..inputs.tables.cells import has_media_suffix
+from ..inputs.tables.clip_tables import is_clip_table
 from ..inputs.tables.data_frame_rows import TableSource
 from ..inputs.tables.path_resolution import VideoRoot
 from ..inputs.tables.root_listing import find_longest_tail
@@ -59,7 +60,7 @@ def suggest_video_root(path: str, table: TableInput, video_root: PathLike | None
         return Hint(
             "no single file under {} matches; correct the row or {video_root}", display_location(os.fspath(video_root))
         )
-    if isinstance(table, str | os.PathLike):
+    if isinstance(table, str | os.PathLike) and not is_clip_table(table):
         folder = str(Path(table).parent)
         if find_longest_tail(path, folder):
             return Hint("the video is beside the table, so pass {video_root}", video_root=folder)

@@ -53,6 +53,7 @@ from .row_columns import hash_cells
 from .tables.binary_tables import PARQUET_SIGNATURE, WORKBOOK_SIGNATURE, read_parquet_rows
 from .tables.boris import BorisConverter
 from .tables.cells import TableRow, TextCell, cell_text, looks_like_path, parse_cell_fps, path_exists
+from .tables.clip_tables import check_not_own_clip, is_clip_table
 from .tables.column_mapping import PATH_KEYS, ColumnError, fit_column_map, format_columns
 from .tables.columns import (
     NAMED_COLUMNS,
@@ -296,7 +297,8 @@ def check_any_exists(videos: Sequence[Video], file: str) -> None:
             ],
         )
     list_folder = Path(file).expanduser().parent
-    suggested_root = list_folder if path_exists(str(list_folder / first)) else "DIR"
+    is_beside_list = path_exists(str(list_folder / first)) and not is_clip_table(file)
+    suggested_root = list_folder if is_beside_list else "DIR"
     raise MediaError(
         cause,
         hints=[
@@ -436,8 +438,16 @@ class _ListReader:
             entries = self._report_missing_files(entries)
         if self._precut:
             return map(_drop_range, entries)
+        if is_clip_table(self._file):
+            entries = self._refuse_own_clips(entries)
         entries = self._report_empty_ranges(entries)
         return self._detect_clips(entries) if self._precut is None else entries
+
+    def _refuse_own_clips(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
+        for entry in entries:
+            if entry.columns.get("path") == "path":
+                check_not_own_clip(self._file, entry.video, entry.row)
+            yield entry
 
     def _report_missing_files(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
         """Yield the entries unchanged. If none is a video, warn that a pattern can use the table's other columns."""

@@ -74,14 +74,16 @@ class Extractor:
         settings: Model name, sampling rate, batch size and so on.
     """
 
-    feature: str
     name: str
 
     def __init__(self, arguments: LoadArguments, core: ExtractorCore | None = None) -> None:
-        self.feature = str(arguments.feature)
         self.name = arguments.name
         self._arguments = arguments
         self._core = core
+
+    @property
+    def feature(self) -> str:
+        return get_core(self).feature
 
     @property
     def settings(self) -> FeatureSettings:

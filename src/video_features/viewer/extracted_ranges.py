@@ -32,7 +32,10 @@ def _list_requested(item: FeatureItem) -> Sequence[Segment]:
     source = item.metadata.source
     if source.segments and item.metadata.provenance.settings.get("segments") not in (None, *DETECTED_SEGMENTS):
         return [Segment(as_fraction(max(0, start)), as_fraction(end)) for start, end in source.segments if start < end]
-    return [source.segment or Segment()]
+    segment = source.segment or Segment()
+    if item.metadata.provenance.settings.get("first_clip") is True:
+        return [Segment(segment.start, as_fraction(float(item.output.load().end_seconds.max())))]
+    return [segment]
 
 
 def select_overlapping(ranges: Sequence[Segment], start: Fraction, end: Fraction) -> Iterator[Segment]:

@@ -39,10 +39,10 @@ from ..scanning.archive_scan import is_unlisted, list_archive_files
 from ..scanning.globbing import walk_files
 from ..scanning.selection import is_plain_table, may_hold_videos, warn_skipped_containers
 from .cells import has_media_suffix, path_exists
+from .clip_tables import CUT_JOURNAL_NAME
 
 log = logging.getLogger(__name__)
 
-CUT_JOURNAL_NAME = ".cut.jsonl"  # marks a folder of clips that `cut` has written
 CLIP_NAMES = (re.compile(r"(.+)_(\d+(?:\.\d+)?)_(\d+(?:\.\d+)?)"), re.compile(r"(.+)_(\d{6})"))
 KINETICS_NAME = re.compile(r"(.+)_\d{6}_\d{6}")
 
