@@ -53,6 +53,25 @@ def test_no_metadata_of_the_recording(name: str, tmp_path: Path) -> None:
         assert hash_frames(page / "video.mp4") == hash_frames(tmp_path / name)
 
 
+def test_copy_is_valid_for_strict_players(tmp_path: Path) -> None:
+    """In MP4, each NAL unit follows its length. FFmpeg and Chromium also accept start codes, but Firefox does not."""
+    ffmpeg(RAMP, "-t 1", tmp_path / "a.mp4")
+    with av.open(str(export(tmp_path / "a.mp4") / "video.mp4")) as container:
+        packets = [bytes(packet) for packet in container.demux(video=0) if packet.size]
+    for packet in packets:
+        position = 0
+        while position < len(packet):
+            position += 4 + int.from_bytes(packet[position : position + 4], "big")
+        assert position == len(packet)
+    assert len(packets) == 10
+
+
+def test_open_gops_are_transcoded(tmp_path: Path) -> None:
+    ffmpeg(RAMP, "-t 3 -x264-params open-gop=1:keyint=10:b-adapt=0", tmp_path / "a.mp4")
+    with av.open(str(export(tmp_path / "a.mp4") / "video.mp4")) as container:
+        assert [packet.is_keyframe for packet in container.demux(video=0) if packet.size] == [True] + [False] * 29
+
+
 def test_no_metadata_of_a_photo_or_of_audio(tmp_path: Path) -> None:
     for folder in ("photo", "audio"):
         (tmp_path / folder).mkdir()
