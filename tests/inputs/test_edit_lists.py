@@ -37,6 +37,21 @@ def listed_frames(file: Path, fps: Fraction, **settings: Any) -> list[tuple[int,
     return [(round(video.start_seconds * fps), round(video.end_seconds * fps)) for video in read_list(file, **settings)]
 
 
+def test_edl_counts_each_source_at_its_own_rate_or_is_refused(tmp_path: Path) -> None:
+    rates = {"ntsc": NTSC, "thirty": Fraction(30), "pal": Fraction(25)}
+    paths = [write_with_timecode(tmp_path / f"{name}.mov", fps, None) for name, fps in rates.items()]
+    rows = [SegmentRow(str(path), 3000, 3001) for path in paths]
+    (tmp_path / "a.edl").write_bytes(render_segments(rows[:2], "edl"))
+    timeline = require("opentimelineio").adapters.read_from_file(str(tmp_path / "a.edl"), rate=30)
+    assert frame_ranges(timeline) == [(89_910, 30), (90_000, 30)]
+    listed = read_list(tmp_path / "a.edl", precut=False)
+    assert [video.start_seconds for video in listed] == pytest.approx([3000] * 2, abs=0.02)
+    with pytest.raises(SettingsError, match=r"ntsc\.mov has 29\.97 fps and pal\.mov has 25 fps"):
+        render_segments(rows, "edl")
+    timeline = require("opentimelineio").adapters.read_from_string(render_segments(rows, "otio").decode())
+    assert frame_ranges(timeline) == [(89_910, 30), (90_000, 30), (75_000, 25)]
+
+
 @pytest.mark.parametrize(
     ("name", "fps", "timecode"),
     [

@@ -1,11 +1,12 @@
-"""A CMX 3600 edit decision list. All timecodes use the first video's frame rate, as a project has a single rate."""
+"""A CMX 3600 edit decision list. The format has one timecode rate for all of its videos."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from pathlib import PurePath
 from typing import IO
 
-from ...errors import SettingsError
+from ...errors import SettingsError, escape_unprintable
 from ...media.timeline.timecodes import Timecode
 from ...storage.paths.path_lines import CONTROL_CHARACTERS, format_path_line
 from ._edits import DEFAULT_FPS, Edit, to_edits
@@ -42,17 +43,30 @@ def render_edls(rows: Iterable[SegmentRow]) -> list[bytes]:
     return files
 
 
+def _to_timecode_fps(fps: float) -> int:
+    return max(1, round(fps))
+
+
+def _get_timeline_fps(edits: Sequence[Edit]) -> float:
+    """Return the first video's frame rate. Raises SettingsError if another video has another timecode rate."""
+    rates = {edit.pure_path: edit.fps for edit in edits if edit.fps}
+    first_path, first_fps = next(iter(rates.items()), (PurePath(), DEFAULT_FPS))
+    for path, fps in rates.items():
+        if _to_timecode_fps(fps) != _to_timecode_fps(first_fps):
+            found = f"{first_path.name} has {first_fps:.5g} fps and {path.name} has {fps:.5g} fps"
+            hint = "save one EDL per frame rate, or save as CSV or OTIO"
+            raise SettingsError(f"an EDL has one frame rate, but {escape_unprintable(found)}", hints=[hint])
+    return first_fps
+
+
 def _iter_events(edits: Sequence[Edit]) -> Iterator[tuple[bool, str]]:
     """Yield (whether its source timecode is drop-frame, its EDL text without the event number) for each edit."""
-    fps = next((edit.fps for edit in edits if edit.fps), DEFAULT_FPS)
-    timecode_fps = max(1, round(fps))  # frames per second of timecode
+    timeline_fps = _get_timeline_fps(edits)
+    timecode_fps = _to_timecode_fps(timeline_fps)
     position = 0  # in frames, on the edited timeline
     for edit in edits:
         start = edit.media.timecode or Timecode()  # the timecode of the file's first frame
-        source_timecode_fps = max(1, round(edit.fps or fps))
-        start = start._replace(
-            frames=start.frames * timecode_fps // source_timecode_fps
-        )  # convert to the timeline's rate
+        fps = edit.fps or timeline_fps  # 29.97 and 30 fps share a timecode rate, but count frames differently
         origin_frame = start.to_frames(timecode_fps)
         first, stop = edit.to_frame_range(fps)
         source_in_out = [
