@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 import numpy as np
@@ -66,7 +66,7 @@ class Lane:
     Attributes:
         key: The array's key, such as `clip` or `rgb`, or the name of a measure.
         edges: (M + 1,) bin edges.
-        colors: (M, 3) RGB, similar for similar embeddings, and black for NaN. None for a lane of curves.
+        colors: (M, 3) RGB, similar for similar embeddings, and black for NaN and gaps. None for a lane of curves.
         curves: `{label: (M,)}` class probabilities, the mean flow magnitude, a measure, or an array
             with one number per step, which is NaN where nothing was measured.
         unit: The unit of the curves, such as `probability` or `pixels`.
@@ -104,6 +104,9 @@ class LaneBuilder:
         self._starts, self._ends = features.start_seconds[distinct], features.end_seconds[distinct]
         self._edges = compute_step_edges(self._starts, self._ends)
         self._segments = features.record.get("source", {}).get("segments")
+        self._has_gap = find_gaps(self._starts, self._ends, self._segments)  # (N - 1,), after each step
+        if features.record.get("measures"):  # an answer applies only to its own segment
+            self._has_gap = self._starts[1:] - self._ends[:-1] > ROUNDING_TOLERANCE_SECONDS
 
     def _group_by_time(self) -> None:
         starts, ends = self._features.start_seconds, self._features.end_seconds
@@ -131,6 +134,7 @@ class LaneBuilder:
         stop = max(stop, first + 1)  # at least one step
         num_bins = min(max_bins, stop - first)
         bounds = np.linspace(first, stop, num_bins + 1).astype(np.intp)  # the bin edges, as step indices
+        bounds = np.union1d(bounds, self._list_steps_after_wide_gaps(first, stop, num_bins))
         features = self._features
         if any(get_traits(key).finds_shots for key in features.values):
             return [self._build_segment_lane(SHOTS, np.stack([features.start_seconds, features.end_seconds], axis=1))]
@@ -157,7 +161,10 @@ class LaneBuilder:
     def compute_similarity(self, key: str, max_bins: int) -> tuple[Seconds, npt.NDArray[np.float64]]:
         """Return the (M + 1,) bin edges and the (M, M) cosine similarity of the bins."""
         bounds = np.linspace(0, len(self._edges) - 1, min(max_bins, len(self._edges) - 1) + 1).astype(np.intp)
-        return self._edges[bounds], cosine_similarity_matrix(l2_normalize(self._pool(key, _get_middle_steps(bounds))))
+        edges = self._edges[bounds]
+        after_gap = np.flatnonzero(self._has_gap[bounds[1:-1] - 1]) + 1
+        edges[after_gap] = self._starts[bounds[after_gap]]  # each bin starts at a time that has a step
+        return edges, cosine_similarity_matrix(l2_normalize(self._pool(key, _get_middle_steps(bounds))))
 
     def _find_step(self, seconds: float) -> int:
         return int(np.searchsorted(self._edges[1:-1], seconds, "right"))
@@ -201,10 +208,13 @@ class LaneBuilder:
                 vectors = self._pool(key, _get_middle_steps(bounds))
                 colors = palettes[key].colorize(l2_normalize(vectors))
                 colors[np.isnan(vectors).any(axis=1)] = 0
-                yield Lane(key, self._edges[bounds], colors)
+                yield self._insert_gaps(Lane(key, self._edges[bounds], colors), bounds)
             yield from self._iter_curve_lanes(key, bounds, MAX_LANE_CLASSES)
 
     def _iter_curve_lanes(self, key: str, bounds: Indices, max_classes: int | None) -> Iterator[Lane]:
+        return (self._insert_gaps(lane, bounds) for lane in self._iter_unbroken_curves(key, bounds, max_classes))
+
+    def _iter_unbroken_curves(self, key: str, bounds: Indices, max_classes: int | None) -> Iterator[Lane]:
         """Yield the curves of one array, if any: its numbers, flow magnitude, measures or probabilities.
 
         `bounds` are the edges of the bins, as time step indices. Each curve has one value per bin.
@@ -217,8 +227,7 @@ class LaneBuilder:
             numbers = to_vectors(self._features, key, self._order[firsts[0] : firsts[-1]])[:, 0]
             highest = np.fmax.reduceat(numbers, firsts[:-1] - firsts[0])
             unit = "" if len(self._starts) == len(self._order) else "highest at each time"
-            curve_edges, highest = self._insert_gaps(bounds, highest)
-            yield Lane(key, curve_edges, curves={key: highest}, unit=unit, is_exact=is_exact)
+            yield Lane(key, edges, curves={key: highest}, unit=unit, is_exact=is_exact)
         if self._is_flow(values):
             motion = _mean_flow_magnitude(values, self._order[self._firsts[_get_middle_steps(bounds)]])
             yield Lane(key, edges, curves={"motion": motion}, unit="pixels", is_exact=is_exact)
@@ -234,25 +243,31 @@ class LaneBuilder:
         units = get_measure_units(key, values.shape, metadata)
         for name, measure in split_measures(values, metadata).items():
             means = _average_bins(measure, bounds[:-1] - bounds[0])
-            if metadata.get("measures"):  # an answer applies only to its own segment
-                edges, means = self._insert_gaps(bounds, means, ROUNDING_TOLERANCE_SECONDS)
-                yield Lane(name, edges, curves={name: means}, unit=units[name], is_exact=is_exact, axis_max=1.0)
-            elif not np.isnan(means).all():  # loudness is all NaN for a video without audio
-                yield Lane(name, self._edges[bounds], curves={name: means}, unit=units[name], is_exact=is_exact)
+            axis_max = 1.0 if metadata.get("measures") else None  # the probability of an answer
+            if axis_max or not np.isnan(means).all():  # loudness is all NaN for a video without audio
+                curves = {name: means}
+                yield Lane(name, self._edges[bounds], None, curves, units[name], is_exact=is_exact, axis_max=axis_max)
 
-    def _insert_gaps(self, bounds: Indices, curve: Floats, min_gap: float | None = None) -> tuple[Seconds, Floats]:
-        """Return a curve's edges and values, with NaN where time steps are missing, as between a model's detections.
+    def _list_steps_after_wide_gaps(self, first: int, stop: int, num_bins: int) -> Indices:
+        """Return the steps that must begin a bin, because the gap before them is wide enough to be seen."""
+        steps = first + 1 + np.flatnonzero(self._has_gap[first : stop - 1])
+        bin_seconds = (self._edges[stop] - self._edges[first]) / num_bins
+        return steps[self._starts[steps] - self._ends[steps - 1] > bin_seconds]
 
-        A gap must be longer than `min_gap` seconds, which defaults to the usual hop between time steps.
-        """
-        edges, inner = self._edges[bounds], bounds[1:-1]
-        if not len(inner):
-            return edges, curve
-        if min_gap is None:
-            min_gap = float(np.quantile(np.diff(self._starts), 0.5, method="lower"))
-        before = np.flatnonzero(self._starts[inner] - self._ends[inner - 1] > min_gap)  # the bins that a gap follows
-        edges[before + 1] = self._starts[inner[before]]
-        return np.insert(edges, before + 1, self._ends[inner[before] - 1]), np.insert(curve, before + 1, np.nan)
+    def _insert_gaps(self, lane: Lane, bounds: Indices) -> Lane:
+        """Add an empty bin wherever time steps are missing between two bins, as between segments or detections."""
+        is_after_gap = np.concatenate([[False], self._has_gap, [False]])[bounds]
+        positions, steps = np.flatnonzero(is_after_gap), bounds[is_after_gap]
+        if not len(positions):
+            return lane
+        edges = lane.edges.copy()
+        edges[positions] = self._starts[steps]
+        return replace(
+            lane,
+            edges=np.insert(edges, positions, self._ends[steps - 1]),
+            colors=None if lane.colors is None else np.insert(lane.colors, positions, 0, axis=0),
+            curves={label: np.insert(curve, positions, np.nan) for label, curve in lane.curves.items()},
+        )
 
     def _pool(self, key: str, steps: Indices) -> Vectors:
         """Return (n, D) vectors with the mean direction of each step's embeddings, or NaN if none was measured."""
@@ -367,6 +382,23 @@ def compute_step_edges(starts: Seconds, ends: Seconds) -> Seconds:
         last_duration = float(np.median(np.diff(starts))) if len(starts) > 1 else 1.0
         ends = np.append(starts[1:], starts[-1] + last_duration)
     return np.maximum.accumulate(np.concatenate([starts[:1], (ends[:-1] + starts[1:]) / 2, ends[-1:]]))
+
+
+def find_gaps(starts: Seconds, ends: Seconds, segments: Sequence[Sequence[float]] | None) -> npt.NDArray[np.bool_]:
+    """Return whether a gap follows each time step but the last, (N - 1,).
+
+    Windows with a large stride still stand for the time between them. A gap is therefore either longer than the usual
+    hop between time steps, or it contains the end of one of the `segments`.
+    """
+    if len(starts) < 2:
+        return np.zeros(0, bool)
+    pauses = starts[1:] - ends[:-1]
+    is_gap = pauses > np.quantile(np.diff(starts), 0.5, method="lower")
+    if segments:
+        segment_ends = np.sort([end for _, end in segments])
+        num_ended = np.searchsorted(segment_ends, starts + ROUNDING_TOLERANCE_SECONDS)
+        is_gap |= np.diff(num_ended) > 0
+    return is_gap & (pauses > ROUNDING_TOLERANCE_SECONDS)
 
 
 def _mean_flow_magnitude(flow: Floats, steps: Indices) -> npt.NDArray[np.float32]:

@@ -61,7 +61,8 @@ def draw_lanes(figure: Figure, lanes: list[Lane], title: str) -> Figure:
 
 def _draw_color_strip(axes: Axes, lane: Lane) -> None:
     assert lane.colors is not None
-    axes.pcolormesh(lane.edges, [0, 1], lane.colors[None], rasterized=True)
+    opacity = np.where(lane.colors.any(axis=1), 255, 0).astype(np.uint8)  # black marks a gap
+    axes.pcolormesh(lane.edges, [0, 1], np.column_stack([lane.colors, opacity])[None], rasterized=True)
     axes.set_yticks([0.5], [lane.key], parse_math=False)
     axes.tick_params(axis="y", length=0)
 

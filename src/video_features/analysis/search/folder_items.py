@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from itertools import chain
@@ -134,6 +134,16 @@ class FeatureItem:
         return [key for key in sorted(shapes) if is_detection(key, shapes[key])]
 
     @property
+    def has_embeddings(self) -> bool:
+        """Whether the searched array describes content, unlike a single score or the position of a box."""
+        return self.is_searchable and self.dim > 1 and self.searched_key not in self.detection_keys
+
+    @property
+    def segments(self) -> Sequence[Sequence[float]]:
+        """The start and end of each segment that was processed by itself, if any."""
+        return (self.metadata.source.segments or ()) if self.metadata else ()
+
+    @property
     def has_captions(self) -> bool:
         """Whether the viewer shows the texts beside the video. The labels of detections are drawn onto it instead."""
         return self.output.has_model_texts and not self.detection_keys
@@ -198,6 +208,8 @@ class VideoItem:
     unfinished: dict[str, str] = field(default_factory=dict)
     fps: float | None = None
     seconds: float = 0  # the duration according to the metadata, or 0
+    has_duration: bool = False  # False if `seconds` is unknown, or only the end of the audio
+    unusable: dict[str, str] = field(default_factory=dict)  # set by the viewer: why a feature is left out, by title
 
     @property
     def key(self) -> str:
@@ -220,6 +232,7 @@ class VideoItem:
             source = item.metadata.source
             self.fps = self.fps or source.fps or None
             self.seconds = max(self.seconds, source.duration_seconds or 0)
+            self.has_duration |= bool(source.fps and source.duration_seconds)
 
     def limit_end(self, start: float, end: float) -> float:
         """Clamp the end of a time range to the video's duration. The last time step may extend beyond the video."""

@@ -12,18 +12,19 @@ from __future__ import annotations
 
 import json
 import math
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import cache, cached_property
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
 from ...outputs.readers.base import SavedOutput
 from ...results import Features, Prediction
-from ...results.lanes import compute_step_edges
+from ...results.lanes import compute_step_edges, find_gaps
 from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...results.video_means import MIN_STEP_SECONDS
 from ...storage.caches.index_cache import ChunkWriter, IndexCache
@@ -36,6 +37,23 @@ CLASSES_CHUNK = -1  # the chunk number under which an output's class statistics 
 ROUNDING_ERROR = 1e-5  # of a float32 dot product of unit vectors
 
 Seconds = npt.NDArray[np.float64]
+
+
+class ClassStats(NamedTuple):
+    """One predicted class of an output.
+
+    Attributes:
+        probability, step: Of the class's peak. If it is the top prediction somewhere, only those steps count.
+        top_ranges: The [start, end] seconds in which the class is the top prediction. They do not overlap.
+    """
+
+    probability: float
+    step: int
+    top_ranges: list[list[float]]
+
+    @property
+    def seconds(self) -> float:
+        return sum(end - start for start, end in self.top_ranges)
 
 
 @dataclass(frozen=True)
@@ -126,9 +144,8 @@ class IndexedOutput:
         self.item, self.cache = item, cache
         self.version, self.num_steps = item.version, item.num_steps
 
-    def load_class_stats(self) -> dict[str, list[float]]:
-        """Return {class: [seconds as the top prediction, highest probability, the step with that probability]}."""
-        return json.loads(self.get_content(CLASSES_CHUNK))
+    def load_class_stats(self) -> dict[str, ClassStats]:
+        return {label: ClassStats(*stats) for label, stats in json.loads(self.get_content(CLASSES_CHUNK)).items()}
 
     def iter_chunks(self) -> Iterator[Chunk]:
         return map(self._get_chunk, range(math.ceil(self.num_steps / CHUNK_ROWS)))
@@ -241,22 +258,34 @@ def _encode(features: Features) -> Iterator[tuple[int, bytes]]:
     for number, (steps, vectors) in enumerate(iter_unit_vectors(features)):
         yield number, Chunk.quantize(vectors, starts[steps], ends[steps]).to_bytes()
     predictions = (features.predictions or {}).get(next(iter(features.values)), [])
-    durations = np.diff(compute_step_edges(starts, ends)).tolist() if predictions else []
-    yield CLASSES_CHUNK, json.dumps(_compute_class_stats(predictions, durations)).encode()
+    ranges = _list_step_ranges(features, starts, ends) if predictions else []
+    yield CLASSES_CHUNK, json.dumps(_compute_class_stats(predictions, ranges)).encode()
 
 
-def _compute_class_stats(predictions: Sequence[Prediction], durations: Sequence[float]) -> dict[str, list[float]]:
-    """Return {class: [seconds as the top prediction, highest probability, its step]}. `durations` exclude overlaps."""
-    by_label: dict[str, list[float]] = {}
-    for step, prediction in enumerate(predictions):
+def _list_step_ranges(features: Features, starts: Seconds, ends: Seconds) -> list[list[float]]:
+    """Return the [start, end] that each time step stands for, without overlaps and without the gaps."""
+    edges = compute_step_edges(starts, ends)
+    ranges = np.stack([edges[:-1], edges[1:]], axis=1)
+    before = np.flatnonzero(find_gaps(starts, ends, features.record.get("source", {}).get("segments")))
+    ranges[before, 1], ranges[before + 1, 0] = ends[before], starts[before + 1]
+    return ranges.tolist()
+
+
+def _compute_class_stats(predictions: Sequence[Prediction], ranges: Sequence[list[float]]) -> dict[str, ClassStats]:
+    peaks: dict[str, tuple[bool, float, int]] = {}  # whether the class is first, its probability, and the step
+    top_ranges = defaultdict[str, list[list[float]]](list)
+    for step, (prediction, (start, end)) in enumerate(zip(predictions, ranges, strict=True)):
         for rank, predicted in enumerate(prediction.classes):
-            seconds, best_probability, best_step = by_label.get(predicted.label, [0, predicted.probability, step])
-            if rank == 0:
-                seconds += durations[step]
-            if predicted.probability > best_probability:
-                best_probability, best_step = predicted.probability, step
-            by_label[predicted.label] = [seconds, best_probability, best_step]
-    return by_label
+            peak = rank == 0, predicted.probability, step
+            if predicted.label not in peaks or peak[:2] > peaks[predicted.label][:2]:
+                peaks[predicted.label] = peak
+        if prediction.classes:
+            own = top_ranges[prediction.classes[0].label]
+            if own and own[-1][1] == start:
+                own[-1][1] = end
+            else:
+                own.append([start, end])
+    return {label: ClassStats(probability, step, top_ranges[label]) for label, (_, probability, step) in peaks.items()}
 
 
 def _dot_residuals(rows: npt.NDArray[Any], matrix: Vectors) -> Vectors:

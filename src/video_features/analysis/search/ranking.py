@@ -49,6 +49,7 @@ class SearchHit:
     @classmethod
     def from_steps(cls, entry: IndexEntry, first: int, last: int, best: int, score: float = 0) -> SearchHit:
         start, end = float(entry.starts[first]), float(entry.ends[last])
+        end = entry.video.limit_end(start, end)
         return cls(entry.video, start, end, entry.get_frame_seconds(best), score, step=best, source=entry.item)
 
 

@@ -17,7 +17,7 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import VideoFeaturesError
-from ...results.lanes import Palette
+from ...results.lanes import Palette, find_gaps
 from ...results.vectors import Vectors, compute_principal_axes, l2_normalize, sample_evenly
 from ...storage.caches.index_cache import IndexCache
 from .folder_items import FeatureItem, VideoItem
@@ -44,7 +44,9 @@ class IndexEntry(IndexedOutput):
         super().__init__(item, cache)
         classes = self.load_class_stats()
         self.labels = tuple(map(sys.intern, classes))
-        self.classes = np.array([tuple(stats) for stats in classes.values()], CLASS_STATS)
+        self.classes = np.array(
+            [(stats.seconds, stats.probability, stats.step) for stats in classes.values()], CLASS_STATS
+        )
         times = []
         is_measured = []
         # A user's `VideoModel` may return NaN for a time step. The index has a zero vector there, not a unit vector.
@@ -64,6 +66,10 @@ class IndexEntry(IndexedOutput):
     @property
     def video(self) -> VideoItem:
         return self.item.video
+
+    def find_gaps(self) -> npt.NDArray[np.bool_]:
+        """Return whether time without any step follows each time step but the last."""
+        return find_gaps(self.starts, self.ends, self.item.segments)
 
     def get_frame_seconds(self, step: int) -> float:
         return self.item.get_frame_seconds(float(self.starts[step]), float(self.ends[step]))
