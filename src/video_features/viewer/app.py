@@ -19,9 +19,10 @@ from .._utils.hints import render
 from ..errors import MediaError, SettingsError, VideoFeaturesError
 from ..outputs.segments import SegmentTable, render_segments
 from .downloads import cut_into_archive, parse_rows
+from .inspection import get_file_version
 from .payloads import ViewerApi
 from .thumbnails import render_boxed_frame, render_flow, render_frame, render_lanes
-from .transcoding import PreviewTranscoder, get_browser_media_type
+from .transcoding import Preview, PreviewTranscoder, get_browser_media_type, is_played_as_original
 
 STATIC = Path(__file__).parent / "static"
 MAX_REQUEST_BYTES = 250_000_000  # a photo of 50 megapixels takes up to 150 MB as PNG
@@ -64,9 +65,13 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
     def needs_loading(request: Request, id: int, kind: str) -> object:
         return api.search.needs_loading(id, kind)
 
+    def start_preview(id: int) -> Preview:
+        video = api.contents.get_video(id)
+        return previews.get_or_start(video, get_file_version(video))
+
     def preview(request: Request, id: int) -> object:
-        job = previews.get_or_start(api.contents.get_video(id).location)
-        return {"share": job.progress, "is_ready": job.is_ready, "problem": job.error}
+        job = start_preview(id)
+        return {"share": job.progress, "is_ready": job.is_ready, "is_copy": job.is_copy, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
         table = SegmentTable(parse_rows(api, request.state.body, splits_scenes=format != "edl"))
@@ -82,15 +87,13 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
     def media(request: Request, id: int) -> Response:
         """Serve the video if browsers can play it, or else a transcoded preview. Both support range requests."""
         video = api.contents.get_video(id)
-        if video.path:
-            media_type = get_browser_media_type(video.path)
-            if media_type:
-                return FileResponse(video.path, media_type=media_type)
+        if video.path and is_played_as_original(video.path):
+            return FileResponse(video.path, media_type=get_browser_media_type(video.path))
         return preview_file(request, id)
 
     def preview_file(request: Request, id: int) -> Response:
         """Serve the transcoded preview, which a browser also requests if it cannot play the original after all."""
-        job = previews.get_or_start(api.contents.get_video(id).location)
+        job = start_preview(id)
         if not job.is_ready:
             raise MediaError(job.error or "the preview is not ready yet")
         return FileResponse(job.path, media_type="video/mp4")
@@ -105,8 +108,12 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         return _jpeg(render_boxed_frame(api.contents.get_features(id), step, _get_seconds(request)))
 
     @lru_cache(THUMBNAIL_CACHE_SIZE)
-    def frame(id: int, seconds: float) -> bytes:
+    def render_cached_frame(id: int, seconds: float, file_version: str) -> bytes:
         return render_frame(api.contents.get_video(id), seconds)
+
+    def frame(request: Request, id: int) -> Response:
+        file_version = get_file_version(api.contents.get_video(id))
+        return _jpeg(render_cached_frame(id, round(_get_seconds(request), 3), file_version))
 
     routes = [
         _route("/", lambda request: FileResponse(STATIC / "index.html")),
@@ -136,7 +143,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         _route("/api/clips.zip", clips, methods=["POST"]),
         _route("/media/{id:int}", media),
         _route("/previews/{id:int}", preview_file),
-        _route("/frames/{id:int}.jpg", lambda request, id: _jpeg(frame(id, round(_get_seconds(request), 3)))),
+        _route("/frames/{id:int}.jpg", frame),
         _route("/boxes/{id:int}/{step:int}.jpg", boxed_frame),
         _route("/flow/{id:int}.jpg", lambda request, id: _jpeg(render_flow(api.flow_at(id, _get_seconds(request))))),
         _route("/figures/{id:int}.{format}", figure),

@@ -13,9 +13,11 @@ from collections.abc import Hashable, Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
 from os import PathLike
+from pathlib import Path
 
-from .._utils.logs import log_and_ignore
+from .._utils.hints import render
 from ..analysis.search.folder_items import FeatureItem, FolderItems, VideoItem, format_title
+from ..analysis.search.indexed_output import CLASSES_CHUNK
 from ..analysis.search.query_model import QueryModel, open_query_model
 from ..analysis.search.search_index import SearchIndex
 from ..analysis.search.spoken_words import list_searched_texts
@@ -29,23 +31,29 @@ from ..outputs.run_log import RunLog
 from ..results.selectors import format_model_title
 from ..runner.resume.pending import iter_unfinished
 from ..storage.caches.index_cache import IndexCache
-from ..storage.paths.locations import Location, display_location, get_address, parse_location
+from ..storage.paths.locations import Location, get_address, parse_location
+from .inspection import Inspector, is_of_replaced_video
 
 log = logging.getLogger(__name__)
 
 MIN_RESCAN_SECONDS = 1.0
 RESCAN_BACKOFF = 10  # wait at least this many times as long as the last scan took
 SHUTDOWN_SECONDS = 5
+REPLACED_VIDEO = "not shown, because the video has changed since; run `video-features extract` again"
 MAX_PATH_DEPTH = 100  # limits the search for unique names, which would never end for equal locations
 
 
 class FolderContents:
-    """A snapshot of an output folder. Raises OutputError if the folder has neither outputs nor a logged run.
+    """A snapshot of an output folder. Raises OutputError if the folder cannot be listed.
 
     Args:
         previous: An earlier snapshot of the same folder. Videos and features keep their ids.
         limit: Stop after this many outputs, to open a large run quickly. `is_complete` is then False.
         feature: The feature to search first, or a model file, as for `search`. Later snapshots inherit it.
+
+    Attributes:
+        revision: Increases with each snapshot whose outputs differ from those of the previous one.
+        problem: What the listing has left out, such as an output that has lost a file, or "".
     """
 
     def __init__(
@@ -67,6 +75,7 @@ class FolderContents:
             self.feature, self._query_model = open_query_model(feature, path)
         else:
             self.feature, self._query_model = previous.feature, previous._query_model
+        self.inspector: Inspector = previous.inspector if previous else Inspector()
         omissions = Omissions()
         outputs = list_outputs(self.root, limit=limit, omissions=omissions)
         self.is_complete = len(outputs) != limit  # a listing that reaches the limit may have been cut short
@@ -74,6 +83,9 @@ class FolderContents:
         self._items = items = FolderItems(self.index)
         self._by_key = items.videos  # by `SavedVideo.file_key`, which for a local file is its path
         self._by_location = {video.location: video for video in items.videos.values()}
+        self._outdated = set[FeatureItem]()
+        if self.is_complete:
+            self._drop_features_of_replaced_videos()
         self._keep_unchanged_features(previous.features if previous else {})
         self.features: dict[int, FeatureItem] = {item.id: item for item in items.features}
         if self.is_complete:
@@ -84,12 +96,29 @@ class FolderContents:
                 if self.feature is not None and not any(item.output.matches(self.feature) for item in items.features):
                     log.warning("%s has no outputs of %r", self.index.name, self.feature)
             self._add_run_log(self.index)
-        if not self._by_key:
-            raise OutputError(
-                f"{display_location(self.root)}: no saved features; pass the output folder of `video-features extract`"
-            )
+        self.problem = ""
+        try:
+            omissions.raise_if_incomplete()
+        except OutputError as error:
+            self.problem = render(error)
+        self.revision: int = 0 if previous is None else previous.revision + (self.features != previous.features)
         _assign_unique_names(self._by_key.values())
         self.videos = self._number_videos()
+
+    def _drop_features_of_replaced_videos(self) -> None:
+        """Leave out the features that describe a file's former content, and note that in the video."""
+        candidates = dict.fromkeys(map(self.get_video_for, self.index.listing.iter_possibly_changed_videos()))
+        for video in candidates:
+            outdated = list(filter(is_of_replaced_video, video.features))
+            if not outdated:
+                continue
+            self._outdated.update(outdated)
+            current = [item for item in video.features if item not in outdated]
+            video.features, video.fps, video.seconds, video.has_duration = [], None, 0, False
+            for item in current:
+                video.add_feature(item)
+            video.unusable = dict.fromkeys((item.title for item in outdated), REPLACED_VIDEO)
+        self._items.features[:] = [item for item in self._items.features if item not in self._outdated]
 
     def _number_videos(self) -> dict[int, VideoItem]:
         """Give each video its stable id, and return the videos by id, ordered by name."""
@@ -106,9 +135,9 @@ class FolderContents:
     def spaces(self) -> dict[str, list[FeatureItem]]:
         """The searchable features by embedding space, in file order. A video has one output per space."""
         unique: dict[tuple[str, SavedVideo], FeatureItem] = {}
-        searchable = {item.space for item in self._saved_videos if item.is_searchable}
+        searchable = {item.space for item in self._saved_videos if item.has_embeddings}
         for item, video in self._saved_videos.items():
-            if item.space not in searchable or not item.output.entry.num_steps:
+            if item.space not in searchable or not item.output.entry.num_steps or self.inspector.get_damage(item):
                 continue
             if item.is_chosen or (item.space, video) not in unique:
                 unique[item.space, video] = item
@@ -120,7 +149,7 @@ class FolderContents:
     @cached_property
     def transcripts(self) -> list[FeatureItem]:
         """The outputs in which words are searched."""
-        return list_searched_texts(self._items, self.feature)
+        return [item for item in list_searched_texts(self._items, self.feature) if item not in self._outdated]
 
     def get_query_model(self, item: FeatureItem) -> QueryModel | None:
         """Return the model that the user has passed for an output, if any."""
@@ -128,7 +157,7 @@ class FolderContents:
 
     def state(self) -> object:
         """Return a value that is equal for snapshots with the same content."""
-        return self.is_complete, [vars(video) for video in self.videos.values()]
+        return self.is_complete, self.problem, [vars(video) for video in self.videos.values()]
 
     def get_video(self, id: int) -> VideoItem:
         if id not in self.videos:
@@ -197,10 +226,15 @@ class FolderContents:
 
 
 class FolderWatcher:
-    """Holds the latest snapshot of an output folder, and its search indexes. Both are updated only on request."""
+    """Holds the latest snapshot of an output folder, and its search indexes. Both are updated only on request.
+
+    Attributes:
+        problem: Why the last scan has failed, or "".
+    """
 
     def __init__(self, contents: FolderContents) -> None:
         self.contents = contents
+        self.problem = ""
         self._indexes: dict[str, SearchIndex] = {}
         self._changes = 0
         self._next_scan = 0.0
@@ -229,21 +263,29 @@ class FolderWatcher:
     def _rescan(self) -> None:
         """Reload the folder, update the search indexes, and release the `_scanning` lock that the caller acquired."""
         started = time.monotonic()
-        previous = self.contents
+        previous, previous_problem = self.contents, self.problem
+        scan_seconds = 0.0
         try:
-            # If the folder is unreachable, keep the previous contents.
-            with log_and_ignore(VideoFeaturesError, log, "Keeping the previous contents"):
-                contents = FolderContents(previous.root, previous)
-                with self._lock:
-                    self.contents = contents
-                    for space, index in self._indexes.items():
-                        index.update(contents.spaces.get(space, ()))
-                if contents.state() != previous.state():
-                    self._changes += 1
+            contents = FolderContents(previous.root, previous)
+            scan_seconds = time.monotonic() - started
+            contents.inspector.inspect(contents.videos.values(), self._may_be_damaged)
+            with self._lock:
+                self.contents = contents
+                for space, index in self._indexes.items():
+                    index.update(contents.spaces.get(space, ()))
+            self.problem = ""
+        except VideoFeaturesError as error:  # the folder is unreachable, so keep the previous contents
+            self.problem = render(error)
         finally:
+            if self.problem != previous_problem or self.contents.state() != previous.state():
+                self._changes += 1
             # The longer a scan takes, the longer the pause before the next scan.
-            self._next_scan = time.monotonic() + max(MIN_RESCAN_SECONDS, RESCAN_BACKOFF * (time.monotonic() - started))
+            self._next_scan = time.monotonic() + max(MIN_RESCAN_SECONDS, RESCAN_BACKOFF * scan_seconds)
             self._scanning.release()
+
+    def _may_be_damaged(self, item: FeatureItem) -> bool:
+        """An indexed output has been read in its present version. Remote outputs are not downloaded to find out."""
+        return isinstance(self.contents.root, Path) and not self.cache.get(item.version, CLASSES_CHUNK)
 
     def has_index(self, space: str) -> bool:
         return space in self._indexes

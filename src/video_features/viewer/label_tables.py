@@ -30,8 +30,8 @@ from ..results.time_ranges import ROUNDING_TOLERANCE_SECONDS
 from ..settings.column_map import ColumnMap
 from ..storage.paths.locations import display_location
 from .folder_contents import FolderContents
+from .inspection import get_video_seconds
 from .search_api import JsonObject
-from .thumbnails import get_video_seconds
 
 log = logging.getLogger(__name__)
 
@@ -69,20 +69,27 @@ class LabelTable:
     `match_videos`, whose errors are shown in the viewer.
 
     Args:
+        title: See `name_tables`.
         colors: The labels of all tables, numbered in order of appearance. Responses have this number as `color`, for
             backward compatibility. The viewer colors a label by its `rank` instead; see `rank_labels`.
     """
 
     def __init__(
-        self, file: str | os.PathLike[str], column_map: ColumnMap, contents: FolderContents, colors: dict[str, int]
+        self,
+        file: str | os.PathLike[str],
+        title: str,
+        column_map: ColumnMap,
+        contents: FolderContents,
+        colors: dict[str, int],
     ) -> None:
-        self.title = escape_unprintable(PurePath(display_location(os.fspath(file))).name)
+        self.title = title
         self._file, self._column_map, self._colors = file, column_map, colors
         self._lock = threading.Lock()
         self._matched_videos: list[tuple[int, str, int]] = []
         self._by_video: dict[int, list[int]] = {}  # row numbers, by video id
         self.label_counts = Counter[str]()  # in both label columns of those rows
         self._problem = ""
+        self._hint = ""
         self._is_checked = False
         # Detecting precut clips opens every video. In a large folder, the saved durations show later if it is needed.
         self._defers_precut = not contents.is_complete and os.path.isfile(file)  # noqa: PTH113  # or a URL or a pipe
@@ -109,6 +116,11 @@ class LabelTable:
         known = (*LABEL_COLUMNS, *CONFIDENCE_COLUMNS, "true_label")
         names = {name: column for name in known if (column := find_column(table.columns, name))}
         label_column = next((names[name] for name in candidates if name in names), "")
+        other_columns = [name for name in table.columns if name != names.get("true_label")]
+        if candidates and other_columns and not label_column:
+            self._hint = escape_unprintable(
+                f"No column is named label or text. Restart with --column-map label=COLUMN, such as {other_columns[0]}."
+            )
         has_captions = label_column.casefold() == "text"  # they are no predictions, so they cannot be mistakes
         self._columns = LabelPair("" if has_captions else names.get("true_label", ""), label_column)
         self._confidence_column = next((names[name] for name in CONFIDENCE_COLUMNS if name in names), "")
@@ -185,6 +197,7 @@ class LabelTable:
             "title": self.title,
             "rows": totals.total(),
             "problem": self._problem or hidden,
+            "hint": self._hint,
             "columns": columns,
             "confusions": [
                 {**pair._asdict(), "count": count} for pair, count in totals.most_common() if pair.is_mistake
@@ -329,6 +342,18 @@ class LabelTable:
         if column in self._columns or column in LABEL_COLUMNS:
             return row.written_as.get(column, str(value))
         return str(round(value, 3) if isinstance(value, float) else value)
+
+
+def name_tables(files: Sequence[str | os.PathLike[str]]) -> list[str]:
+    """Return each table's file name, with as many parent folders as tell it from the other tables."""
+    paths = [PurePath(display_location(os.fspath(file))).parts for file in files]
+    titles = []
+    for parts in paths:
+        depth = 1
+        while any(other != parts and other[-depth:] == parts[-depth:] for other in paths):
+            depth += 1
+        titles.append(escape_unprintable(PurePath(*parts[-depth:]).as_posix()))
+    return titles
 
 
 def rank_labels(tables: Iterable[LabelTable]) -> dict[str, int]:

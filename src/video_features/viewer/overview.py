@@ -7,16 +7,17 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, wait
 from dataclasses import dataclass, replace
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
 
 from .._utils.hints import render
-from ..analysis.duplicates.find_duplicates import find_duplicates_in
-from ..analysis.search.folder_items import FeatureItem
+from ..analysis.duplicates.find_duplicates import Duplicates, find_duplicates_in
+from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.ranking import SearchHit
 from ..analysis.search.search_index import IndexEntry, IndexSnapshot, sample_steps
-from ..errors import escape_unprintable
+from ..errors import DamagedError, OutputError, escape_unprintable, pluralize
 from ..messages import shell_quote
 from ..outputs.readers.feature_set import FeatureSet
 from ..results.vectors import l2_normalize, sample_evenly
@@ -47,9 +48,11 @@ def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequenc
     for entry, sketch in snapshot.sketches.items():
         is_inside = ((sketch.coordinates[:, :2] >= low) & (sketch.coordinates[:, :2] <= high)).all(axis=1)
         is_inside &= entry.is_measured
-        boundaries = np.flatnonzero(np.diff(is_inside, prepend=False, append=False))  # entering and leaving alternate
+        is_joined = is_inside[:-1] & is_inside[1:] & ~entry.find_gaps()  # each step with the next
+        firsts = np.flatnonzero(is_inside & ~np.append(False, is_joined))
+        stops = np.flatnonzero(is_inside & ~np.append(is_joined, False)) + 1
         hits: dict[tuple[float, float], SearchHit] = {}  # several objects of one frame are one time range
-        for first, stop in boundaries.reshape(-1, 2).tolist():
+        for first, stop in zip(firsts.tolist(), stops.tolist(), strict=True):
             earliest = first + int(entry.starts[first:stop].argmin())
             latest = first + int(entry.ends[first:stop].argmax())
             hit = SearchHit.from_steps(entry, earliest, latest, (first + stop) // 2)
@@ -59,28 +62,64 @@ def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequenc
 
 @dataclass
 class ClassTotal:
-    """One class across all videos. The field names are JSON keys."""
+    """One class across all videos."""
 
     label: str
-    best: SearchHit  # the time step at which the class is most probable
-    seconds: float  # time as the top prediction
-    videos: set[int]  # ids of the videos in which the class is the top prediction at some time
+    best: SearchHit  # of the time steps at which the class is first, the most probable
+    videos: dict[int, float]  # the seconds as the top prediction, by video id
+
+    @property
+    def seconds(self) -> float:
+        return sum(self.videos.values())
 
 
 def class_totals(entries: Sequence[IndexEntry]) -> list[ClassTotal]:
     """Return the classes that are the top prediction somewhere, longest total time first."""
     totals: dict[str, ClassTotal] = {}
+    for video_id, group in _group_by_video(entries).items():
+        shares = _share_overlaps(group)
+        for entry in group:
+            for label, (seconds, probability, step) in zip(entry.labels, entry.classes.tolist(), strict=True):
+                if not seconds:
+                    continue
+                hit = SearchHit.from_steps(entry, step, step, step, probability)
+                total = totals.setdefault(label, ClassTotal(label, hit, {}))
+                if probability > total.best.score:
+                    total.best = hit
+                total.videos[video_id] = shares[label] if shares else total.videos.get(video_id, 0) + seconds
+    return sorted(totals.values(), key=lambda total: -total.seconds)
+
+
+def _share_overlaps(entries: Sequence[IndexEntry]) -> dict[str, float]:
+    """Return each class's seconds in one video whose outputs overlap, or {} if they do not.
+
+    Each moment counts once: the outputs that cover it share it equally.
+    """
+    spans = sorted((entry.starts[0], entry.ends[-1]) for entry in entries if entry.labels)
+    if all(start >= end for (_, end), (start, _) in pairwise(spans)):
+        return {}
+    ranges = defaultdict[str, list[list[float]]](list)
     for entry in entries:
-        # For each class: how long it is the top prediction, its highest probability, and the time step of that peak.
-        for label, (seconds, probability, step) in zip(entry.labels, entry.classes.tolist(), strict=True):
-            hit = SearchHit.from_steps(entry, step, step, step, probability)
-            total = totals.setdefault(label, ClassTotal(label, hit, 0, set()))
-            if probability > total.best.score:
-                total.best = hit
-            if seconds:
-                total.seconds += seconds
-                total.videos.add(hit.video.id)
-    return sorted((total for total in totals.values() if total.seconds), key=lambda total: -total.seconds)
+        for label, stats in entry.load_class_stats().items():
+            ranges[label] += stats.top_ranges
+    starts, ends = np.sort([bounds for own in ranges.values() for bounds in own], axis=0).T
+    times = np.union1d(starts, ends)
+    num_covering = np.searchsorted(starts, times[:-1], "right") - np.searchsorted(ends, times[:-1], "right")
+    elapsed = np.append(0, np.cumsum(np.diff(times) / num_covering.clip(min=1)))  # at each of the `times`
+    return {label: float(np.diff(np.interp(own, times, elapsed)).sum()) for label, own in ranges.items() if own}
+
+
+def find_main_classes(totals: Sequence[ClassTotal]) -> dict[int, str]:
+    """Return the class that is the top prediction for the longest time, by video id."""
+    times = sorted((seconds, id, total.label) for total in totals for id, seconds in total.videos.items())
+    return {id: label for _, id, label in times}  # the longest comes last
+
+
+def _group_by_video(entries: Sequence[IndexEntry]) -> dict[int, list[IndexEntry]]:
+    by_video = defaultdict[int, list[IndexEntry]](list)
+    for entry in entries:
+        by_video[entry.video.id].append(entry)
+    return by_video
 
 
 @dataclass(frozen=True)
@@ -100,9 +139,7 @@ def find_video_neighbors(entries: Sequence[IndexEntry]) -> Iterator[tuple[int, V
 
     A video is marked as misplaced if most of its nearest neighbors are in one other folder.
     """
-    by_video = defaultdict[int, list[IndexEntry]](list)
-    for entry in entries:
-        by_video[entry.video.id].append(entry)
+    by_video = _group_by_video(entries)
     ids = list(by_video)
     if len(ids) < 2:
         return
@@ -143,20 +180,24 @@ class DuplicateSampler:
 
         `space` names the embedding space to search. The search runs in a background thread.
 
-        With `refresh`, the search is repeated if it has failed, or if the folder's outputs have changed.
+        With `refresh`, the search is repeated if it has failed, or if the folder's outputs have changed. `is_current`
+        reports whether the pairs are those of the present outputs.
         """
-        features = contents.spaces[space]
+        features = contents.spaces.get(space, [])
         searched_features, future = self._latest.get(space, (None, None))
         needs_refresh = False
         if refresh and future is not None and future.done():
             needs_refresh = searched_features != features or future.exception() is not None
         if future is None or needs_refresh:
             future = Future()
+            searched_features = features
             self._latest[space] = features, future
             threading.Thread(
                 target=_find_samples_into, args=(contents, features, future), name="duplicates", daemon=True
             ).start()
-        return future.result() if wait([future], timeout).done else {}
+        if not wait([future], timeout).done:
+            return {}
+        return {**future.result(), "is_current": searched_features == features}
 
 
 def _find_samples_into(contents: FolderContents, features: list[FeatureItem], future: Future[dict[str, Any]]) -> None:
@@ -171,7 +212,7 @@ def _find_samples(contents: FolderContents, features: list[FeatureItem]) -> dict
 
     The result includes the command that runs the same search in a terminal.
     """
-    result = find_duplicates_in(FeatureSet(contents.root, [item.output for item in features]))
+    result, features = _search_intact(contents, features)
     ids = {display_location(item.video.key): item.video.id for item in features}
     samples = []
     for sample in result.samples:
@@ -183,5 +224,30 @@ def _find_samples(contents: FolderContents, features: list[FeatureItem]) -> dict
     # The command has to name the model if the folder has embeddings of several models.
     options = ["--feature", features[0].model] if len(contents.spaces) > 1 else []
     command = escape_unprintable(shell_quote("video-features", "duplicates", display_location(contents.root), *options))
-    counts = {"videos": len(result.keep), "shots": result.shots}
-    return {"samples": samples, **counts, "warnings": list(map(render, result.warnings)), "command": command}
+    warnings = list(map(render, result.warnings))
+    left_out = [
+        video.name for video in contents.videos.values() if _has_unusable(contents, video, features[0].model_title)
+    ]
+    if left_out:
+        count, example = pluralize(len(left_out), "video"), escape_unprintable(left_out[0])
+        warnings.append(f"Not compared: damaged or outdated features of {count}, such as {example}.")
+    counts = {"videos": len(set(ids.values())), "outputs": len(features), "shots": result.shots}
+    return {"samples": samples, **counts, "warnings": warnings, "command": command}
+
+
+def _search_intact(contents: FolderContents, features: list[FeatureItem]) -> tuple[Duplicates, list[FeatureItem]]:
+    """Return the duplicates, and the outputs that were compared. Damaged outputs are left out."""
+    if not features:
+        raise OutputError("none of these features can be read; the start page names the cause")
+    try:
+        return find_duplicates_in(FeatureSet(contents.root, [item.output for item in features])), features
+    except DamagedError:
+        intact = [item for item in features if not contents.inspector.find_damage(item)]
+        if intact == features:
+            raise
+    return _search_intact(contents, intact)
+
+
+def _has_unusable(contents: FolderContents, video: VideoItem, model_title: str) -> bool:
+    damaged = (item.title for item in video.features if contents.inspector.get_damage(item))
+    return any(title.startswith(model_title) for title in (*video.unusable, *damaged))

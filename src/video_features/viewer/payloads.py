@@ -30,11 +30,20 @@ from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import display_location, is_remote
 from .detections import Detections, find_first_detection
 from .folder_contents import FolderContents, FolderWatcher
-from .label_tables import LabelTable, rank_labels
-from .overview import DuplicateSampler, class_totals, find_video_neighbors, map_points, spans_in_region
+from .inspection import get_file_version, get_video_seconds
+from .label_tables import LabelTable, name_tables, rank_labels
+from .overview import (
+    ClassTotal,
+    DuplicateSampler,
+    class_totals,
+    find_main_classes,
+    find_video_neighbors,
+    map_points,
+    spans_in_region,
+)
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
-from .thumbnails import get_video_seconds, video_has_audio
-from .transcoding import get_browser_media_type
+from .thumbnails import video_has_audio
+from .transcoding import is_played_as_original
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +65,8 @@ class ViewerApi:
             raise SettingsError(Message("{column_map} needs {segments}"))
         shared_map = parse_column_map(column_map).for_tables(len(segments))
         colors: dict[str, int] = {}
-        self._tables = [LabelTable(file, shared_map, contents, colors) for file in segments]
+        files = zip(segments, name_tables(segments), strict=True)
+        self._tables = [LabelTable(file, title, shared_map, contents, colors) for file, title in files]
         self._watcher = FolderWatcher(contents)
         self._loaded: list[FeatureItem] = []
         self._palettes = defaultdict[str, dict[str, Palette]](dict)  # by embedding space
@@ -84,6 +94,9 @@ class ViewerApi:
         paths = zip(contents.videos.values(), _list_relative_paths(contents.videos.values()), strict=True)
         return {
             "version": version,
+            "revision": contents.revision,
+            "scan_problem": self._watcher.problem,
+            "problem": contents.problem,
             "is_whole": contents.is_complete,
             "folder": escape_unprintable(display_location(contents.root)),
             "videos": [{**video_summary(video), "path": path} for video, path in paths],
@@ -138,6 +151,7 @@ class ViewerApi:
         return {
             **video_summary(video),
             "seconds": round(get_video_seconds(video), 3),
+            "has_duration": True,
             "location": escape_unprintable(display_location(video.location)),
             **_playback_payload(video),
             "features": [_feature_summary(item) for item in video.features],
@@ -240,11 +254,14 @@ def video_summary(video: VideoItem) -> JsonObject:
         "name": escape_unprintable(video.name),
         "key": short_hash(video.key, 8),
         "folder": escape_unprintable(video.folder),
+        "version": get_file_version(video),
         "seconds": round(video.seconds, 3),
+        "has_duration": video.has_duration,
         "has_pictures": video.path is not None or is_remote(video.location),
         "is_missing": video.is_missing,
         "titles": sorted({escape_unprintable(item.model_title) for item in video.features}),
         "failures": {label: render(reason, EXTRACT) for label, reason in video.failures.items()},
+        "unusable": {escape_unprintable(title): reason for title, reason in video.unusable.items()},
         "unfinished": video.unfinished,
     }
 
@@ -254,7 +271,7 @@ def lanes_payload(
 ) -> JsonObject:
     """Return a feature's timeline lanes as JSON. If they cannot be drawn, the key `problem` has the error message."""
     title = escape_unprintable(item.title)
-    header = {"id": item.id, "title": title, "is_searchable": item.is_searchable, "sees_pictures": item.is_visual}
+    header = {"id": item.id, "title": title, "is_searchable": item.has_embeddings, "sees_pictures": item.is_visual}
     try:
         return {**header, "lanes": [_lane_payload(lane) for lane in item.lanes.build(bins, start, end, palettes)]}
     except (VideoFeaturesError, ValueError) as error:
@@ -283,14 +300,22 @@ def _searchable_payload(features: Sequence[FeatureItem]) -> Iterator[JsonObject]
 def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
     entries = list(snapshot.sketches)
     totals = class_totals(entries)
-    classified = [entry for entry in entries if entry.labels]
     return {
         "rows": sum(map(len, entries)),
         "fitted": snapshot.fitted,
         "points": list(map_points(snapshot)),
-        "classes": [{**vars(total), "best": hit_payload(total.best), "videos": len(total.videos)} for total in totals],
-        "labels": {entry.video.id: entry.labels[entry.classes["seconds"].argmax()] for entry in classified},
+        "classes": [_class_payload(total) for total in totals],
+        "labels": find_main_classes(totals),
         "neighbours": {video_id: vars(neighbors) for video_id, neighbors in find_video_neighbors(entries)},
+    }
+
+
+def _class_payload(total: ClassTotal) -> JsonObject:
+    return {
+        "label": total.label,
+        "best": hit_payload(total.best),
+        "seconds": total.seconds,
+        "videos": len(total.videos),
     }
 
 
@@ -305,11 +330,12 @@ def _feature_summary(item: FeatureItem) -> JsonObject:
     return {
         "id": item.id,
         "title": escape_unprintable(item.title),
+        "version": item.version,
         "rows": num_steps,
         "settings": settings,
         "is_transcript": get_traits(item.output.feature).finds_words,
         "has_captions": item.has_captions,
-        "is_searchable": item.is_searchable,
+        "is_searchable": item.has_embeddings,
         "has_detections": bool(item.detection_keys and num_steps),
         "first_detection": first_detection,
     }
@@ -340,7 +366,7 @@ def _curve_payload(label: str, curve: npt.NDArray[np.floating[Any]]) -> JsonObje
 def _playback_payload(video: VideoItem) -> dict[str, str]:
     """Report whether the original or a transcoded preview is played, or why neither is."""
     if video.path is not None:
-        return {"playing": "original" if get_browser_media_type(video.path) else "preview"}
+        return {"playing": "original" if is_played_as_original(video.path) else "preview"}
     if is_remote(video.location):
         return {"playing": "preview"}
     where = f"no longer at {escape_unprintable(video.location)}" if video.location else "not named in any metadata"

@@ -1,4 +1,4 @@
-"""The viewer's search responses. static/search.js reads their JSON keys, which must stay backward compatible."""
+"""The viewer's search responses. static/search.js reads their JSON keys."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import threading
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -35,6 +35,11 @@ SHORTLIST_ROWS = 40_000  # embeddings that are compared for the first, fast sear
 INDEX_WAIT_SECONDS = 0.5  # how long a request waits for background work
 
 JsonObject = dict[str, Any]
+
+
+class RankedHit(NamedTuple):
+    rank: int  # from 1, as in `search`
+    hit: SearchHit
 
 
 class SearchApi:
@@ -85,7 +90,8 @@ class SearchApi:
             index.wait(INDEX_WAIT_SECONDS)
         progress = index.progress
         entries = index.entries()
-        state: JsonObject = {"indexed": progress, "is_final": contents.is_complete and progress == 1}
+        is_final = contents.is_complete and progress == 1
+        state: JsonObject = {"indexed": progress, "is_final": is_final, "revision": contents.revision}
         if is_by_class:
             missing_model = queries.explain_missing_model(item)
             if model is None and missing_model is not None:
@@ -132,6 +138,7 @@ class SearchApi:
             "has_more": len(hits) > MAX_HITS,
             "problems": problems,
             "is_final": contents.is_complete,
+            "revision": contents.revision,
         }
 
     def _embed_query(self, item: FeatureItem, params: Mapping[str, str], image: bytes) -> tuple[Vectors, list[str]]:
@@ -148,7 +155,7 @@ class SearchApi:
                 self._loaded_spaces["text"] = item.space
                 return embedding, [warning] if warning else []
         if "step" in params:
-            return _embed_step_query(item, int(params["step"]))
+            return _embed_step_query(item, int(params["step"])), []
         if not {"start", "end"} <= params.keys():
             raise SettingsError("a search needs a text, an image, or the start and end of a segment")
         start, end = float(params["start"]), float(params["end"])
@@ -175,15 +182,20 @@ def _similarity_results_payload(
 ) -> JsonObject:
     """Return the hits that are most similar to a query embedding, and a similarity curve for each of their videos."""
     ranked = rank_hits(entries, query[None])[0]
-    groups = _group_near_duplicates(islice(ranked, MAX_HITS))
-    spans = [hit_payload(best, alike) for best, *alike in groups]
-    payload: JsonObject = {"spans": spans}
+    groups, has_more = _group_near_duplicates(ranked)
     # Some models, such as SigLIP, can convert the similarity to a text into the probability of a match.
     to_probability = queries.load_probability_function(item, model) if is_by_text else None
-    if to_probability:
-        for span, (best, *_) in zip(spans, groups, strict=True):
-            span["probability"] = to_probability(best.score)
+
+    def describe(rank: int, hit: SearchHit) -> JsonObject:
+        span = {**hit_payload(hit), "rank": rank}
+        if to_probability:
+            span["probability"] = to_probability(hit.score)
             span["is_improbable"] = span["probability"] < queries.MATCH_PROBABILITY
+        return span
+
+    spans = [{**describe(*best), "alike": [describe(*other) for other in alike]} for best, *alike in groups]
+    payload: JsonObject = {"spans": spans, "has_more": has_more}
+    if to_probability:
         payload["min_probability"] = queries.MATCH_PROBABILITY
         payload["nothing_matches"] = all(span["is_improbable"] for span in spans)
     video_ids = list(dict.fromkeys(span["video"] for span in spans))
@@ -192,16 +204,14 @@ def _similarity_results_payload(
     return payload
 
 
-def _embed_step_query(item: FeatureItem, step: int) -> tuple[Vectors, list[str]]:
-    """Return the saved embedding of one time step, such as a box, and any warning."""
+def _embed_step_query(item: FeatureItem, step: int) -> Vectors:
+    """Return the saved embedding of one time step, such as a box."""
     item.check_step(step)
     key = item.searched_key
     (vector,) = l2_normalize(to_vectors(item.features, key, slice(step, step + 1)))
     if not vector.any():
         raise SettingsError(f"time step {step} has no embedding: its {key} is zero or NaN")
-    if key in item.detection_keys:
-        return vector, [f"The searched array is {key}, so these hits compare positions, not appearance."]
-    return vector, []
+    return vector
 
 
 def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, list[str]]:
@@ -220,7 +230,7 @@ def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, lis
     return queries.embed_span_query([features], seconds, seconds), []
 
 
-def hit_payload(hit: SearchHit, near_duplicates: Sequence[SearchHit] = ()) -> JsonObject:
+def hit_payload(hit: SearchHit) -> JsonObject:
     payload: JsonObject = {
         "video": hit.video.id,
         "name": escape_unprintable(hit.video.name),
@@ -229,25 +239,25 @@ def hit_payload(hit: SearchHit, near_duplicates: Sequence[SearchHit] = ()) -> Js
         "end": round(hit.end_seconds, 3),
         "best": round(hit.best_seconds, 3),
         "score": round(hit.score, 4),
-        "alike": list(map(hit_payload, near_duplicates)),
+        "alike": [],
     }
     if hit.source is not None and BOX in hit.source.detection_keys:
         payload["box"] = {"feature": hit.source.id, "title": escape_unprintable(hit.source.title), "step": hit.step}
     return payload
 
 
-def _group_near_duplicates(ranked: Iterable[SearchHit]) -> list[list[SearchHit]]:
-    """Return the best distinct hits, each followed by its near duplicates."""
-    groups: list[list[SearchHit]] = []
-    for hit in ranked:
-        group = next((group for group in groups if _are_alike(hit, group[0])), None)
-        if group is not None:
-            group.append(hit)
-        elif len(groups) == MAX_DISTINCT_HITS:
-            break
+def _group_near_duplicates(hits: Iterable[SearchHit]) -> tuple[list[list[RankedHit]], bool]:
+    """Return the best distinct hits, each followed by its near duplicates, and whether there are further hits."""
+    groups: list[list[RankedHit]] = []
+    for rank, hit in enumerate(hits, 1):
+        group = next((group for group in groups if _are_alike(hit, group[0].hit)), None)
+        if rank > MAX_HITS or (group is None and len(groups) == MAX_DISTINCT_HITS):
+            return groups, True
+        if group is None:
+            groups.append([RankedHit(rank, hit)])
         else:
-            groups.append([hit])
-    return groups
+            group.append(RankedHit(rank, hit))
+    return groups, False
 
 
 def _are_alike(hit: SearchHit, other: SearchHit) -> bool:
@@ -258,7 +268,7 @@ def _are_alike(hit: SearchHit, other: SearchHit) -> bool:
 def _curve_payload(entry: IndexEntry, query: Vectors, max_bins: int) -> JsonObject:
     """Return the similarity of a video to the query over time, as the highest score in each bin."""
     scores = entry.dot(l2_normalize(query)[:, None])[:, 0]
-    if entry.item.output.metadata.is_from_video_model:
+    if entry.item.output.metadata.is_from_video_model or entry.find_gaps().any():
         scores[~entry.is_measured] = -np.inf
         edges, highest = _find_highest_over_time(entry.starts.round(4), entry.ends.round(4), scores, max_bins)
     else:
@@ -313,7 +323,7 @@ def _search_by_class(entries: Sequence[IndexEntry], text: str, *, top1_only: boo
     `top1_only` keeps only videos in which the class is the top prediction somewhere, as in the overview's counts.
     """
     matching = _match_labels({label for entry in entries for label in entry.labels}, text)
-    hits = []
+    hits: list[SearchHit] = []
     for entry in entries:
         candidates = [
             (probability, step, label)
@@ -324,4 +334,7 @@ def _search_by_class(entries: Sequence[IndexEntry], text: str, *, top1_only: boo
         if candidates:
             probability, step, label = max(candidates)
             hits.append(replace(SearchHit.from_steps(entry, step, step, step, probability), label=label))
-    return sorted(hits, key=lambda hit: -hit.score)
+    best_by_video: dict[int, SearchHit] = {}  # a video has an output for each extracted time range
+    for hit in sorted(hits, key=lambda hit: -hit.score):
+        best_by_video.setdefault(hit.video.id, hit)
+    return list(best_by_video.values())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import socket
 import sys
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from uvicorn import Server
 
     from .access import AccessGuard
+
+log = logging.getLogger(__name__)
 
 DEFAULT_PORT = 8642
 PORT_ATTEMPTS = 20
@@ -68,8 +71,8 @@ def serve(
     The default port is the first free one from 8642. The `segments` files appear on the start page and on the timeline.
     `feature` is as for `search`.
 
-    Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError if the folder has neither
-    outputs nor a logged run.
+    Raises SettingsError if the `view` extra is missing or the port is taken, and OutputError if the folder cannot be
+    listed.
     """
     with prepare_server(
         folder, host=host, port=port, segments=segments, column_map=column_map, feature=feature
@@ -105,6 +108,8 @@ def prepare_server(
     warn_if_unsupported("starlette")
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # pyarrow's own pool retains freed memory per thread
     api = ViewerApi(FolderContents(folder, limit=INITIAL_OUTPUTS, feature=feature), segments, column_map)
+    if not api.contents.videos:
+        log.warning("%s has no saved features yet; they appear once `extract` writes to it", api.contents.index.name)
     raise_on_interrupt()  # so that the previews are cleaned up
     with _listen(host, port) as listener, PreviewTranscoder() as previews, closing(api):
         guard = AccessGuard(create_app(api, previews))

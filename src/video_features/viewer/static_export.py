@@ -41,7 +41,7 @@ PAGE_FILE, VIDEO_FILE, STRIP_FILE = "index.html", "video.mp4", "strip.jpg"
 MEDIA_FILES = (VIDEO_FILE, STRIP_FILE, "video.webm", "preview.mp4")  # older exports may have the last two
 # A POSIX or Windows path from the root or the home folder, at the start of a text or a word.
 ABSOLUTE_PATH = re.compile(r"""(?<![^\s"'=(\[])(?:file://|~|[A-Za-z]:)?[/\\](?!\s)(?:[^/\\,\n]*[/\\])+""")
-PATH_KEYS = {"title", "titles", "settings", "problem", "details", "other_details"}
+PATH_KEYS = {"title", "titles", "settings", "unusable", "problem", "details", "other_details"}
 EXPORT_LANE_BINS = 20_000  # high, because there is no server to fetch details from when zooming in
 
 
@@ -90,7 +90,7 @@ def _collect_responses(api: ViewerApi, video: VideoItem) -> dict[str, Any]:
     """Return the JSON responses that the viewer needs for one video, by URL."""
     name = ABSOLUTE_PATH.sub("", escape_unprintable(video.name))
     # Errors name local paths, unfinished features name hosts, and the key is a hash of the path.
-    public = {"name": name, "location": name, "folder": "", "key": "", "failures": {}, "unfinished": {}}
+    public = {"name": name, "location": name, "folder": "", "key": "", "version": "", "failures": {}, "unfinished": {}}
     summary = video_summary(video) | public
     lanes = [lanes_payload(item, EXPORT_LANE_BINS) for item in video.features]
     responses: dict[str, Any] = {
@@ -171,6 +171,10 @@ def _find_video(contents: FolderContents, name: str | None) -> VideoItem:
     matches = videos
     if name is not None:
         matches = list(dict.fromkeys(map(contents.get_video_for, contents.index.match(name).videos)))
+    for video in matches or contents.videos.values():
+        if video.unusable and not video.features and (matches or name is None):
+            cause = f"{escape_unprintable(video.name)} has changed since its features were extracted"
+            raise SettingsError(cause, hints=["run `video-features extract` again"])
     if len(matches) == 1:
         return matches[0]
     if not videos:
@@ -178,7 +182,7 @@ def _find_video(contents: FolderContents, name: str | None) -> VideoItem:
             f"{display_location(contents.root)}: no video has features yet; see `video-features status`"
         )
     if matches:
-        cause: str = Message("{output} writes one video")
+        cause = Message("{output} writes one video")
     else:
         cause = f"no saved features for {escape_unprintable(str(name))}"
     names = ", ".join(escape_unprintable(video.name) for video in (matches or videos)[:5])

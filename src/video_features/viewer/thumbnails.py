@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import logging
 from collections.abc import Sequence
 from fractions import Fraction
 from functools import cache
@@ -12,28 +11,24 @@ import numpy as np
 import numpy.typing as npt
 from PIL import Image
 
-from .._utils.logs import log_and_ignore
 from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.hit_boxes import SavedBox
 from ..errors import (
     MediaError,
     NotApplicableError,
-    OutputError,
     SettingsError,
     escape_unprintable,
     missing_extra_message,
 )
 from ..media import RGB, open_source
 from ..media.seeking.range_readers import read_frame_at
-from ..media.source import PLAYBACK_READ_OPTIONS
 from ..media.timeline.segments import Segment
 from ..results.flow_image import flow_to_image
 from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
 from ..results.vectors import BOX
+from .inspection import get_file_version, get_video_seconds
 from .transcoding import IMAGE_FOLDER_FPS
-
-log = logging.getLogger(__name__)
 
 JPEG_QUALITY = 80
 FRAME_HEIGHT, FLOW_HEIGHT, STRIP_HEIGHT = 180, 270, 72
@@ -84,33 +79,15 @@ def render_lanes(item: FeatureItem, palettes: dict[str, Palette], format: str) -
     return file.getvalue()
 
 
-def get_video_seconds(video: VideoItem) -> float:
-    """Return the duration from the metadata, or else from the file, or else from the features; 0 if unknown."""
-    if video.seconds:
-        return video.seconds
-    with (
-        log_and_ignore(MediaError, log, "Taking the duration from the features"),
-        open_source(video.location, fps=IMAGE_FOLDER_FPS) as source,
-    ):
-        if end := source.frame_track(PLAYBACK_READ_OPTIONS).end_seconds:
-            return float(end)
-    ends = [0.0]
-    for item in video.features:
-        # Skip features that are damaged, empty or without timestamps.
-        with log_and_ignore((OutputError, ValueError), log, "A feature gives no duration"):
-            ends.append(item.lanes.end_seconds)
-    return max(ends)
-
-
 def video_has_audio(video: VideoItem) -> bool | None:
     """Return whether a video has audio, judging by its saved features or else its local file; None if unknown."""
     if any(item.metadata and not item.is_visual for item in video.features):
         return True
-    return None if video.path is None else _probe_audio(video.location)
+    return None if video.path is None else _probe_audio(video.location, get_file_version(video))
 
 
 @cache
-def _probe_audio(location: str) -> bool | None:
+def _probe_audio(location: str, file_version: str) -> bool | None:
     try:
         with open_source(location, fps=IMAGE_FOLDER_FPS) as source:
             return source.audio is not None

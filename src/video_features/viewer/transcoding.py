@@ -21,6 +21,7 @@ from av.video.reformatter import ColorRange, Colorspace
 from .._utils.hints import render
 from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped, set_stop_condition
+from ..analysis.search.folder_items import VideoItem
 from ..errors import MediaError, VideoFeaturesError, one_line_message
 from ..media import RGB, AudioChunk, Frame, iter_samples, open_source
 from ..media.audio.audio_track import AudioFileTrack
@@ -43,6 +44,7 @@ BROWSER_VIDEO_CODECS = {"mp4": {"h264", "av1"}, "webm": {"vp8", "vp9", "av1"}}
 BROWSER_AUDIO_CODECS = {"aac", "mp3", "opus", "vorbis", "flac"}
 BROWSER_PIXEL_FORMATS = {"yuv420p", "yuvj420p"}
 IMAGE_FOLDER_FPS = 25  # images have no frame rate of their own; not used for video files
+MAX_AUDIO_PRIMING_SECONDS = 0.025  # ordinary AAC and Opus tracks start this much before 0 s
 BLACK_FRAME_SECONDS = 10  # a gap is filled with frames this long
 SHUTDOWN_SECONDS = 5  # how long to wait for each thread on exit
 
@@ -79,6 +81,24 @@ def get_browser_media_type(path: Path) -> str | None:
             return f"video/{format}" if is_playable else None
     except (av.FFmpegError, OSError):  # an image folder or a damaged file, which can perhaps still be transcoded
         return None
+
+
+def has_browser_times(path: Path) -> bool:
+    """Return whether a browser's clock agrees with the times of the features, which count from the file's start.
+
+    Browsers differ in how they count if the first timestamp is not 0, and cannot seek without a declared duration.
+    """
+    with (
+        log_and_ignore((av.FFmpegError, OSError), log, "Cannot probe"),
+        av.open(f"file:{path}", **LENIENT_TAGS) as container,
+    ):
+        start_seconds = (container.start_time or 0) / av.time_base
+        return container.duration is not None and -MAX_AUDIO_PRIMING_SECONDS <= start_seconds <= 0
+    return False
+
+
+def is_played_as_original(path: Path) -> bool:
+    return get_browser_media_type(path) is not None and has_browser_times(path)
 
 
 def copy_for_browser(video: Path, path: Path) -> bool:
@@ -130,6 +150,7 @@ class Preview:
     path: Path
     progress: float = 0.0
     is_ready: bool = False
+    is_copy: bool = False  # only the timestamps have changed
     error: str = ""
 
 
@@ -138,7 +159,7 @@ class PreviewTranscoder:
 
     def __init__(self) -> None:
         self._folder = create_temporary_folder(self)
-        self._previews: dict[str, Preview] = {}
+        self._previews: dict[tuple[str, str], Preview] = {}
         self._threads: list[threading.Thread] = []
         self._is_closed = threading.Event()
         self._lock = threading.Lock()
@@ -152,19 +173,24 @@ class PreviewTranscoder:
             thread.join(SHUTDOWN_SECONDS)
         shutil.rmtree(self._folder, ignore_errors=True)
 
-    def get_or_start(self, location: str) -> Preview:
+    def get_or_start(self, video: VideoItem, file_version: str) -> Preview:
+        key = video.location, file_version
         with self._lock:
-            if location not in self._previews:
-                preview = self._previews[location] = Preview(self._folder / f"{len(self._previews)}.mp4")
-                thread = threading.Thread(target=self._run, args=[location, preview], name="preview", daemon=True)
+            if key not in self._previews:
+                preview = self._previews[key] = Preview(self._folder / f"{len(self._previews)}.mp4")
+                thread = threading.Thread(target=self._run, args=[video, preview], name="preview", daemon=True)
                 self._threads.append(thread)
                 thread.start()
-            return self._previews[location]
+            return self._previews[key]
 
-    def _run(self, location: str, preview: Preview) -> None:
+    def _run(self, video: VideoItem, preview: Preview) -> None:
         set_stop_condition(self._is_closed.is_set)
         try:
-            write_preview(location, preview.path, lambda fraction: setattr(preview, "progress", fraction))
+            if video.path is not None and not has_browser_times(video.path):
+                preview.is_copy = copy_for_browser(video.path, preview.path)
+            if not preview.is_copy:
+                report = partial(setattr, preview, "progress")
+                write_preview(video.location, preview.path, report, fps=video.fps)
             preview.is_ready = True
         except VideoFeaturesError as error:
             preview.error = render(error)

@@ -65,6 +65,7 @@ class DetectionOverlay {
   visible = [];
   seconds = 0;
   element = svg("svg", { class: "detections", role: "img", "aria-label": "Detections at this time" });
+  layer = h("div", { class: "detection-layer" }, this.element);
   checkbox = h("input", { type: "checkbox", checked: areDetectionsShown, onchange: () => this.toggle() });
   note = h("span", { class: "failure" });
   control = h("div", { class: "tools", hidden: true }, h("label", {}, this.checkbox, "Detections"), this.note);
@@ -74,6 +75,7 @@ class DetectionOverlay {
     Object.assign(this, { player, chosen, onclick, onchange });
     new ResizeObserver(() => this.place()).observe(player);
     for (const name of ["resize", "emptied"]) player.addEventListener(name, () => this.place());
+    player.addEventListener("fullscreenchange", () => this.followFullscreen());
     player.addEventListener("click", (event) => this.click(event));
     player.addEventListener("pointermove", (event) => player.classList.toggle("on-box", Boolean(this.boxAt(event))));
   }
@@ -81,6 +83,7 @@ class DetectionOverlay {
   setVideo({ features, playing }) {
     this.sources = features.filter((feature) => playing && feature.has_detections).map((feature) => new DetectionSource(feature, (source) => this.onload(source)));
     this.control.hidden = !this.sources.length;
+    [this.drawnKey, this.note.textContent] = [null, ""];
     this.show(this.seconds);
   }
 
@@ -95,6 +98,13 @@ class DetectionOverlay {
     const { width, height } = this.player.getBoundingClientRect();
     const scale = videoWidth ? Math.min(width / videoWidth, height / videoHeight) : 0;
     Object.assign(this.element.style, { width: `${scale * videoWidth}px`, height: `${scale * videoHeight}px` });
+  }
+
+  /** A player in fullscreen covers the page, except for a popover that opens after it. */
+  followFullscreen() {
+    const isFullscreen = document.fullscreenElement === this.player;
+    this.layer.popover = isFullscreen ? "manual" : null;
+    if (isFullscreen) this.layer.showPopover?.();
   }
 
   toggle() {

@@ -11,21 +11,32 @@ class DuplicatesPage {
     await this.update();
   }
 
-  /** Show the selected feature. The pairs are not refreshed while a run grows, only on reload. */
+  /** Show the selected feature. A search may take minutes, so a change of the run only marks the pairs as outdated. */
   async update() {
     const feature = byId("space").value;
-    if (!run.is_whole || feature === this.feature) return;
+    if (!run.is_whole) return;
+    if (feature === this.feature) return this.isShown && this.markOutdated(await fetchJson(`api/features/${feature}/duplicates`));
+    this.isShown = this.isOutdated = false;
+    showOutdated();
     this.feature = feature;
     this.content.replaceChildren(h("p", { class: "empty", role: "status" }, "Searching for duplicates…"));
     let found = await fetchJson(`api/features/${feature}/duplicates?anew`); // long poll
     while (!found.samples && feature === this.feature) found = await fetchJson(`api/features/${feature}/duplicates`);
     if (feature !== this.feature) return;
     this.show(found);
+    this.isShown = true;
+    this.markOutdated(found);
+  }
+
+  markOutdated({ is_current: isCurrent }) {
+    this.isOutdated = !isCurrent;
+    showOutdated();
   }
 
   /** Thresholds without pairs share a line, so that the pairs are on the first screen. */
-  show({ samples, warnings, command, shots, videos }) {
-    const among = `among ${shots ? pluralize(shots, "shot") : pluralize(videos, "video")}`;
+  show({ samples, warnings, command, shots, outputs, videos }) {
+    const parts = shots ? pluralize(shots, "shot") : outputs > videos && pluralize(outputs, "time range");
+    const among = `among ${parts ? `${parts} of ` : ""}${pluralize(videos, "video")}`;
     const listThresholds = (some) => `${some.length === 1 ? "Threshold" : "Thresholds"} ${some.map((sample) => sample.threshold).join(", ")}`;
     const withPairs = samples.filter((sample) => sample.pairs.length);
     const withoutDuplicates = samples.filter((sample) => !sample.duplicates);
@@ -89,8 +100,8 @@ class PlayingPair {
       found = await fetchJson(`api/videos/${id}/preview`);
     }
     if (found.problem) throw new Error(found.problem);
-    if (!needsPreview) side.url = `media/${id}`;
-    else if (found.is_ready) side.url = `previews/${id}`;
+    if (!needsPreview) side.url = mediaUrl("media", id);
+    else if (found.is_ready) side.url = mediaUrl("previews", id);
   }
 
   /** The segment that ends first waits for the other. */

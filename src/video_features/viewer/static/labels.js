@@ -7,7 +7,8 @@ const EXPANDED_CHIPS = 1000; // rendered at once, so that the browser can find a
 const compareLabels = new Intl.Collator("en", { numeric: true }).compare;
 const isMistake = ([truth, label]) => truth !== "" && label !== "" && truth !== label;
 const mistakesUrl = (params) => `#/mistakes?${new URLSearchParams(params)}`;
-const filterUrl = (choice) => (choice ? `#/?${new URLSearchParams({ table: choice.table, [choice.column]: choice.label })}` : "#/");
+const filterParams = (choice) => (choice ? { table: choice.table, [choice.column]: choice.label } : {});
+const filterUrl = (choice) => `#/?${new URLSearchParams(filterParams(choice))}`;
 
 /** The inverse of `filterUrl`, given the URL's parameters. */
 function parseFilter(params) {
@@ -50,9 +51,9 @@ class LabelPanel {
   element = h("div", { class: "tables", hidden: Boolean(exported) });
   clear = h("button", { type: "button", hidden: true, onclick: () => this.choose(null) });
 
-  /** `onchange` is called when the grid is outdated, and `oncolor` when the map's colors are. */
-  constructor(onchange, oncolor) {
-    this.onchange = onchange;
+  /** `onchange` is called when the grid is outdated, and `oncolor` when the map's colors are. `onchoose` follows the user's choice of a label. */
+  constructor(onchange, oncolor, onchoose) {
+    Object.assign(this, { onchange, onchoose });
     this.coloring = h("select", { "aria-label": "Color by", hidden: true, onchange: oncolor }); // its value is a query string
   }
 
@@ -72,13 +73,14 @@ class LabelPanel {
     this.update();
   }
 
-  createSection({ title, rows, videos, columns, confusions, problem }, table) {
+  createSection({ title, rows, videos, columns, confusions, problem, hint }, table) {
     const mistakes = pluralize(sum(confusions.map(({ count }) => count)), "mistake");
     const isEvaluation = LABEL_COLUMNS.every((column) => column in columns);
     const names = { true_label: "True labels", label: isEvaluation ? "Predicted" : "Labels" };
     return h("section", {},
       h("div", { class: "heading" }, h("h2", {}, title), h("small", {}, `${pluralize(rows, "row")} in ${pluralize(Object.keys(videos).length, "video")}`), isEvaluation && h("a", { href: mistakesUrl({ table }) }, mistakes)),
       problem !== "" && h("p", { class: "failure" }, problem),
+      hint !== "" && h("p", { class: "faint" }, hint),
       confusions.length > 0 && [h("h3", {}, "True → predicted"), this.confusions[table]],
       Object.entries(columns).map(([column, counts]) => [h("h3", {}, names[column]), chipList(names[column], counts, ({ label, count }) => this.createFilter({ table, column, label }, count))]));
   }
@@ -90,8 +92,8 @@ class LabelPanel {
   }
 
   choose(choice) {
-    history.pushState(null, "", filterUrl(choice)); // unlike setting the hash, this does not load the page's data again
     this.setFilter(choice);
+    this.onchoose();
   }
 
   setFilter(chosen) {
@@ -162,6 +164,10 @@ class MistakesPage {
     if (!params.has("table")) params.set("table", 0); // a video's URL identifies this list by its parameters
   }
 
+  get isOutdated() {
+    return this.revision < run.revision;
+  }
+
   async load() {
     const isFiltered = LABEL_COLUMNS.some((column) => this.params.has(column));
     const name = isFiltered ? LABEL_COLUMNS.map((column) => this.params.get(column) ?? "any label").join(" → ") : "Mistakes";
@@ -169,6 +175,7 @@ class MistakesPage {
     const heading = h("h1", {}, name);
     this.element.append(h("a", { class: "faint", href: "#/" }, "← All videos"), heading);
     const { table, spans, sorted_by: sortedBy } = await fetchScenes(this.params);
+    this.revision = run.revision;
     heading.append(`: ${pluralize(sum(spans.map(({ rows }) => rows.length)), "row")} in ${pluralize(spans.length, "scene")}`);
     const chooser = new SpanChooser(`mistakes ${this.params}`, "mistakes", ({ rows }) => ({ table, rows }));
     chooser.setSpans(spans);

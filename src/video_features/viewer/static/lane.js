@@ -27,25 +27,28 @@ class Lane {
   draw(width, x) {
     if (this.layers) this.drawWindows(hiDpiContext(this.canvas, width, this.layers.length * HEIGHTS.layer), x);
     if (this.colours) this.drawColors(hiDpiContext(this.canvas, width, HEIGHTS.colors), x);
-    for (const { canvas, values, gaps } of this.curves) {
-      if (this.unit === "probability") this.drawHeat(hiDpiContext(canvas, width, HEIGHTS.heat), values, width, x);
-      else if (this.isMeasure) this.drawMeasure(hiDpiContext(canvas, width, HEIGHTS.measure), values, new Set(gaps), x);
-      else drawSteps(hiDpiContext(canvas, width, HEIGHTS.motion), this.edges, values, x, HEIGHTS.motion, Math.max(0.01, ...values), " px");
+    for (const curve of this.curves) {
+      const gaps = new Set(curve.gaps);
+      const values = curve.values.map((value, bin) => (gaps.has(bin) ? null : value));
+      if (this.unit === "probability") this.drawHeat(hiDpiContext(curve.canvas, width, HEIGHTS.heat), values, width, x);
+      else if (this.isMeasure) this.drawMeasure(hiDpiContext(curve.canvas, width, HEIGHTS.measure), values, x);
+      else drawSteps(hiDpiContext(curve.canvas, width, HEIGHTS.motion), this.edges, values, x, HEIGHTS.motion, Math.max(0.01, ...values), " px");
     }
   }
 
   /** The axis includes 0, which is at the top for loudness. */
-  drawMeasure(context, values, gaps, x) {
+  drawMeasure(context, values, x) {
     const min = Math.min(0, ...values);
     const max = this.axis_max ?? Math.max(0, ...values);
-    const measured = values.map((value, bin) => (gaps.has(bin) ? null : value));
-    drawSteps(context, this.edges, measured, x, HEIGHTS.measure, max > min ? max : 0.01, "", min);
+    drawSteps(context, this.edges, values, x, HEIGHTS.measure, max > min ? max : 0.01, "", min);
   }
 
   drawColors(context, x) {
     const colors = fromBase64(this.colours);
     for (let k = 0; k + 1 < this.edges.length; k++) {
-      context.fillStyle = `rgb(${colors.subarray(3 * k, 3 * k + 3)})`;
+      const color = colors.subarray(3 * k, 3 * k + 3);
+      if (!color.some(Boolean)) continue; // black marks a gap
+      context.fillStyle = `rgb(${color})`;
       context.fillRect(Math.floor(x(this.edges[k])), 0, Math.ceil(x(this.edges[k + 1]) - x(this.edges[k])) + 1, HEIGHTS.colors);
     }
   }
@@ -61,6 +64,7 @@ class Lane {
   drawHeat(context, values, width, x) {
     const highest = new Array(width);
     values.forEach((value, k) => {
+      if (value === null) return;
       const first = Math.floor(x(this.edges[k]));
       const stop = Math.min(width, Math.max(first + 1, Math.floor(x(this.edges[k + 1]))));
       for (let pixel = Math.max(0, first); pixel < stop; pixel++) highest[pixel] = Math.max(highest[pixel] ?? 0, value);
@@ -82,7 +86,7 @@ class Lane {
       const bin = known && binAt(known.edges, seconds);
       const number = curve?.values[bin] ?? 0;
       const [text, roughly] = this.unit === "probability" ? [percent(number), "up to "] : [this.isMeasure ? formatNumber(number, number <= -10 ? 1 : 3) : `${number.toFixed(1)} px`, "about "];
-      value.textContent = known && !curve?.gaps?.includes(bin) ? (known.is_exact ? "" : roughly) + text : "";
+      value.textContent = known && !(curve ?? known.curves[0])?.gaps?.includes(bin) ? (known.is_exact ? "" : roughly) + text : "";
     }
   }
 

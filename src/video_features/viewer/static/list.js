@@ -28,29 +28,57 @@ const STATES = {
   Missing: (video) => video.is_missing,
   "Without audio": (video) => video.isSilent,
 };
+const DEFAULT_FILTERS = { name: "", status: "All", from: "", to: "", order: "Name" }; // by their names in the URL
 
 /** A grid of the videos of the run, filtered and sorted. */
 class VideoList {
   overview = { neighbours: {}, labels: {} };
-  order = ORDERS.Name;
 
-  /** `onchange` is called with the listed videos. `tables` is the LabelPanel. */
-  constructor(tables, onchange) {
+  /** `onchange` is called with the listed videos, and `onfilter` after the user has changed a filter. `tables` is the LabelPanel. */
+  constructor(tables, onchange, onfilter) {
     Object.assign(this, { tables, onchange });
-    const oninput = () => this.fill();
+    const oninput = () => {
+      this.fill();
+      onfilter();
+    };
     this.text = h("input", { type: "search", placeholder: "Filter by name, folder or label", "aria-label": "Filter by name, folder or label", oninput });
-    this.state = h("select", { "aria-label": "Status", oninput: () => this.update() }, Object.keys(STATES).map((name) => h("option", {}, name)));
+    this.state = h("select", { "aria-label": "Status", oninput: onfilter, onchange: () => this.update() }, Object.keys(STATES).map((name) => h("option", {}, name)));
     this.lengths = ["from", "to"].map((word) => h("input", { type: "number", min: 0, step: "any", placeholder: word, "aria-label": `Duration ${word}, in seconds`, oninput }));
-    const orders = Object.entries(ORDERS).map(([name, order]) =>
-      h("label", {}, h("input", { type: "radio", name: "order", checked: order === this.order, oninput: () => this.fill(order) }), name));
+    this.orders = Object.keys(ORDERS).map((name) => h("input", { type: "radio", name: "order", value: name, checked: name === DEFAULT_FILTERS.order, oninput }));
+    const orders = this.orders.map((radio) => h("label", {}, radio, radio.value));
     this.heading = h("h2");
     this.about = h("p", { class: "faint" });
     this.items = new LazyList(h("ul", { class: exported ? "videos filmstrips" : "videos" }), (video) => videoItem(video, tables), ({ near, ...video }) => JSON.stringify(video));
-    const entireVideos = () => this.listed.map((video) => ({ video: video.id, start: 0, end: video.seconds }));
     this.element = h("section", { class: "listing" },
-      h("div", { class: "heading" }, this.heading, tables.clear, !exported && h("button", { type: "button", onclick: () => download("txt", entireVideos()) }, "Export list")),
+      h("div", { class: "heading" }, this.heading, tables.clear, !exported && h("button", { type: "button", onclick: () => this.exportList() }, "Export list")),
       h("div", { class: "tools", hidden: Boolean(exported) }, this.text, this.state, h("span", { class: "tools" }, h("small", {}, "Duration (s)"), this.lengths), h("span", { class: "tools", role: "radiogroup", "aria-label": "Sort by" }, h("small", {}, "Sort by"), orders)),
       this.about, this.items.list, this.items.end);
+  }
+
+  get orderName() {
+    return this.orders.find((radio) => radio.checked).value;
+  }
+
+  /** The filters that differ from their defaults, as parameters of the URL. */
+  getFilters() {
+    const [from, to] = this.lengths.map((input) => input.value);
+    const filters = { name: this.text.value, status: this.state.value, from, to, order: this.orderName };
+    return Object.fromEntries(Object.entries(filters).filter(([name, value]) => value !== DEFAULT_FILTERS[name]));
+  }
+
+  setFilters(params) {
+    const { name, status, from, to, order } = { ...DEFAULT_FILTERS, ...Object.fromEntries(params) };
+    this.text.value = name;
+    this.state.value = Object.hasOwn(STATES, status) ? status : DEFAULT_FILTERS.status;
+    [this.lengths[0].value, this.lengths[1].value] = [from, to];
+    (this.orders.find((radio) => radio.value === order) ?? this.orders[0]).checked = true;
+  }
+
+  exportList() {
+    if (this.isPartial) return showMessage("The list is not complete yet, because the videos are still being checked. Try again in a moment.", true);
+    if (!this.listed.length) return showMessage("No videos match, so there is no list to export.", true);
+    showMessage("");
+    download("txt", this.listed.map((video) => ({ video: video.id, start: 0, end: video.seconds })));
   }
 
   /** See `_overview_payload` in payloads.py. */
@@ -65,25 +93,30 @@ class VideoList {
     this.fill();
   }
 
-  fill(order = this.order) {
+  fill() {
     if (!run) return; // the URL's filter is set before the videos arrive
-    this.order = order;
+    const order = ORDERS[this.orderName];
     const { neighbours: neighbors, labels } = this.overview;
     const [shortest, longest] = this.lengths.map((input) => input.valueAsNumber);
-    const [text, hasState] = [foldText(this.text.value), STATES[this.state.value]];
+    const limitsDuration = !Number.isNaN(shortest) || !Number.isNaN(longest);
+    const fitsDuration = ({ seconds, has_duration: isKnown }) => !limitsDuration || (isKnown && seconds > 0 && !(seconds < shortest || seconds > longest));
+    const [text, hasState] = [foldText(this.text.value.trim()), STATES[this.state.value]];
     const hasFolders = run.videos.some((video) => video.folder !== run.videos[0].folder);
     const hasSameFeatures = run.videos.every((video) => String(video.titles) === String(run.videos[0].titles));
     const hasText = (video) => foldText([video.path, `${video.folder}/${video.name}`, video.label, ...this.tables.getPairs(video).flat()].join("\n")).includes(text);
     this.listed = run.videos
       .map((video) => ({ ...video, titles: hasSameFeatures ? [] : video.titles, folder: hasFolders ? video.folder : "", near: neighbors[video.id], label: labels[video.id] ?? "", isSilent: this.silent?.has(video.id) }))
       .filter((video) => hasState(video) && this.tables.isChosen(video) && (!text || hasText(video)))
-      .filter((video) => !(video.seconds < shortest || video.seconds > longest) && (!order.needs || order.needs(video)))
+      .filter((video) => fitsDuration(video) && (!order.needs || order.needs(video)))
       .sort((a, b) => order.by(b) - order.by(a));
     this.items.show(this.listed.map((video) => ({ ...video, note: order.note?.(video), pairs: this.tables.getPairs(video) })));
     shownLists.set(listKey({ list: "videos" }), this.listed);
     const needsTables = this.tables.chosen && this.tables.tables.length < run.tables?.length;
-    const isWaiting = this.silentRequest || needsTables || (order.needs && !this.overview.points && run.searchable.length);
-    this.items.end.textContent = this.listed.length ? "" : isWaiting ? "Checking the videos…" : "No videos match.";
+    const needsIndex = order.needs && run.searchable.length > 0 && this.overview.indexed !== 1;
+    const needsDurations = limitsDuration && run.videos.some((video) => !video.has_duration);
+    this.isPartial = Boolean(!run.is_whole || this.silentRequest || needsTables || needsIndex || needsDurations);
+    const nothing = run.videos.length ? "No videos match." : "No features have been saved here yet. Videos appear as soon as a run starts.";
+    this.items.end.textContent = this.isPartial ? "Checking the videos…" : this.listed.length ? "" : nothing;
     this.heading.textContent = this.listed.length === run.videos.length ? "Videos" : `${this.listed.length.toLocaleString("en")} of ${pluralize(run.videos.length, "video")}`;
     this.about.textContent = order.about ?? "";
     this.onchange(this.listed);

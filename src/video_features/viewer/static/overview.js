@@ -8,12 +8,13 @@ class OverviewPage {
   title = "video_features";
   element = h("div", { class: "overview" });
   summary = h("p", { class: "faint" });
+  problem = h("p", { class: "failure" });
   duplicates = h("a", { href: "#/duplicates" }, "Duplicates");
   region = h("section", { class: "region", "aria-label": "Segments selected in the PCA plot", hidden: true });
-  tables = new LabelPanel(() => this.list.fill(), () => this.update().catch(showError));
+  tables = new LabelPanel(() => this.list.fill(), () => this.update().catch(showError), () => this.saveUrl("pushState"));
   map = new EmbeddingMap(this.tables, (corners) => this.select(corners).catch(showError));
-  list = new VideoList(this.tables, (videos) => this.map.highlight(videos));
-  classes = new LazyList(h("tbody"), classRow, (total) => `${total.label} ${total.seconds} ${total.share}`);
+  list = new VideoList(this.tables, (videos) => this.showListed(videos), () => this.saveUrl("replaceState"));
+  classes = new LazyList(h("tbody"), classRow, (total) => JSON.stringify([total, videoById.get(total.best.video)?.version]));
   table = h("div", { class: "scrolled" },
     h("table", {}, h("thead", {}, h("tr", {}, ["Class", "Duration", "Videos", "Top frame"].map((name) => h("th", {}, name)))), this.classes.list), this.classes.end);
   classPanel = h("section", { class: "classes", hidden: true }, h("h2", {}, "Predicted classes"), this.table);
@@ -25,16 +26,37 @@ class OverviewPage {
     narrowScreen.addEventListener("change", () => (this.panels.open = !narrowScreen.matches));
     this.element.replaceChildren(
       h("div", { class: "title" }, h("h1", {}, run.folder), this.summary, this.duplicates),
-      h("div", { class: "columns" }, this.panels, h("div", { class: "samples" }, this.tables.element, this.region, this.list.element)));
+      h("div", { class: "columns" }, this.panels, h("div", { class: "samples" }, this.problem, this.tables.element, this.region, this.list.element)));
     this.update().catch(showError);
+  }
+
+  /** Apply the parameters of a URL that `saveUrl` wrote. */
+  setFilters(params) {
+    this.list.setFilters(params);
+    this.tables.setFilter(parseFilter(params));
+    storeList("start page", [location.hash || "#/"]);
+  }
+
+  /** Put the filters into the URL with a method of `history`. Unlike setting the hash, that does not load the page's data again. */
+  saveUrl(method) {
+    const params = new URLSearchParams({ ...filterParams(this.tables.chosen), ...this.list.getFilters() }).toString();
+    history[method](null, "", params ? `#/?${params}` : "#/");
+    storeList("start page", [location.hash]);
+  }
+
+  showListed(videos) {
+    this.map.highlight(videos);
+    this.showRegion();
   }
 
   async update() {
     const request = (this.request = {});
     this.summary.textContent = summary();
+    Object.assign(this.problem, { textContent: run.problem ?? "", hidden: !run.problem });
     this.duplicates.hidden = !run.searchable.length;
     this.list.update();
     this.panels.hidden = !run.searchable.length;
+    if (this.panels.hidden && this.corners) this.map.choose(null);
     await this.tables.load().catch(showError); // before indexing for the map keeps the server busy
     while (run.is_whole && run.searchable.length && page === this) {
       const feature = byId("space").value;
@@ -42,7 +64,7 @@ class OverviewPage {
       if (request !== this.request) return;
       if (found.points) return this.show(feature, found);
       this.map.showStatus(found.indexed < 1 ? `Indexing: ${percent(found.indexed)}` : "No features could be read. Open a video to see why.", found.indexed < 1);
-      if (found.indexed === 1) return;
+      if (found.indexed === 1) return this.list.update({ neighbours: {}, labels: {}, ...found });
     }
   }
 
@@ -51,6 +73,7 @@ class OverviewPage {
     [this.feature, this.fitted] = [feature, found.fitted];
     this.map.show(found, byId("space").selectedOptions[0].text);
     this.list.update(found);
+    this.loadRegion().catch(showError);
     this.classPanel.hidden = !found.classes.length;
     this.panels.firstChild.textContent = found.classes.length ? "Embedding map and classes" : "Embedding map";
     suggestClass(found.classes[0]?.label);
@@ -61,17 +84,33 @@ class OverviewPage {
   /** List the segments between two corners of the map; null hides the list. */
   async select(corners) {
     this.corners = corners;
+    this.regionSpans = this.shownRegion = null;
     this.region.hidden = !corners;
     if (!corners) return this.region.replaceChildren(); // or N would open a hidden segment
+    await this.loadRegion();
+    this.region.scrollIntoView({ block: "nearest" }); // the map stays in view while the grid scrolls
+  }
+
+  async loadRegion() {
+    const { corners } = this;
+    if (!corners) return;
     const spans = await fetchJson(`api/features/${this.feature}/region?corners=${corners}`);
     if (corners !== this.corners) return;
+    this.regionSpans = spans;
+    this.showRegion();
+  }
+
+  /** List the region's segments in the videos that pass the filters. */
+  showRegion() {
+    if (!this.regionSpans) return;
+    const spans = this.regionSpans.filter((span) => this.map.highlighted.has(span.video));
+    if (this.shownRegion === (this.shownRegion = JSON.stringify(spans))) return; // keeps the focus and the scroll position
     const title = `${pluralize(spans.length, "segment")} of ${pluralize(new Set(spans.map((span) => span.video)).size, "video")} selected`;
     const clear = h("button", { type: "button", onclick: () => this.map.choose(null) }, "Clear");
-    const chooser = new SpanChooser(`region ${this.feature} ${corners}`, "parts");
+    const chooser = new SpanChooser(`region ${this.feature} ${this.corners}`, "parts");
     chooser.setSpans(spans);
     this.region.replaceChildren(h("div", { class: "heading" }, h("h2", {}, title), h("div", { class: "tools" }, spans.length > 0 && chooser.element, clear)),
       h("div", { class: "scrolled" }, spanList(chooser, { list: "region" })));
-    this.region.scrollIntoView({ block: "nearest" }); // the map stays in view while the grid scrolls
   }
 
   draw() {

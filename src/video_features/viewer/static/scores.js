@@ -15,7 +15,7 @@ function scoreScale(spans, curves) {
 /** The hits in one video, including near duplicates, as {start, end, opacity}. */
 function shadedHits({ spans, curves }, video) {
   const { low, high } = scoreScale(spans, curves);
-  const hits = spans.flatMap((span) => [span, ...span.alike]).filter((hit) => hit.video === video);
+  const hits = listAllHits(spans).filter((hit) => hit.video === video);
   return hits.map(({ start, end, score }) => {
     const strength = clamp((score - low) / (high - low), 0, 1);
     // Every scene has a hit, however poor. Cubing keeps a long, mediocre hit from outweighing a brief, strong one.

@@ -1,6 +1,6 @@
 "use strict";
 
-const STEP_KEYS = { n: 1, N: 1, p: -1, P: -1 };
+const STEP_KEYS = { n: 1, p: -1 };
 const shownLists = new Map(); // the items of each list as it was last displayed, by `listKey`
 
 /** Identify the list that led to a video. See `withOrigin`. */
@@ -15,15 +15,15 @@ async function findList({ origin, query, loading }) {
     await Promise.all([loading, waitForRun(() => run.is_whole)]); // the page repeats a search by similarity, for its curve
     found = origin.said ? await fetchJson(`api/said?text=${encodeURIComponent(query.text)}`) : finalResults.get(query.string);
   }
-  if (found) shownLists.set(listKey(origin), found.spans);
-  return found?.spans ?? [];
+  if (found) shownLists.set(listKey(origin), listAllHits(found.spans));
+  return shownLists.get(listKey(origin)) ?? [];
 }
 
-/** The index of a page's video or hit in a list, or -1. A near duplicate has the index of the hit that it is listed under. */
+/** The index of a page's video or hit in a list, or -1. */
 function findIndexInList({ name, key, origin }, items) {
   const isSameVideo = (item) => (key ? videoByName.get(item.name)?.key === key : item.name === name);
   const isSame = (item) => String([item.start, item.end, item.box?.step]) === String([origin.start, origin.end, origin.step]) && isSameVideo(item);
-  const matches = (item) => item && (isSame(item) || item.alike?.some(isSame));
+  const matches = (item) => item && isSame(item);
   const index = origin.position - 1; // distinguishes items with the same range, but the list may have changed since
   return matches(items[index]) ? index : items.findIndex(matches);
 }
@@ -55,7 +55,7 @@ class Stepper {
     if (this.element.hidden || !shownLists.has(listKey(this.origin))) this.setPosition([], -1);
     if (this.element.hidden) return;
     this.back.textContent = list ? "← Back to the videos" : "← Back to the results";
-    this.back.href = mistakes ? `#/mistakes?${mistakes}` : (shownPage.query?.url ?? filterUrl(visited.get("#/")?.tables.chosen));
+    this.back.href = mistakes ? `#/mistakes?${mistakes}` : (shownPage.query?.url ?? loadList("start page")[0] ?? "#/");
     const items = await findList(shownPage);
     if (page === shownPage) this.setPosition(items, findIndexInList(shownPage, items));
   }

@@ -41,7 +41,7 @@ function thumbnail(video, src) {
   return src ? queuedImage(src, (event) => event.target.replaceWith(unreadable())) : unreadable();
 }
 
-const frameUrl = (id, seconds) => `frames/${id}.jpg?seconds=${seconds}`;
+const frameUrl = (id, seconds) => `frames/${id}.jpg?seconds=${seconds}&version=${videoById.get(id)?.version}`;
 
 /** The thumbnail of a video's frame at a time. */
 const frameThumbnail = (id, seconds) => thumbnail(videoById.get(id), frameUrl(id, seconds));

@@ -1,0 +1,116 @@
+"""What the listing of a folder does not show: damaged outputs, replaced videos, and durations that were not saved."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from .._utils.logs import log_and_ignore
+from ..analysis.search.folder_items import FeatureItem, VideoItem
+from ..errors import DamagedError, MediaError, OutputError
+from ..media import open_source
+from ..media.source import PLAYBACK_READ_OPTIONS
+from ..media.sources.source_paths import stat_source
+from ..outputs.readers.videos.saved_videos import FileState, get_file_state
+from ..results.lanes import LaneBuilder
+from ..storage.atomic_write import short_hash
+from .transcoding import IMAGE_FOLDER_FPS
+
+log = logging.getLogger(__name__)
+
+DAMAGED_OUTPUT = "damaged; to repair it, run its `extract` command again with --verify"
+INSPECTION_SECONDS = 0.3  # per snapshot; later snapshots inspect the rest of a large folder
+
+
+class Inspector:
+    """Opens each output, and each video without a saved duration, once. The snapshots of a folder share the results."""
+
+    def __init__(self) -> None:
+        self._damage: dict[str, str] = {}  # by the output's version; "" if it is intact
+        self._seconds: dict[tuple[str, str], float] = {}  # by the video's location and file version
+
+    def get_damage(self, item: FeatureItem) -> str:
+        """Return the damage that has been found in an output so far, or ""."""
+        return self._damage.get(item.version, "")
+
+    def find_damage(self, item: FeatureItem) -> str:
+        """Open an output now, and return its damage, or ""."""
+        self._damage[item.version] = _describe_damage(item)
+        return self._damage[item.version]
+
+    def inspect(self, videos: Iterable[VideoItem], should_open: Callable[[FeatureItem], bool]) -> None:
+        """Fill in the videos' `seconds` and `unusable`, as far as `INSPECTION_SECONDS` allow."""
+        deadline = time.monotonic() + INSPECTION_SECONDS
+        for video in videos:
+            has_time = time.monotonic() < deadline
+            for item in video.features:
+                if has_time and item.version not in self._damage:
+                    self._damage[item.version] = _describe_damage(item) if should_open(item) else ""
+                if damage := self.get_damage(item):
+                    video.unusable[item.title] = damage
+            if video.has_duration:
+                continue
+            key = video.location, get_file_version(video)
+            if key not in self._seconds and has_time:
+                self._seconds[key] = _measure_seconds(video)
+            if key in self._seconds:
+                video.seconds, video.has_duration = self._seconds[key], True
+
+
+def is_of_replaced_video(item: FeatureItem) -> bool:
+    """Return whether the video's file certainly has other content than the output was extracted from."""
+    source = item.metadata.source if item.metadata else None
+    if source is None or source.size_bytes is None:
+        return False
+    if source.sample_digest is not None:
+        return get_file_state(item.video.location, source) is FileState.REPLACED
+    path = Path(item.video.location)  # a legacy output has no digest, and a new modification time proves nothing
+    return path.is_file() and path.stat().st_size != source.size_bytes
+
+
+def get_file_version(video: VideoItem) -> str:
+    """Return a text that changes when a video is replaced. Its features, if it has any, describe the current file."""
+    source = next((item.metadata.source for item in video.features if item.metadata), None)
+    if source is not None:
+        return short_hash(f"{source.size_bytes} {source.modified_ns}", 8)
+    with log_and_ignore((OSError, ValueError), log, "A video has no file version"):
+        status = stat_source(video.location)
+        return short_hash(f"{status.st_size} {status.st_mtime_ns}", 8)
+    return ""
+
+
+def get_video_seconds(video: VideoItem) -> float:
+    """Return a video's duration, without waiting for its inspection; 0 if unknown."""
+    return video.seconds if video.has_duration else _measure_seconds(video)
+
+
+def _measure_seconds(video: VideoItem) -> float:
+    """Return the duration of the local file's frames, or else the saved duration, or else the end of the features."""
+    if video.path is not None:
+        with (
+            log_and_ignore(MediaError, log, "Taking the duration from the features"),
+            open_source(video.location, fps=video.fps or IMAGE_FOLDER_FPS) as source,
+        ):
+            source.warnings.is_quiet = True  # the extraction reports them
+            end = source.frame_track(PLAYBACK_READ_OPTIONS).end_seconds
+            return max(video.seconds, float(end or source.read_frame_times(PLAYBACK_READ_OPTIONS).end))
+    if video.seconds:
+        return video.seconds
+    ends = [0.0]
+    for item in video.features:
+        # Skip features that are damaged, empty or without timestamps.
+        with log_and_ignore((OutputError, ValueError), log, "A feature gives no duration"):
+            ends.append(LaneBuilder(item.output.load()).end_seconds)
+    return max(ends)
+
+
+def _describe_damage(item: FeatureItem) -> str:
+    try:
+        item.output.load()
+    except DamagedError:  # the video's timeline has the details
+        return DAMAGED_OUTPUT
+    except OutputError as error:  # such as a denied permission, which the video's timeline reports
+        log.debug("Cannot inspect %s: %s", item.output.name, error)
+    return ""
