@@ -29,6 +29,27 @@ def wait_for(page: Any, holds: Callable[[], object]) -> None:
     wait_until(holds, lambda: page.wait_for_timeout(20))
 
 
+def download(page: Any, button: Any, file: Path) -> Path:
+    with page.expect_download() as started:
+        button.click()
+    started.value.save_as(file)
+    return file
+
+
+def search_for(page: Any, text: str) -> None:
+    page.locator("#text:enabled").fill(text)
+    page.keyboard.press("Enter")
+
+
+def select_whole_map(page: Any) -> None:
+    page.get_by_text("drag to select").wait_for()
+    box = page.locator(".map canvas").bounding_box()
+    page.mouse.move(box["x"] + 2, box["y"] + 2)
+    page.mouse.down()
+    page.mouse.move(box["x"] + box["width"] - 2, box["y"] + box["height"] - 2, steps=2)
+    page.mouse.up()
+
+
 def check_accessibility(page: Any) -> None:
     """Check a page with axe, and that it fits the window's width. The page must be opened with `bypass_csp`."""
     if page.evaluate("typeof axe") == "undefined":

@@ -230,7 +230,7 @@ def test_urls_are_stable_and_state_survives_a_reload(
         playwright.expect(page.locator("#selected li")).to_contain_text("a.mp4 0:01.0–0:04.0")
         page.locator("#by-image:enabled").wait_for()
         page.locator("#image").set_input_files({"name": "a.png", "mimeType": "image/png", "buffer": b"11"})
-        page.wait_for_url("**picture=0")
+        page.wait_for_url("**picture=*")
         page.reload()
         playwright.expect(page.locator(".spans > li").first).to_contain_text(HOSTILE)
         page.close()

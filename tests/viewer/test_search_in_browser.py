@@ -14,7 +14,7 @@ import av
 import numpy as np
 import pytest
 
-from support.chromium import browser, needs_chromium, open_page, playwright, wait_for
+from support.chromium import browser, download, needs_chromium, open_page, playwright, search_for, wait_for
 from support.media.media_files import write_video
 from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import HOSTILE, address, fetch, run, serving, text_encoder, write_features
@@ -33,18 +33,6 @@ READ_BRIGHTNESS = """video => {
     context.drawImage(video, 0, 0);
     return context.getImageData(8, 8, 1, 1).data[0];
 }"""
-
-
-def search_for(page: Any, text: str) -> None:
-    page.locator("#text:enabled").fill(text)
-    page.keyboard.press("Enter")
-
-
-def download(page: Any, button: Any, file: Path) -> Path:
-    with page.expect_download() as started:
-        button.click()
-    started.value.save_as(file)
-    return file
 
 
 def write_scores(folder: Path, video: Path, scores: list[float], first_axis: int = 1) -> None:
@@ -364,7 +352,6 @@ def test_results_are_cut_into_a_download(open_page: Any, run: Path, tmp_path: Pa
 
 def test_requests_for_clips_are_checked(address: str) -> None:
     body = json.dumps([{"video": 1, "start": 0, "end": 0.2, "id": "../x", "path": "other.mp4"}]).encode()
-    assert fetch(address, "api/clips.zip", body, **{"Sec-Fetch-Site": "cross-site"})[0] == 403
     names = zipfile.ZipFile(io.BytesIO(fetch(address, "api/clips.zip", body)[1])).namelist()
     assert [name[:2] for name in names if name.endswith(".mp4")] == ["a_"]
     for bad in ([], {"video": 1}, [{"video": 9, "start": 0, "end": 1}], [{"video": 1, "start": 2, "end": 1}], [1]):

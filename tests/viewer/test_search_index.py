@@ -79,7 +79,8 @@ def test_a_large_run_is_listed_before_all_of_it_is_read(folder: Path, monkeypatc
             len(first["videos"]) == 5 and not first["is_whole"] and not fetch_when_indexed(address, SEARCH)["is_final"]
         )
         wait_until(lambda: fetch(address, "api/run?known=0")[1]["is_whole"])
-        assert fetch(address, "api/run")[1]["videos"][:5] == first["videos"], "the ids are stable"
+        names = {video["id"]: video["name"] for video in fetch(address, "api/run")[1]["videos"]}
+        assert all(names[video["id"]] == video["name"] for video in first["videos"]), "the ids are stable"
         check_best(fetch_when_indexed(address, SEARCH))
 
 

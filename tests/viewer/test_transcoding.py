@@ -12,6 +12,7 @@ import pytest
 from support.media.ffmpeg_cli import ffmpeg
 from support.outputs.viewer_run import write_features
 from support.waiting import wait_until
+from video_features.analysis.search.folder_items import VideoItem
 from video_features.viewer.static_export import export_viewer
 from video_features.viewer.transcoding import PreviewTranscoder, write_preview
 
@@ -53,7 +54,7 @@ def test_encoder_failure_is_reported(
     write_features(tmp_path / "out", video, "net", np.ones((4, 2), np.float32))
     monkeypatch.setattr(av, "open", open_without_muxer)
     with PreviewTranscoder() as previews:
-        preview = previews.get_or_start(str(video))
+        preview = previews.get_or_start(VideoItem("a", str(video)), "")
         wait_until(lambda: preview.error)
     assert "no muxer" in preview.error and not preview.is_ready
     assert export_viewer(tmp_path / "out", tmp_path / "page").is_file()

@@ -133,7 +133,7 @@ def test_media_supports_ranges_and_falls_back_to_a_preview(address: str, run: Pa
         if preview["is_ready"]:
             break
         time.sleep(0.1)
-    assert preview == {"share": 1.0, "is_ready": True, "problem": ""}
+    assert preview == {"share": 1.0, "is_ready": True, "is_copy": False, "problem": ""}
     assert fetch(address, "media/2", Range="bytes=4-7")[1] == b"ftyp"
 
 
@@ -348,8 +348,10 @@ def test_a_signal_ends_the_command_and_leaves_no_files(name: str, run: Path, tmp
 
 
 def test_missing_videos_and_empty_folders_are_reported(run: Path, tmp_path: Path) -> None:
-    with pytest.raises(OutputError, match="no saved features"):
-        FolderContents(tmp_path)
+    with pytest.raises(OutputError):
+        FolderContents(tmp_path / "typo")
+    with pytest.raises(SettingsError, match="no video has features yet"):
+        export_viewer(tmp_path, tmp_path / "page")
     write_features(tmp_path, tmp_path / "gone.mp4", "clip", np.ones((2, 4), np.float32))
     write_features(tmp_path, tmp_path / "none.mp4", "clip", np.ones((0, 4), np.float32))
     with serving(tmp_path) as address:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 import threading
 import urllib.error
 import urllib.request
@@ -38,24 +39,30 @@ def write_features(
     classes: Sequence[Mapping[str, float]] = (),
     seconds: float = SECONDS,
     settings: Mapping[str, Any] = {},
+    times: Sequence[tuple[float, float]] = (),
+    stem: str = "",
     **source: Any,
 ) -> None:
     """Write the outputs of one feature of a video.
 
     Args:
         classes: {label: probability} for each time step, most probable first.
+        times: The start and end of each time step. By default, the steps divide `seconds` evenly.
+        stem: The output name. By default, that of the video.
         source: Metadata of the video.
     """
     rows, target = len(values), folder / feature / model
     target.mkdir(parents=True, exist_ok=True)
     edges = np.linspace(0, 1000 * seconds, rows + 1)
-    times = {"timestamps_ms": edges[:-1], "end_timestamps_ms": edges[1:], "fps": np.array(rows / seconds)}
-    for key, array in {feature: values, **times}.items():
-        np.save(target / f"{video.stem}_{key}.npy", array)
+    starts, ends = 1000.0 * np.transpose(times) if times else (edges[:-1], edges[1:])
+    stem = stem or video.stem
+    timing = {"timestamps_ms": starts, "end_timestamps_ms": ends, "fps": np.array(rows / seconds)}
+    for key, array in {feature: values, **timing}.items():
+        np.save(target / f"{stem}_{key}.npy", array)
     if classes:
         scores = [tuple(ClassScore(label, 0, probability) for label, probability in row.items()) for row in classes]
-        predictions = list(map(Prediction, edges / 1000, edges[1:] / 1000, scores))
-        (target / f"{video.stem}_{feature}_pred.jsonl").write_text(dump_predictions({feature: predictions}))
+        predictions = list(map(Prediction, starts / 1000, ends / 1000, scores))
+        (target / f"{stem}_{feature}_pred.jsonl").write_text(dump_predictions({feature: predictions}))
     metadata = {
         "feature": feature,
         "settings": {"model_name": model, **settings} if model else settings,
@@ -63,9 +70,9 @@ def write_features(
         "versions": {},
         "source": {"path": str(video), "duration_seconds": seconds, **source},
         "shapes": {feature: list(values.shape)},
-        "arrays": [feature, *times],
+        "arrays": [feature, *timing],
     }
-    (target / f"{video.stem}_{feature}.json").write_text(json.dumps(metadata))
+    (target / f"{stem}_{feature}.json").write_text(json.dumps(metadata))
 
 
 @pytest.fixture(scope="session")
@@ -101,8 +108,25 @@ def serving(folder: Path, port: int = 0, **options: Any) -> Iterator[str]:
             yield prepared.url
         finally:  # or pytest never ends after a failure
             prepared.server.should_exit = True
-        thread.join(30)
+            thread.join(30)
         assert not thread.is_alive()
+
+
+@contextmanager
+def serving_export(page: Path) -> Iterator[str]:
+    """Serve an exported page as a web host would, and yield its URL. A script cannot read the pixels of a `file:`."""
+    import uvicorn
+    from starlette.staticfiles import StaticFiles
+
+    server = uvicorn.Server(uvicorn.Config(StaticFiles(directory=page.parent), log_level="warning", lifespan="off"))
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        thread = threading.Thread(target=server.run, args=[[listener]])
+        thread.start()
+        try:
+            yield f"http://127.0.0.1:{listener.getsockname()[1]}/{page.name}"
+        finally:
+            server.should_exit = server.force_exit = True
+            thread.join(30)
 
 
 def fetch(address: str, path: str, body: bytes | None = None, **headers: str) -> tuple[int, Any, dict[str, str]]:

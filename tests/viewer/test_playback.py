@@ -1,0 +1,169 @@
+"""The player shows the frame of the time on the timeline, and the URL and the keys keep to it."""
+
+from __future__ import annotations
+
+import io
+import shutil
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from PIL import Image
+
+from support.chromium import (
+    browser,
+    needs_chromium,
+    open_page,
+    playwright,
+    wait_for,
+)
+from support.media.ffmpeg_cli import ffmpeg
+from support.outputs.painted_boxes import extract_painted, find_red
+from support.outputs.viewer_run import address, run, serving, serving_export, text_encoder, write_features
+from video_features import Video, extract
+from video_features.viewer.static_export import export_viewer
+
+__all__ = ["address", "browser", "open_page", "run", "text_encoder"]
+pytestmark = [pytest.mark.slow, needs_chromium]
+expect = playwright.expect
+# The red value at t seconds is 20 t + 10.
+RAMP = "-f lavfi -i color=s=64x48:r=10:d=10,format=gbrp,geq=r=20*T+10:g=128:b=128 -pix_fmt yuv420p -g 10"
+READ_RED = """video => {
+    if (video.readyState < 2 || video.seeking) return -100;
+    const context = document.createElement("canvas").getContext("2d");
+    context.drawImage(video, 0, 0);
+    return context.getImageData(8, 8, 1, 1).data[0];
+}"""
+
+
+def click_timeline(page: Any, share: float) -> None:
+    ruler = page.locator(".ruler")
+    ruler.click(position={"x": share * ruler.bounding_box()["width"], "y": 10})
+
+
+def wait_for_player(page: Any) -> Any:
+    player = page.locator(".screen video[src]")
+    wait_for(page, lambda: player.evaluate("video => video.readyState >= 2 && !video.seeking"))
+    return player
+
+
+def get_state(player: Any) -> list[Any]:
+    return player.evaluate("video => [video.paused, video.currentTime]")
+
+
+def write_recording(name: str, folder: Path) -> tuple[Path, float]:
+    """Return a video whose clock does not start at 0, or that declares no duration, and its first time in the ramp."""
+    path = folder / name
+    if name == "part1.mp4":
+        ffmpeg(RAMP, folder / "whole.mp4")
+        ffmpeg("-i", folder / "whole.mp4", "-c copy -f segment -segment_time 5", folder / "part%d.mp4")
+        return path, 5
+    if name == "piped.webm":
+        ffmpeg(RAMP, "-t 5 -c:v libvpx -live 1", path)
+    else:
+        ffmpeg(RAMP, "-t 5 -output_ts_offset 3", path)
+    return path, 0
+
+
+@pytest.mark.parametrize("name", ["part1.mp4", "offset.mp4", "offset.webm", "piped.webm"])
+def test_timeline_counts_from_the_start_of_the_file(name: str, open_page: Any, tmp_path: Path) -> None:
+    video, first_seconds = write_recording(name, tmp_path)
+    list(extract(video, "quality", output=tmp_path / "out"))
+    index = export_viewer(tmp_path / "out", tmp_path / "page")
+    with serving(tmp_path / "out") as served, serving_export(index) as exported:
+        for url in (served, exported):
+            page = open_page(f"{url}#/videos/{name}")
+            player = wait_for_player(page)
+            click_timeline(page, 0.41)
+            expect(page.locator(".legend", has_text="brightness").locator("b")).not_to_be_empty()
+            assert get_state(wait_for_player(page)) == [True, pytest.approx(2.05, abs=0.05)]
+            assert player.evaluate(READ_RED) == pytest.approx(20 * (first_seconds + 2) + 10, abs=8)
+            page.close()
+
+
+def test_shared_page_plays_its_time_ranges_at_their_times(open_page: Any, tmp_path: Path) -> None:
+    ffmpeg("-f lavfi -i sine=d=10", RAMP, tmp_path / "a.mp4")
+    parts = [Video(tmp_path / "a.mp4", start_seconds=start, end_seconds=start + 1) for start in (2, 7)]
+    list(extract(parts, "quality", output=tmp_path / "out"))
+    with serving_export(export_viewer(tmp_path / "out", tmp_path / "page")) as exported:
+        page = open_page(f"{exported}#/videos/a.mp4")
+        player = wait_for_player(page)
+        for share, red in [(0.755, 160), (0.5, 0), (0.255, 60), (0.1, 0)]:
+            click_timeline(page, share)
+            assert wait_for_player(page).evaluate(READ_RED) == pytest.approx(red, abs=8)
+        page.keyboard.press("Space")
+        wait_for(page, lambda: player.evaluate(READ_RED) > 40)
+        page.close()
+
+
+def test_url_keeps_the_time_and_the_state(open_page: Any, tmp_path: Path) -> None:
+    ffmpeg("-f lavfi -i color=s=64x48:r=1:d=900 -pix_fmt yuv420p", tmp_path / "a.mp4")
+    write_features(tmp_path / "out", tmp_path / "a.mp4", "net", np.eye(4), seconds=900)
+    with serving(tmp_path / "out") as served:
+        page = open_page(f"{served}#/videos/a.mp4")
+        player = wait_for_player(page)
+        click_timeline(page, 0.5)
+        page.keyboard.press("Space")
+        page.wait_for_url(lambda url: "t=" in url and float(url.split("t=")[1].split("&")[0]) > 451)
+        page.get_by_role("link", name="video_features").click()
+        page.locator(".videos li").wait_for()
+        page.go_back()
+        is_paused, seconds = get_state(wait_for_player(page))
+        assert not is_paused and seconds > 451
+        page.keyboard.press("Space")
+        page.wait_for_url("**state=paused")
+        _, seconds = get_state(player)
+        page.reload()
+        for opened in (page, open_page(page.url)):
+            assert get_state(wait_for_player(opened)) == [True, pytest.approx(seconds, abs=0.01)]
+            opened.close()
+
+
+def test_keys_act_once_after_a_click_on_the_player(open_page: Any, tmp_path: Path) -> None:
+    ffmpeg("-f lavfi -i color=s=64x48:r=1:d=900 -pix_fmt yuv420p", tmp_path / "a.mp4")
+    write_features(tmp_path / "out", tmp_path / "a.mp4", "net", np.eye(4), seconds=900)
+    with serving(tmp_path / "out") as served:
+        page = open_page(f"{served}#/videos/a.mp4")
+        player = wait_for_player(page)
+        player.click()
+        page.wait_for_url("**state=playing")
+        page.keyboard.press("Space")
+        is_paused, seconds = get_state(player)
+        page.keyboard.press("ArrowRight")
+        assert is_paused and get_state(player) == [True, pytest.approx(seconds + 1, abs=0.05)]
+        page.keyboard.press("I")  # as with Caps Lock
+        page.get_by_role("button", name="Add to selection").wait_for()
+        page.close()
+
+
+def test_boxes_stay_in_fullscreen(open_page: Any, tmp_path: Path) -> None:
+    with serving(extract_painted("plain", tmp_path)) as served:
+        page = open_page(served)
+        page.locator(".videos a").click()
+        player = wait_for_player(page)
+        page.locator(".detections rect").first.wait_for()
+        for script, is_fullscreen in [("video => video.requestFullscreen()", 1), ("document.exitFullscreen()", 0)]:
+            player.evaluate(script)
+            expect(page.locator(":popover-open")).to_have_count(is_fullscreen)
+            page.evaluate("() => new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
+            image = Image.open(io.BytesIO(player.screenshot())).convert("RGB")
+            box, frame = page.locator(".detections rect").first.bounding_box(), player.bounding_box()
+            left, top = box["x"] - frame["x"], box["y"] - frame["y"]
+            assert [left, top, left + box["width"], top + box["height"]] == pytest.approx(find_red(image), abs=8)
+            assert image.getpixel((round(left) + 1, round(top + box["height"] / 2)))[1] > 200, "the outline is green"
+        page.close()
+
+
+def test_odd_urls(open_page: Any, run: Path, tmp_path: Path) -> None:
+    shutil.copy(run.parent / "videos/a.mp4", tmp_path / "50%.mp4")
+    write_features(tmp_path / "out", tmp_path / "50%.mp4", "net", np.eye(4))
+    with serving(tmp_path / "out") as served:
+        page = open_page(served)
+        for query, seconds in [("t=Infinity", 0), ("t=-3&start=0&end=Infinity", 0), ("t=1e300", 4), ("t=x", 0)]:
+            page.goto(f"{served}#/videos/50%.mp4?state=paused&{query}")
+            expect(page.get_by_role("heading", level=1)).to_have_text("50%.mp4")
+            assert get_state(wait_for_player(page)) == [True, pytest.approx(seconds, abs=0.05)]
+        page.goto(f"{served}#/videos/%ff")
+        page.get_by_text("is not in this run").wait_for()
+        page.close()
