@@ -200,9 +200,9 @@ def test_same_query_image_can_be_chosen_twice(open_page: Any, monkeypatch: pytes
     )
     page = open_page()
     page.locator("#by-image:enabled").wait_for()
-    for number in range(2):
+    for _ in range(2):
         page.locator("#image").set_input_files({"name": "a.png", "mimeType": "image/png", "buffer": b"11"})
-        page.wait_for_url(f"**picture={number}")
+        page.wait_for_url("**picture=*")
         playwright.expect(page.locator(".spans > li").first).to_contain_text(HOSTILE)
         page.get_by_role("link", name="video_features").click()
         page.locator(".videos li").first.wait_for()
@@ -353,7 +353,7 @@ def test_original_that_this_browser_cannot_play_gets_a_preview(has_audio: bool, 
         page = open_page(f"{other}#/videos/a.mp4?t=2")
         video = page.locator("video")
         wait_for_frames(page, video)
-        assert video.get_attribute("src") == "media/0" and page.locator(".stage p").count() == 0
+        assert video.get_attribute("src").startswith("media/0?") and page.locator(".stage p").count() == 0
         page.close()
 
         page = open_page(other)
@@ -491,7 +491,7 @@ def test_map_hover_shows_a_frame_and_playback_does_not_wait_for_lanes(open_page:
     page.get_by_text("24 embeddings of clip").wait_for()
     x, y = page.evaluate("page.map.points.find(point => point.video == 1 && point.seconds == 1.25).pixel")
     page.locator(".map canvas").hover(position={"x": x, "y": y})
-    playwright.expect(page.locator(".tip img")).to_have_attribute("src", "frames/1.jpg?seconds=1.25")
+    playwright.expect(page.locator(".tip img")).to_have_attribute("src", re.compile(r"^frames/1\.jpg\?seconds=1\.25&"))
     page.route(re.compile("/lanes|/frames/"), lambda route: None)  # never answered
     page.locator(".map canvas").click(position={"x": x, "y": y})
     wait_for(page, lambda: page.locator("video").evaluate("video => video.readyState && video.currentTime >= 1.25"))

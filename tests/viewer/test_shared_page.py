@@ -22,6 +22,7 @@ RAMP = (
 TAGS = f"-metadata location=+48.8584+002.2945/ -metadata artist={SECRET} -metadata creation_time=2020-02-03T04:05:06Z"
 TAGS += f" -metadata:s title={SECRET} -metadata:s handler_name={SECRET}"
 IN_STREAM = f"-bsf:v h264_metadata=sei_user_data=086f3693-b7b3-4f2c-9653-21492feee5b8+{SECRET}"
+IDR_SLICE = 5  # a NAL unit type of H.264
 RECORDINGS = {
     "phone.mp4": f"{RAMP} {TAGS} {IN_STREAM} -timecode 10:11:12:00",
     "phone.mov": f"{RAMP} {TAGS} -movflags use_metadata_tags",
@@ -53,23 +54,34 @@ def test_no_metadata_of_the_recording(name: str, tmp_path: Path) -> None:
         assert hash_frames(page / "video.mp4") == hash_frames(tmp_path / name)
 
 
+def read_unit_types(video: Path) -> list[tuple[bool, list[int]]]:
+    """Return whether each packet is a keyframe, and the types of its NAL units. In MP4, each follows its length."""
+    packets = []
+    with av.open(str(video)) as container:
+        for packet in container.demux(video=0):
+            content, position, types = bytes(packet), 0, []
+            while position < len(content):
+                types.append(content[position + 4] & 0x1F)
+                position += 4 + int.from_bytes(content[position : position + 4], "big")
+            assert position == len(content)
+            if types:
+                packets.append((packet.is_keyframe, types))
+    return packets
+
+
 def test_copy_is_valid_for_strict_players(tmp_path: Path) -> None:
-    """In MP4, each NAL unit follows its length. FFmpeg and Chromium also accept start codes, but Firefox does not."""
+    """FFmpeg and Chromium also accept start codes instead of lengths, but Firefox does not."""
     ffmpeg(RAMP, "-t 1", tmp_path / "a.mp4")
-    with av.open(str(export(tmp_path / "a.mp4") / "video.mp4")) as container:
-        packets = [bytes(packet) for packet in container.demux(video=0) if packet.size]
-    for packet in packets:
-        position = 0
-        while position < len(packet):
-            position += 4 + int.from_bytes(packet[position : position + 4], "big")
-        assert position == len(packet)
-    assert len(packets) == 10
+    assert len(read_unit_types(export(tmp_path / "a.mp4") / "video.mp4")) == 10
 
 
 def test_open_gops_are_transcoded(tmp_path: Path) -> None:
+    def has_open_gops(video: Path) -> bool:
+        return any(is_keyframe and IDR_SLICE not in types for is_keyframe, types in read_unit_types(video))
+
     ffmpeg(RAMP, "-t 3 -x264-params open-gop=1:keyint=10:b-adapt=0", tmp_path / "a.mp4")
-    with av.open(str(export(tmp_path / "a.mp4") / "video.mp4")) as container:
-        assert [packet.is_keyframe for packet in container.demux(video=0) if packet.size] == [True] + [False] * 29
+    assert has_open_gops(tmp_path / "a.mp4")
+    assert not has_open_gops(export(tmp_path / "a.mp4") / "video.mp4")
 
 
 def test_no_metadata_of_a_photo_or_of_audio(tmp_path: Path) -> None:

@@ -33,6 +33,10 @@ COUNT_PAINTED = """(canvas, share) => {
     const { data } = canvas.getContext("2d").getImageData(share * canvas.width, 5, 1, canvas.height - 7);
     return data.filter((level, k) => k % 4 === 3 && level > 0).length;
 }"""
+HAS_CURVE = """(canvas, share) => {
+    const { data } = canvas.getContext("2d").getImageData(share * canvas.width, 0, 1, canvas.height);
+    return data.some((red, k) => k % 4 === 0 && data[k + 2] > red + 30); // only the curve is blue
+}"""
 
 
 def test_folded_hits_are_saved_and_stepped_through(open_page: Any, run: Path, tmp_path: Path) -> None:
@@ -97,6 +101,8 @@ def test_lanes_have_gaps_between_segments(open_page: Any, tmp_path: Path) -> Non
         for name in ("PCA of the embeddings", "of dog", "of motion", "of sharpness"):
             canvas = page.get_by_role("img", name=name).first
             assert [canvas.evaluate(COUNT_PAINTED, share) for share in (0.3, 0.6)] == [0, 0], name
+        assert page.locator(".hit-lane canvas").evaluate(HAS_CURVE, 0.85)
+        assert not page.locator(".hit-lane canvas").evaluate(HAS_CURVE, 0.3)
         page.get_by_role("link", name="video_features").click()
         expect(page.locator(".classes tbody td").nth(1)).to_have_text("0:02 (100%)")
         select_whole_map(page)

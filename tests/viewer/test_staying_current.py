@@ -67,21 +67,33 @@ def test_search_is_repeated_after_a_lost_connection(browser: Any, address: str) 
         expect(page.locator("#connection")).to_be_hidden()
 
 
+def test_server_that_never_answers_is_reported(open_page: Any) -> None:
+    page = open_page()
+    page.locator(".videos li").first.wait_for()
+    held: list[Any] = []
+    page.route("**/api/run?*", lambda route: held.append(route), times=1)
+    expect(page.get_by_role("alert")).to_contain_text("The server is not responding")
+    held[0].continue_()
+    expect(page.locator("#connection")).to_be_hidden()
+
+
 def test_region_and_duplicates_follow_a_run(open_page: Any, tmp_path: Path) -> None:
     write_clip(tmp_path, "a.mp4", [0, 1, 2, 3])
     write_clip(tmp_path, "b.mp4", [4, 5, 6, 7])
     with serving(tmp_path) as served:
         select_whole_map(page := open_page(served))
         expect(page.locator(".region h2")).to_have_text("2 segments of 2 videos selected")
-        duplicates = open_page(f"{served}#/duplicates")
-        duplicates.get_by_text("0 duplicates among 2 videos").wait_for()
+        tabs = [open_page(f"{served}#/duplicates") for _ in range(2)]
+        for tab in tabs:
+            tab.get_by_text("0 duplicates among 2 videos").wait_for()
         write_clip(tmp_path, "c.mp4", [0, 1, 2, 3])
         expect(page.locator(".region h2")).to_have_text("3 segments of 3 videos selected")
-        duplicates.get_by_role("button", name="Update").click()
-        duplicates.get_by_text("1 duplicate among 3 videos").wait_for()
-        expect(duplicates.locator("#outdated")).to_be_hidden()
+        for tab in tabs:  # an update in one tab does not make the other current
+            tab.get_by_role("button", name="Update").click()
+            tab.get_by_text("1 duplicate among 3 videos").wait_for()
+            expect(tab.locator("#outdated")).to_be_hidden()
+            tab.close()
         page.close()
-        duplicates.close()
 
 
 def test_replaced_video_loses_its_thumbnail_and_lanes(open_page: Any, tmp_path: Path) -> None:
@@ -105,7 +117,7 @@ def test_replaced_video_loses_its_thumbnail_and_lanes(open_page: Any, tmp_path: 
         with pytest.raises(SettingsError, match="has changed since"):
             export_viewer(tmp_path / "out", tmp_path / "page")
         replace_video(120, 50)
-        list(extract(video, "quality", output=tmp_path / "out", overwrite=True))
+        list(extract(video, "quality", output=tmp_path / "out"))
         page.locator(".lane").first.wait_for()
         wait_for(start, lambda: abs(poster.evaluate(READ_LEVEL) - 120) < 5)
         expect(start.locator(".videos .failure")).to_have_count(0)

@@ -169,35 +169,41 @@ def find_video_neighbors(entries: Sequence[IndexEntry]) -> Iterator[tuple[int, V
             yield ids[index], neighbors
 
 
+@dataclass(frozen=True)
+class DuplicateSearch:
+    features: list[FeatureItem]
+    revision: int  # of the folder, when the search began
+    future: Future[dict[str, Any]]
+
+
 class DuplicateSampler:
     """Finds sample pairs of duplicates for each embedding space, in the background: a large run takes minutes."""
 
     def __init__(self) -> None:
-        self._latest: dict[str, tuple[list[FeatureItem], Future[dict[str, Any]]]] = {}
+        self._latest: dict[str, DuplicateSearch] = {}
 
     def get(self, contents: FolderContents, space: str, timeout: float, *, refresh: bool) -> dict[str, Any]:
         """Return sample pairs of duplicates, or {} if they are not ready within `timeout` seconds.
 
         `space` names the embedding space to search. The search runs in a background thread.
 
-        With `refresh`, the search is repeated if it has failed, or if the folder's outputs have changed. `is_current`
-        reports whether the pairs are those of the present outputs.
+        With `refresh`, the search is repeated if it has failed, or if the folder's outputs have changed. The key
+        `revision` has the latest revision of the folder to which the pairs apply.
         """
         features = contents.spaces.get(space, [])
-        searched_features, future = self._latest.get(space, (None, None))
+        search = self._latest.get(space)
         needs_refresh = False
-        if refresh and future is not None and future.done():
-            needs_refresh = searched_features != features or future.exception() is not None
-        if future is None or needs_refresh:
-            future = Future()
-            searched_features = features
-            self._latest[space] = features, future
+        if refresh and search is not None and search.future.done():
+            needs_refresh = search.features != features or search.future.exception() is not None
+        if search is None or needs_refresh:
+            search = self._latest[space] = DuplicateSearch(features, contents.revision, Future())
             threading.Thread(
-                target=_find_samples_into, args=(contents, features, future), name="duplicates", daemon=True
+                target=_find_samples_into, args=(contents, features, search.future), name="duplicates", daemon=True
             ).start()
-        if not wait([future], timeout).done:
+        if not wait([search.future], timeout).done:
             return {}
-        return {**future.result(), "is_current": searched_features == features}
+        revision = contents.revision if search.features == features else search.revision
+        return {**search.future.result(), "revision": revision}
 
 
 def _find_samples_into(contents: FolderContents, features: list[FeatureItem], future: Future[dict[str, Any]]) -> None:

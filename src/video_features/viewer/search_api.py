@@ -268,7 +268,8 @@ def _are_alike(hit: SearchHit, other: SearchHit) -> bool:
 def _curve_payload(entry: IndexEntry, query: Vectors, max_bins: int) -> JsonObject:
     """Return the similarity of a video to the query over time, as the highest score in each bin."""
     scores = entry.dot(l2_normalize(query)[:, None])[:, 0]
-    if entry.item.output.metadata.is_from_video_model or entry.find_gaps().any():
+    is_from_video_model = entry.item.output.metadata.is_from_video_model
+    if is_from_video_model or entry.find_gaps().any():
         scores[~entry.is_measured] = -np.inf
         edges, highest = _find_highest_over_time(entry.starts.round(4), entry.ends.round(4), scores, max_bins)
     else:
@@ -281,7 +282,8 @@ def _curve_payload(entry: IndexEntry, query: Vectors, max_bins: int) -> JsonObje
         "name": escape_unprintable(entry.video.name),
         "edges": edges.round(4).tolist(),
         "scores": highest.astype(np.float64).round(4).tolist(),
-        **({"gaps": np.flatnonzero(is_gap).tolist()} if is_gap.any() else {}),
+        "gaps": np.flatnonzero(is_gap).tolist(),
+        "drops_in_gaps": is_from_video_model,  # a detector has found nothing there; other models have not looked
     }
 
 

@@ -54,7 +54,7 @@ def _get_timeline_fps(edits: Sequence[Edit]) -> float:
     for path, fps in rates.items():
         if _to_timecode_fps(fps) != _to_timecode_fps(first_fps):
             found = f"{first_path.name} has {first_fps:.5g} fps and {path.name} has {fps:.5g} fps"
-            hint = "save one EDL per frame rate, or save as CSV or OTIO"
+            hint = "save one EDL per frame rate, or use another format, such as CSV"
             raise SettingsError(f"an EDL has one frame rate, but {escape_unprintable(found)}", hints=[hint])
     return first_fps
 

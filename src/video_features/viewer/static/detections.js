@@ -83,7 +83,8 @@ class DetectionOverlay {
   setVideo({ features, playing }) {
     this.sources = features.filter((feature) => playing && feature.has_detections).map((feature) => new DetectionSource(feature, (source) => this.onload(source)));
     this.control.hidden = !this.sources.length;
-    [this.drawnKey, this.note.textContent] = [null, ""];
+    this.drawnKey = null;
+    this.note.textContent = "";
     this.show(this.seconds);
   }
 

@@ -5,6 +5,7 @@ class DuplicatesPage {
   title = "Duplicates · video_features";
   content = h("div");
   element = h("div", { class: "duplicates" }, h("h1", {}, "Duplicates"), this.content);
+  revision = Infinity; // of the folder, to which the displayed pairs apply
 
   async load() {
     await waitForRun(() => run.is_whole && run.searchable.length, "This run has no features with one embedding per time step.");
@@ -14,9 +15,8 @@ class DuplicatesPage {
   /** Show the selected feature. A search may take minutes, so a change of the run only marks the pairs as outdated. */
   async update() {
     const feature = byId("space").value;
-    if (!run.is_whole) return;
-    if (feature === this.feature) return this.isShown && this.markOutdated(await fetchJson(`api/features/${feature}/duplicates`));
-    this.isShown = this.isOutdated = false;
+    if (!run.is_whole || feature === this.feature) return;
+    this.revision = Infinity;
     showOutdated();
     this.feature = feature;
     this.content.replaceChildren(h("p", { class: "empty", role: "status" }, "Searching for duplicates…"));
@@ -24,19 +24,16 @@ class DuplicatesPage {
     while (!found.samples && feature === this.feature) found = await fetchJson(`api/features/${feature}/duplicates`);
     if (feature !== this.feature) return;
     this.show(found);
-    this.isShown = true;
-    this.markOutdated(found);
-  }
-
-  markOutdated({ is_current: isCurrent }) {
-    this.isOutdated = !isCurrent;
+    this.revision = found.revision;
     showOutdated();
   }
 
   /** Thresholds without pairs share a line, so that the pairs are on the first screen. */
   show({ samples, warnings, command, shots, outputs, videos }) {
-    const parts = shots ? pluralize(shots, "shot") : outputs > videos && pluralize(outputs, "time range");
-    const among = `among ${parts ? `${parts} of ` : ""}${pluralize(videos, "video")}`;
+    let compared = pluralize(videos, "video");
+    if (shots) compared = `${pluralize(shots, "shot")} of ${compared}`;
+    else if (outputs > videos) compared = `${pluralize(outputs, "time range")} of ${compared}`;
+    const among = `among ${compared}`;
     const listThresholds = (some) => `${some.length === 1 ? "Threshold" : "Thresholds"} ${some.map((sample) => sample.threshold).join(", ")}`;
     const withPairs = samples.filter((sample) => sample.pairs.length);
     const withoutDuplicates = samples.filter((sample) => !sample.duplicates);

@@ -164,10 +164,6 @@ class MistakesPage {
     if (!params.has("table")) params.set("table", 0); // a video's URL identifies this list by its parameters
   }
 
-  get isOutdated() {
-    return this.revision < run.revision;
-  }
-
   async load() {
     const isFiltered = LABEL_COLUMNS.some((column) => this.params.has(column));
     const name = isFiltered ? LABEL_COLUMNS.map((column) => this.params.get(column) ?? "any label").join(" → ") : "Mistakes";

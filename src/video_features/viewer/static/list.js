@@ -81,6 +81,12 @@ class VideoList {
     download("txt", this.listed.map((video) => ({ video: video.id, start: 0, end: video.seconds })));
   }
 
+  describeEnd() {
+    if (this.isPartial) return "Checking the videos…";
+    if (!run.videos.length) return "No features have been saved here yet. Videos appear as soon as a run starts.";
+    return this.listed.length ? "" : "No videos match.";
+  }
+
   /** See `_overview_payload` in payloads.py. */
   update(overview = this.overview) {
     this.overview = overview;
@@ -115,8 +121,7 @@ class VideoList {
     const needsIndex = order.needs && run.searchable.length > 0 && this.overview.indexed !== 1;
     const needsDurations = limitsDuration && run.videos.some((video) => !video.has_duration);
     this.isPartial = Boolean(!run.is_whole || this.silentRequest || needsTables || needsIndex || needsDurations);
-    const nothing = run.videos.length ? "No videos match." : "No features have been saved here yet. Videos appear as soon as a run starts.";
-    this.items.end.textContent = this.isPartial ? "Checking the videos…" : this.listed.length ? "" : nothing;
+    this.items.end.textContent = this.describeEnd();
     this.heading.textContent = this.listed.length === run.videos.length ? "Videos" : `${this.listed.length.toLocaleString("en")} of ${pluralize(run.videos.length, "video")}`;
     this.about.textContent = order.about ?? "";
     this.onchange(this.listed);

@@ -104,7 +104,9 @@ class OverviewPage {
   showRegion() {
     if (!this.regionSpans) return;
     const spans = this.regionSpans.filter((span) => this.map.highlighted.has(span.video));
-    if (this.shownRegion === (this.shownRegion = JSON.stringify(spans))) return; // keeps the focus and the scroll position
+    const shown = JSON.stringify(spans);
+    if (shown === this.shownRegion) return; // keeps the focus and the scroll position
+    this.shownRegion = shown;
     const title = `${pluralize(spans.length, "segment")} of ${pluralize(new Set(spans.map((span) => span.video)).size, "video")} selected`;
     const clear = h("button", { type: "button", onclick: () => this.map.choose(null) }, "Clear");
     const chooser = new SpanChooser(`region ${this.feature} ${this.corners}`, "parts");

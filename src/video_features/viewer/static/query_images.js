@@ -1,7 +1,7 @@
 "use strict";
 
 const IMAGE_KEY_PREFIX = "query image ";
-const MAX_STORED_CHARACTERS = 2_000_000; // of one image; a tab's storage holds about 5 million
+const MAX_STORED_CHARACTERS = 4_500_000; // of one image; a tab's storage holds about 5 million
 const queryImages = new Map(); // {name, content} with base64 content, by id
 
 /** Keep a query image for this tab, and return its id. The id is random, so that it means nothing in another tab. */

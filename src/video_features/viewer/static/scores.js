@@ -24,7 +24,7 @@ function shadedHits({ spans, curves }, video) {
 }
 
 /** The score of a curve's bin; undefined if nothing was embedded at that time. */
-const scoreIn = (curve, bin) => (curve.gaps?.includes(bin) ? undefined : curve.scores[bin]);
+const scoreIn = (curve, bin) => (curve.gaps.includes(bin) ? undefined : curve.scores[bin]);
 
 /** Draw curves on top of their shaded hits. `x` maps seconds to pixels. */
 function drawScores(context, { curves, hits, scale }, x, height) {
@@ -34,9 +34,9 @@ function drawScores(context, { curves, hits, scale }, x, height) {
     context.fillRect(x(start), 0, Math.max(2, x(end) - x(start) - HIT_GAP), height);
   }
   context.globalAlpha = 1;
-  for (const { edges, scores, gaps = [] } of curves) {
+  for (const { edges, scores, gaps, drops_in_gaps: dropsInGaps } of curves) {
     const values = [...scores];
-    for (const bin of gaps) values[bin] = scale.low;
+    for (const bin of gaps) values[bin] = dropsInGaps ? scale.low : null;
     drawSteps(context, edges, values, x, height, scale.high, "", scale.low);
   }
 }
