@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 
 from .._utils.hints import render
-from ..analysis.duplicates.find_duplicates import Duplicates, find_duplicates_in
+from ..analysis.duplicates.duplicate_pairs import Duplicates
+from ..analysis.duplicates.find_duplicates import find_duplicates_in
 from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..analysis.search.ranking import SearchHit
 from ..analysis.search.search_index import IndexEntry, IndexSnapshot, sample_steps
