@@ -116,7 +116,7 @@ def test_replaced_video_loses_its_thumbnail_and_lanes(open_page: Any, tmp_path: 
         wait_for(start, lambda: abs(poster.evaluate(READ_LEVEL) - 200) < 5)
         with pytest.raises(SettingsError, match="has changed since"):
             export_viewer(tmp_path / "out", tmp_path / "page")
-        page.get_by_text("extract it again with --overwrite").wait_for()
+        page.get_by_text("video-features extract --overwrite").wait_for()
         replace_video(120, 50)
         list(extract(video, "quality", output=tmp_path / "out", overwrite=True))
         page.locator(".lane").first.wait_for()

@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 MIN_RESCAN_SECONDS = 1.0
 RESCAN_BACKOFF = 10  # wait at least this many times as long as the last scan took
 SHUTDOWN_SECONDS = 5
-REPLACED_VIDEO = "not shown, because the video has changed since; extract it again with --overwrite"
+REPLACED_VIDEO = "not shown, because the video has changed since; run `video-features extract --overwrite` on it"
 MAX_PATH_DEPTH = 100  # limits the search for unique names, which would never end for equal locations
 
 

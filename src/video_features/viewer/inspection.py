@@ -20,7 +20,7 @@ from .transcoding import IMAGE_FOLDER_FPS
 
 log = logging.getLogger(__name__)
 
-DAMAGED_OUTPUT = "damaged; to repair it, run its `extract` command again with --verify"
+DAMAGED_OUTPUT = "damaged; to repair it, repeat its run with `video-features extract --verify`"
 INSPECTION_SECONDS = 0.3  # per snapshot; later snapshots inspect the rest of a large folder
 
 

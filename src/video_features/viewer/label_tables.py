@@ -119,7 +119,8 @@ class LabelTable:
         other_columns = [name for name in table.columns if name != names.get("true_label")]
         if candidates and other_columns and not label_column:
             listed = escape_unprintable(", ".join(other_columns))
-            self._hint = f"No column is named label or text. Restart with --column-map label=COLUMN ({listed})."
+            command = "`video-features view --column-map label=COLUMN`"
+            self._hint = f"No column is named label or text. To use another ({listed}), restart with {command}."
         has_captions = label_column.casefold() == "text"  # they are no predictions, so they cannot be mistakes
         self._columns = LabelPair("" if has_captions else names.get("true_label", ""), label_column)
         self._confidence_column = next((names[name] for name in CONFIDENCE_COLUMNS if name in names), "")

@@ -174,7 +174,7 @@ def _find_video(contents: FolderContents, name: str | None) -> VideoItem:
     for video in matches or contents.videos.values():
         if video.unusable and not video.features and (matches or name is None):
             cause = f"{escape_unprintable(video.name)} has changed since its features were extracted"
-            raise SettingsError(cause, hints=["extract it again with --overwrite"])
+            raise SettingsError(cause, hints=["run `video-features extract --overwrite` on it"])
     if len(matches) == 1:
         return matches[0]
     if not videos:
