@@ -51,12 +51,14 @@ def main() -> None:
         for family, name in (("i3d", "i3d_flow"), ("raft", "raft")):
             weights[name.removeprefix("i3d_")] = path = Path(folder, f"{name}.pth")
             torch.save(synthetic_weights.state_dict(family, name), path)
-        flow = load_core(load("i3d", streams="flow", weights=weights, device="cpu")).streams[0].over
+        core = load_core(load("i3d", streams="flow", weights=weights, device="cpu"))
+        flow = core.streams[0].over
         assert flow is not None
+        runner = core.get_host(flow).runner
         with open_source(packaged_video("bikes")) as source:
             frames = [flow.preprocess(frame.rgb) for frame in itertools.islice(iter_frames(source), PAIRS + 1)]
-        encoded, _ = flow.run.encode(frames, 1)
-        levels = [levels_of(flow.run([list(pair)])[0][0]) for pair in itertools.pairwise(encoded)]
+        encoded, _ = runner.encode(frames, 1)
+        levels = [levels_of(runner([list(pair)])[0][0]) for pair in itertools.pairwise(encoded)]
     np.savez_compressed(HERE / "i3d_flow.npz", levels=np.stack(levels))
 
 

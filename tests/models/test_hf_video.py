@@ -226,7 +226,8 @@ def test_timesformer_clip_duration_follows_the_authors(tmp_path: Path) -> None:
         config = transformers.TimesformerConfig(**SMALL, image_size=32, patch_size=16, num_frames=count)
         model = transformers.TimesformerForVideoClassification(config)
         folder = save_random(tmp_path / str(count), model, transformers.VideoMAEImageProcessor(**CROP))
-        (stream,) = (extractor := load("hf_video", model=str(folder), device="cpu")).streams
+        extractor = load("hf_video", model=str(folder), device="cpu")
+        (stream,) = get_core(extractor).streams
         assert stream.window.size == count
         assert (count - 1) / extractor.settings.extraction_fps == pytest.approx(255 / 30)
 

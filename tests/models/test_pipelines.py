@@ -18,7 +18,7 @@ import pytest
 
 from golden.make_i3d_flow import flow_of, levels_of
 from support.models import synthetic_weights
-from support.models.cores import get_core
+from support.models.cores import get_core, get_runner
 from support.models.published_forms import CheckpointFactory
 from video_features import Extractor, Features, load
 from video_features.media import iter_frames, open_source
@@ -235,7 +235,8 @@ def test_i3d_with_both_streams(bikes24: Frames, synthetic_checkpoint: Checkpoint
     extractor = load("i3d", stack_size=10, step_size=10, weights=weights, device="cpu")
     flow = get_core(extractor).streams[1].over
     assert flow is not None
-    flow.run.runtime = RecordedFlow(flow.run.runtime, [flow.preprocess(rgb) for rgb in bikes24], computed=[19])
+    runner = get_runner(extractor, flow)
+    runner.runtime = RecordedFlow(runner.runtime, [flow.preprocess(rgb) for rgb in bikes24], computed=[19])
     features = extractor.extract(bikes24, source_fps=25)
     assert list(features.values) == ["rgb", "flow"]
     for key, within in (("rgb", 1e-4), ("flow", 5e-3)):  # I3D rounds flow to 256 levels

@@ -111,7 +111,7 @@ def test_every_model_takes_the_input_of_the_device_check(extractor: Extractor, m
     monkeypatch.setattr("video_features.runtimes.model_runner.create_runtime", create_runtime)
     monkeypatch.setattr("video_features.extraction.probing.device_check.write_cache_entry", lambda *_: None)
     with simulated_cuda(), DenseWeightsOnly():
-        assert extractor._find_device_fault(GPU) is None
+        assert get_core(extractor)._find_device_fault(GPU) is None
 
 
 def test_every_family_is_covered() -> None:
