@@ -31,7 +31,18 @@ pytestmark = pytest.mark.usefixtures("installed_families")
 DEFAULTS_0_15 = json.loads((GOLDEN / "defaults_0_15.json").read_text())
 # {setting, or feature.setting: today's default}. Before you add one, make sure that the reference's interfaces and the
 # recipes state the old value. Never edit `former_defaults` for it: old outputs keep the value that they had.
-CHANGED_DEFAULTS: dict[str, Any] = {}
+CHANGED_DEFAULTS: dict[str, Any] = {
+    "as_stored": False,
+    "background": "auto",
+    "channels": "auto",
+    "colours": "tagged",
+    "container_crop": "auto",
+    "deinterlace": "auto",
+    "square_pixels": "auto",
+    "tone_map": "auto",
+    "quality.colours": "bt601",
+    "quality.tone_map": None,
+}
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, fields
 from fractions import Fraction
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -302,11 +302,15 @@ class SourceWarnings:
 class ReadOptions:
     """How to read a source. Every field except `gpu` comes from the feature's settings.
 
+    The defaults of this class read a source as it is stored, whereas those of the settings correct it as a player does.
+
     Attributes:
         video_stream: Stream index or language, such as "eng". By default, the stream that ffmpeg would select.
         audio_stream: The audio stream, selected like `video_stream`.
-        square_pixels: Resize frames with non-square pixels to their display aspect ratio.
-        deinterlace: Deinterlace the frames.
+        as_stored: Keep both views of a stereo video, and warn instead of refusing if a rate or a color is unknown.
+        channels: How to mix the audio to mono.
+        square_pixels: Resize frames to their display aspect ratio. "auto" leaves nearly square pixels alone.
+        deinterlace: Deinterlace all frames or, with "auto", those that are flagged as interlaced.
         shorter_side: Resize a file's frames to this many pixels on the shorter side, as ffmpeg does.
         through_jpeg: Resize as ffmpeg does when it writes JPEG files, which are always BT.601.
         colours: Color matrix for the conversion to RGB: "bt601", or "tagged" for the matrix that the file declares.
@@ -314,15 +318,17 @@ class ReadOptions:
         gpu: Index of the NVIDIA GPU that decodes the video where possible. By default, the CPU decodes.
         tone_map: HDR → SDR curve, "mobius" or "hable". By default, HDR is read as SDR.
         bit_depth: Number of bits in use in 16-bit samples. By default, all.
-        background: Color behind transparent pixels. By default, alpha is ignored.
+        background: Color behind transparent pixels, or "auto". By default, alpha is ignored.
         container_crop: Apply the crop that the container declares.
         salvage: Read a file despite large losses or truncation.
     """
 
     video_stream: str | None = None
     audio_stream: str | None = None
-    square_pixels: bool = False
-    deinterlace: bool = False
+    as_stored: bool = True
+    channels: str = "mean"
+    square_pixels: bool | Literal["auto"] = False
+    deinterlace: bool | Literal["auto"] = False
     shorter_side: int | None = None
     through_jpeg: bool = False
     colours: str = "bt601"

@@ -31,6 +31,8 @@ class AddedSetting(NamedTuple):
 _GAINED_FIRST_CLIP = ("hf_video", "i3d_resnet50", "r21d", "s3d", "slowfast", "synchformer", "torchvision_video")
 ADDED_SETTINGS: tuple[AddedSetting, ...] = (
     *(AddedSetting("first_clip", False, feature=feature) for feature in _GAINED_FIRST_CLIP),
+    # Every feature has at least one of these settings.
+    *(AddedSetting("as_stored", True, beside=name) for name in ("video_stream", "audio_stream", "precision")),
 )
 
 # Version 1 left out the following settings if they had these values. The rest of this file is complete.

@@ -28,11 +28,12 @@ from ..settings.parsing import (
     is_known_setting,
     parse_settings,
 )
+from ..settings.player_defaults import AUTO
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.shared import is_shadowed, is_shared
 from ..settings.usual_names import unknown_setting_message
-from ..settings.validation import list_choices
+from ..settings.validation import is_switch, list_choices
 from ..settings.vision_language_settings import VisionLanguageSettings, count_requests
 from ..settings.visual_settings import has_clip_total
 
@@ -513,12 +514,16 @@ def _find_owners(
         others = RATE_SETTINGS.difference(shared)
         return is_shared(classes[feature], "frame_step") and has_any(feature, others)
 
+    def is_flag(feature: str) -> bool:
+        default = getattr(classes[feature], name, None)
+        return isinstance(default, bool) or (default == AUTO and is_switch(classes[feature], name))
+
     def has_choice(feature: str) -> bool:
         choices = list_choices(classes[feature], name)
         return not choices or str(shared[name]) in choices
 
     # A user's own setting, such as `window="hann"`, keeps its option. A flag is valid for all features.
-    if not all(isinstance(getattr(classes[feature], name, None), bool) for feature in owners):
+    if not all(is_flag(feature) for feature in owners):
         owners = prefer(lambda feature: is_shadowed(classes[feature], name))
     owners = prefer(has_choice)  # only I3D has `--tail cycle`
     if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip

@@ -40,6 +40,7 @@ SAVED_RUN_SETTINGS = (
 MAPPING_SETTINGS = ("column_map", "model_kwargs")  # a mapping under these keys is a value, and not a section
 LINE_WIDTH = 110
 SNAPSHOT_NAME = re.compile(r".+-[0-9a-f]{8}\.yaml")
+SNAPSHOT_COMMENT = "# The settings of a run."
 OUTPUT_FOLDER_MARKS = ("outcomes.jsonl", ".video_features")
 
 
@@ -74,8 +75,21 @@ def read_config(file: str, where: str) -> dict[str, Any]:
         raise SettingsError(f"{where}: {duplicate} is given more than once")
     if document.pop("config", None) is not None:
         raise SettingsError(f"{where}: a config file cannot include another one; remove the key `config`")
+    if text.startswith(SNAPSHOT_COMMENT):
+        document = _upgrade_snapshot(document)
     document = _follow_moved_folder(document, absolute_path(Path(file).expanduser()), text)
     return {key: mark_unquoted_question(key, value) for key, value in _flatten(document, where)}
+
+
+def _upgrade_snapshot(document: dict[Any, Any]) -> dict[Any, Any]:
+    """Give a config that 0.15 or an older release has saved its meaning: `as_stored` did not exist, and was implied."""
+    features = document.get(FEATURE_KEY)
+    upgraded = dict(document)
+    for name in features if isinstance(features, list) else []:
+        section = document.get(str(name))
+        if isinstance(section, dict):
+            upgraded[str(name)] = {"as_stored": "true", **section}
+    return upgraded
 
 
 def _follow_moved_folder(document: dict[Any, Any], file: Path, text: str) -> dict[Any, Any]:
@@ -302,7 +316,7 @@ class ConfigSnapshot:
             names = self._settings[FEATURE_KEY]
             features = ",".join(f"FILE_OF_{name}.py" if name in self._own_models else name for name in names)
             command = command.replace("extract", f"extract {shell_quote(features)}")
-        comment = f"# The settings of a run. To repeat it: {command}\n"
+        comment = f"{SNAPSHOT_COMMENT} To repeat it: {command}\n"
         return comment + yaml.safe_dump(self._settings, sort_keys=False, allow_unicode=True, width=LINE_WIDTH)
 
 

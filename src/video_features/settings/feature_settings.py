@@ -19,7 +19,8 @@ from ..messages import Hint, Message, Setting
 from .conflicts import check_conflicts
 from .lengths import parse_length
 from .model_kwargs import ModelKwargs
-from .shared import Group, get_shared, is_set, keep_own_names, resolve_shared, shared_settings
+from .player_defaults import AS_STORED_VALUES, resolve_auto
+from .shared import Group, get_shared, is_set, is_shared, keep_own_names, resolve_shared, shared_settings
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 if TYPE_CHECKING:
@@ -226,6 +227,15 @@ class FeatureSettings:
         ),
         group=Group.STEPS,
     )
+    as_stored: bool = processing_setting(
+        False,
+        Message(
+            "Read frames and audio as they are stored, without a player's corrections: no tone mapping, container "
+            "crop, square pixels, deinterlacing, background or choice of one stereo view, and the mean of all audio "
+            "channels. The settings of single corrections still apply, and {colours} chooses the color matrix."
+        ),
+        group=Group.DECODING,
+    )
     salvage: bool = setting(
         False,
         "Read damaged and truncated files as far as FFmpeg can, however much is lost, and save a video although a "
@@ -256,6 +266,9 @@ class FeatureSettings:
     def __post_init__(self) -> None:
         check_bounds(self)
         check_choices(self)
+        corrections = {name: getattr(self, name) for name in AS_STORED_VALUES if is_shared(self, name)}
+        for name, value in resolve_auto({"as_stored": get_shared(self, "as_stored"), **corrections}).items():
+            object.__setattr__(self, name, value)  # so that the metadata is the same for the same effect
         for name in ("every", "window"):
             if is_set(self, name):  # normalize, so that "1.0s" and "1s" are saved alike
                 object.__setattr__(self, name, str(parse_length(name, getattr(self, name))))
@@ -268,7 +281,8 @@ class FeatureSettings:
 
         The values are cached, so do not read them in `__post_init__`.
         """
-        return cast("SharedSettings", SimpleNamespace(**resolve_shared(self)))
+        values = resolve_shared(self)
+        return cast("SharedSettings", SimpleNamespace(**values | resolve_auto(values)))
 
     @property
     def is_small(self) -> bool:
@@ -384,10 +398,11 @@ class AudioSettings(OutputSettings):
         metavar="INDEX|LANGUAGE",
         changes_model=False,
     )
-    channels: Literal["mean", "left", "right", "loudest", "downmix"] = processing_setting(
-        "mean",
+    channels: Literal["auto", "mean", "left", "right", "loudest", "downmix"] = processing_setting(
+        "auto",
         "How to convert to mono: the mean of all channels, the left or right channel, the loudest channel (decodes "
-        "the audio twice), or a downmix weighted by channel layout, like ffmpeg -ac 1.",
+        "the audio twice), or a downmix weighted by channel layout, like ffmpeg -ac 1. auto is that downmix, but takes "
+        "the omnidirectional channel of ambisonics, and one channel where the channels cancel each other out.",
         group=Group.DECODING,
     )
 

@@ -22,10 +22,11 @@ from ..storage.paths.locations import Location, parse_location
 from .column_map import ColumnMap, parse_column_map
 from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
 from .model_kwargs import ModelKwargs, parse_model_kwargs
+from .player_defaults import AUTO
 from .questions import Questions, add_questions
 from .sampling_choices import check_given_settings, explain_missing_setting
 from .usual_names import PYTHON_ADVICE, unknown_setting_message
-from .validation import check_declarations, get_type_hints, literal_values, union_members
+from .validation import Switch, check_declarations, get_type_hints, literal_values, union_members
 from .video_model_settings import UNSUPPORTED_SETTINGS, VideoModelSettings
 from .yaml_values import QuotedString, RawMapping
 
@@ -57,6 +58,8 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
     The type alone decides how a string is read: "5" is 5 for an int, "null" is None for an optional type, and "12:30"
     is a string, a folder or 750 seconds. Choices are checked later, by the settings class.
     """
+    if annotation == Switch and value == AUTO:
+        return AUTO
     # For a Literal, take the types of its values: `Literal[1, 2]` is parsed as an int.
     allowed_types = tuple(map(type, literal_values(annotation))) or union_members(annotation)
     if isinstance(value, str):

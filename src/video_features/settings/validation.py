@@ -29,6 +29,8 @@ MIN_SIMILARITY = 0.75  # two swapped letters in a word of four
 MIN_SHORT_SIMILARITY = 0.66  # one wrong letter in a word of three
 SIMILARITY_MARGIN = 0.05  # further suggestions must be nearly as close as the best one
 
+Switch = bool | Literal["auto"]
+
 
 @dataclasses.dataclass(frozen=True)
 class Bounds:
@@ -125,6 +127,11 @@ def get_type_hints(cls: type) -> dict[str, Any]:
 def union_members(annotation: Any) -> tuple[Any, ...]:
     """Return the members of a union type, or the type itself if it is not a union."""
     return get_args(annotation) if get_origin(annotation) in (Union, types.UnionType) else (annotation,)
+
+
+def is_switch(cls: type, name: str) -> bool:
+    """Return whether a setting is a flag that is "auto" unless the user turns it on or off."""
+    return bool(get_type_hints(cls)[name] == Switch)
 
 
 def literal_values(annotation: Any) -> tuple[Any, ...]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, fields
 from typing import Literal
 
-from .feature_settings import AudioSettings, processing_setting, setting
+from .feature_settings import AudioSettings, setting
 from .shared import Group, list_settings
 from .visual_settings import VisualSettings
 
@@ -22,9 +22,4 @@ class VideoModelSettings(VisualSettings, AudioSettings, without=UNSUPPORTED_SETT
 
     runtime: Literal["auto", "torch"] = setting(
         "auto", "Inference runtime. auto and torch both run the model's code unmodified.", changes_values=False
-    )
-    colours: Literal["bt601", "tagged"] = processing_setting(
-        "tagged",
-        "Matrix for YUV to RGB conversion: tagged uses the matrix declared in the file; bt601 uses BT.601 for every "
-        "video.",
     )

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any
 from urllib.parse import urlsplit
 
 from ..errors import SettingsError, redact_location
 from ..messages import Hint, Message
-from .feature_settings import Precision, processing_setting, setting
+from .feature_settings import Precision, setting
 from .shared import Group, get_group, list_settings
 from .validation import Bounds
-from .visual_settings import ClipSettings, VisualSettings
+from .visual_settings import ClipSettings
 
 DEFAULT_MODEL = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
 DEFAULT_REQUESTS = 8  # in flight to a server
@@ -71,10 +71,6 @@ class VisionLanguageSettings(ClipSettings, without=(*RATE_SETTINGS, *PROCESSOR_S
         "fp32",
         "Data type of the weights and the computation: fp32, bf16 or fp16. The last two halve the memory, are faster "
         "on a GPU, and may change the wording of an answer.",
-    )
-    colours: Literal["bt601", "tagged"] = processing_setting(
-        "tagged",
-        VisualSettings.__dataclass_fields__["colours"].metadata["help"],
     )
 
     @classmethod

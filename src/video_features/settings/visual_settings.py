@@ -18,6 +18,7 @@ from .feature_settings import (
     processing_setting,
     setting,
 )
+from .player_defaults import AUTO
 from .shared import Group, get_shared, is_set, is_shared, shared_settings
 from .validation import (
     EXTRACTION_TOTAL_BOUNDS,
@@ -25,6 +26,7 @@ from .validation import (
     STACK_SIZE_BOUNDS,
     STEP_SIZE_BOUNDS,
     Bounds,
+    Switch,
 )
 
 MAX_NORMALIZATION = 10  # a larger mean or std was meant for pixels up to 255
@@ -131,15 +133,16 @@ class VisualSettings(FeatureSettings):
         metavar="INDEX|LANGUAGE",
         changes_model=False,
     )
-    square_pixels: bool = processing_setting(
-        False,
-        "Before preprocessing, rescale anamorphic video (as on DVDs) to its display width.  [default: ignore the "
-        "sample aspect ratio]",
+    square_pixels: Switch = processing_setting(
+        "auto",
+        "Rescale video with non-square pixels (as on DVDs) to its display width.  [default: if the sample aspect ratio "
+        "is more than 3% from 1]",
         group=Group.DECODING,
     )
-    deinterlace: bool = processing_setting(
-        False,
-        "Before preprocessing, deinterlace with FFmpeg's yadif filter. The number of frames does not change.",
+    deinterlace: Switch = processing_setting(
+        "auto",
+        "Deinterlace every frame with FFmpeg's yadif filter. The number of frames does not change.  [default: only "
+        "frames that are flagged as interlaced]",
         group=Group.DECODING,
     )
     gaps: Literal["skip", "hold", "fail"] = processing_setting(
@@ -149,15 +152,18 @@ class VisualSettings(FeatureSettings):
         group=Group.DECODING,
     )
     colours: Literal["bt601", "tagged"] = processing_setting(
-        "bt601",
-        "Matrix for YUV to RGB conversion: bt601 uses BT.601 for every video; tagged uses the matrix declared in the "
-        "file, as players and ffmpeg do. The results differ for most HD videos, which are tagged BT.709.",
+        "tagged",
+        "Matrix for YUV to RGB conversion: tagged uses the matrix declared in the file, as players and ffmpeg do; "
+        "bt601 uses BT.601 for every video. The results differ for most HD videos, which are tagged BT.709.",
         group=Group.DECODING,
     )
-    tone_map: Literal["mobius", "hable"] | None = processing_setting(
-        None,
-        "Tone-map HDR frames (HLG, PQ) to SDR: mobius keeps midtones and compresses highlights; hable is darker, with "
-        "more highlight detail. SDR frames are not affected.  [default: read HDR as SDR, which looks washed out]",
+    tone_map: Literal["auto", "mobius", "hable"] | None = processing_setting(
+        "auto",
+        Message(
+            "How to convert HDR frames (HLG, PQ) to SDR: mobius keeps midtones and compresses highlights; hable is "
+            "darker, with more highlight detail; null reads HDR as SDR, which looks washed out. auto is mobius, or "
+            "null with {as_stored}."
+        ),
         group=Group.RENDERING,
     )
     bit_depth: int | None = processing_setting(
@@ -169,15 +175,20 @@ class VisualSettings(FeatureSettings):
         bounds=Bounds(8, 16, "it applies to 16-bit samples, and models take 8 bits"),
     )
     background: str | None = processing_setting(
-        None,
-        "Color behind transparent pixels: a CSS name such as white, or #rrggbb.  [default: ignore the alpha channel]",
+        "auto",
+        Message(
+            "Color behind transparent pixels: a CSS name such as white, or #rrggbb; null ignores the alpha channel. "
+            "auto is middle gray, or null with {as_stored}."
+        ),
         group=Group.RENDERING,
         metavar="COLOR",
     )
-    container_crop: bool = processing_setting(
-        False,
-        "Apply the crop that the container declares: the clean aperture of MP4, MOV, HEIC and AVIF, or Matroska's "
-        "PixelCrop.",
+    container_crop: Switch = processing_setting(
+        "auto",
+        Message(
+            "Apply the crop that the container declares: the clean aperture of MP4, MOV, HEIC and AVIF, or Matroska's "
+            "PixelCrop.  [default: on, unless {as_stored} is given]"
+        ),
         group=Group.RENDERING,
     )
     damaged: Literal["keep", "drop", "fail"] = processing_setting(
@@ -200,7 +211,7 @@ class VisualSettings(FeatureSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         check_stream_selector(self, "video_stream")
-        if is_shared(self, "background") and self.background is not None:
+        if is_shared(self, "background") and self.background is not None and self.background != AUTO:
             check_background(self.background)
         if is_set(self, "box"):
             _check_box(get_shared(self, "box"))

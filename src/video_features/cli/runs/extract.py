@@ -40,7 +40,7 @@ from ...settings.parsing import (
     is_model_field,
 )
 from ...settings.shared import is_shared
-from ...settings.validation import get_type_hints, list_choices, union_members
+from ...settings.validation import get_type_hints, is_switch, list_choices, union_members
 from ...settings.vision_language_settings import count_requests, needs_whole_gpu
 from ...settings.visual_settings import has_small_footprint
 from ...storage.paths.member_paths import is_archive
@@ -273,10 +273,11 @@ def _setting_options(
         help = f"{help} {describe_formats()}  [default: numpy]"
     metavar = field.metadata["metavar"]
     default = CLI_DEFAULTS.get(prefix + field.name, field.default)
-    if field.type in ("bool", bool):
+    if field.type in ("bool", bool) or is_switch(cls, field.name):
         flag = to_option(field.name)
-        if default:  # a flag that is on by default also needs a `--no-` form
+        if default:  # a flag that is on or "auto" by default also needs a `--no-` form
             flag += f"/--no-{flag.removeprefix('--')}"
+        if default is True:
             help = f"{help}  [default: on]"
         short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
         yield _make_option(field.name, [*short, flag], prefix, is_flag=True, default=None, help=help, hidden=hidden)

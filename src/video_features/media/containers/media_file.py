@@ -88,13 +88,13 @@ class MediaFile:
 
     def frame_track(self, options: ReadOptions) -> VideoFileTrack:
         selector = options.video_stream
-        conversion = replace(options, video_stream=None, audio_stream=None)
+        conversion = replace(options, video_stream=None, audio_stream=None, channels=DEFAULT_READ_OPTIONS.channels)
         if selector not in self._video_streams:
             self._video_streams[selector] = select_video_stream(self.container, selector)
         stream = self._video_streams[selector]
         key = stream.index, conversion
         if key not in self._video_tracks:
-            track_class = DeinterlacedTrack if options.deinterlace else VideoFileTrack
+            track_class = DeinterlacedTrack if options.deinterlace is True else VideoFileTrack
             self._video_tracks[key] = track_class(self.container, stream, conversion)
         return self._video_tracks[key]
 

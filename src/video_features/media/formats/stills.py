@@ -129,7 +129,7 @@ class Stills:
             raise MediaError(
                 f"{self.location}: {self.kind} has no streams to choose from", hints=[Hint("remove {video_stream}")]
             )
-        if options.deinterlace:
+        if options.deinterlace is True:
             raise MediaError(
                 f"{self.location}: {self.kind} cannot be deinterlaced", hints=[Hint("remove {deinterlace}")]
             )

@@ -119,7 +119,7 @@ class Renderer:
             if alpha.min() < MIN_OPAQUE_ALPHA and alpha.any():  # screen recorders leave an unused alpha channel at 0
                 self.warn_about_transparency()
             return rgb
-        background = np.array(ImageColor.getrgb(self.options.background)[:3], np.uint16)
+        background = np.array(ImageColor.getrgb(self.options.background.replace("auto", "gray"))[:3], np.uint16)
         weight = alpha[..., None].astype(np.uint16)
         return ((rgb * weight + background * (255 - weight) + 127) // 255).astype(np.uint8)
 

@@ -120,7 +120,7 @@ def find_first_exact_frame(track: VideoFileTrack, keyframe: Frame, later: Iterat
 
     A deinterlaced frame depends on the frame before it, so a deinterlaced keyframe is inexact.
     """
-    if not track.options.deinterlace:
+    if track.options.deinterlace is not True:
         return keyframe
     following = next(later, None)
     return following if isinstance(following, Frame) else None

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, NoReturn
+from typing import TYPE_CHECKING, ClassVar, Literal, NoReturn
 
 from ...errors import NotApplicableError, SettingsError, missing_extra_message
 from ...extraction import Extractor, ModelCard, Paper
@@ -61,6 +61,18 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
         metavar="INDEX|LANGUAGE",
         changes_model=False,
         group=Group.DECODING,
+    )
+    colours: Literal["bt601", "tagged"] = setting(
+        "bt601",
+        "Matrix for YUV to RGB conversion: bt601 recovers the luma that the video stores, on which the measures are "
+        "defined; tagged uses the matrix declared in the file.",
+        changes_model=False,
+    )
+    tone_map: Literal["auto", "mobius", "hable"] | None = setting(
+        None,
+        "Convert HDR frames (HLG, PQ) to SDR before measuring them.  [default: measure the stored luma]",
+        changes_model=False,
+        group=Group.RENDERING,
     )
     # Redeclaring these inherited settings as ClassVar turns them into constants that users cannot set for this feature.
     # The frame rate is fixed, so that a threshold on a measure means the same in every run.
