@@ -1,34 +1,55 @@
-"""The rule for whether the embeddings of two outputs can be compared. A command may be stricter, but never laxer.
+"""The rule for which outputs hold one kind of value. Every command that combines videos uses it.
 
-Its functions take the names that `find_differences` returns.
+    what differs                                        a run that adds videos     a command that combines videos
+    --------------------------------------------------  -------------------------  ------------------------------
+    `PER_VIDEO_SETTINGS`                                continues                  combines
+    rounding, the segments, or the last clip            stops                      combines
+    `frame_step`, without changing a video's frames     continues                  combines
+    `DECODING_CORRECTIONS`                              checks each saved video    combines within a folder
+    anything else, such as a rate, a range or a scale   stops                      refuses
+
+The corrections leave most videos untouched, and only a video shows whether they do. Runs check that, so readers need
+not open any video.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
-from ..errors import OutputError, escape_unprintable
+from ..errors import OutputError
+from ..model_info.trained_inputs import get_effective_settings
 from ..results.selectors import name_model
 from ..results.vectors import SHOTS, SPEECH
+from ..settings.player_defaults import AS_STORED_VALUES
 from ..settings.shared import Group, get_group
 from .code_versions import find_differences
+from .provenance import Provenance
 from .readers.base import SavedOutput
+
+# These select a track, a region or a language, so they may differ within a dataset.
+PER_VIDEO_SETTINGS = ("video_stream", "audio_stream", "box", "language")
+DECODING_CORRECTIONS = ("as_stored", "colours", *AS_STORED_VALUES)
+ROUNDING_SETTINGS = ("dtype", "precision", "tf32", "decoder")
+# These choose which time steps exist, or only affect predictions. Each embedding keeps its meaning.
+_NEUTRAL_SETTINGS = ("segments", "tail", "pred_texts")
+SAME_COMMAND_HINT = "extract all videos with the same command, into a new folder or with `extract --overwrite`"
+
+Differences = dict[str, tuple[str, str]]  # as `find_differences` returns them
+
+
+class Mixture(NamedTuple):
+    """Two outputs that hold different kinds of value."""
+
+    first: SavedOutput
+    other: SavedOutput
+    differences: Differences
 
 
 def changes_embedding_space(name: str) -> bool:
-    """Return whether a difference in this setting, or in these weights, makes embeddings incomparable."""
+    """Return whether a difference in this setting, or in these weights, means another model or another layer."""
     is_model = name in ("feature", "model_name") or name.startswith("weights of ")
     return is_model or get_group(name) in (Group.WEIGHTS, Group.LAYERS)
-
-
-def may_change_embedding_space(name: str) -> bool:
-    """Like `changes_embedding_space`, but also true for a model's code and its own settings, whose effect is unknown.
-
-    The other shared settings only choose and decode the model's inputs, or scale and round its outputs.
-    """
-    if name.startswith((f"{SHOTS}.", f"{SPEECH}.")):  # only chooses the segments
-        return False
-    return changes_embedding_space(name) or get_group(name) is None
 
 
 def selects_region(name: str) -> bool:
@@ -36,22 +57,103 @@ def selects_region(name: str) -> bool:
     return get_group(name) is Group.REGION
 
 
-def check_same_embedding_space(outputs: Iterable[SavedOutput], folder: str) -> list[str]:
-    """Raise OutputError if outputs of one model are not comparable. Return a warning for each doubtful difference."""
-    kinds: dict[object, SavedOutput] = {}
-    for output in outputs:
-        kinds.setdefault(output.entry.kind_text or output, output)  # equal kinds have equal settings
+def is_decoding_correction(name: str) -> bool:
+    """Return whether a setting is one of `DECODING_CORRECTIONS`. It may be a segmenter's, such as `shots.colours`."""
+    return name.rpartition(".")[2] in DECODING_CORRECTIONS
+
+
+def list_ineffective_settings(first: Provenance, second: Provenance, source_fps: float | None) -> list[str]:
+    """Return the settings that differ, but give a video of this frame rate the same values."""
+    if first.feature != second.feature or first.code or second.code:
+        return []
+    one, two = first.requested_settings, second.requested_settings
+    effective_one = get_effective_settings(first.feature, one, source_fps)
+    effective_two = get_effective_settings(second.feature, two, source_fps)
+    differing = [name for name in one | two if one.get(name) != two.get(name)]
+    return [name for name in differing if effective_one.get(name) == effective_two.get(name)]
+
+
+def find_conflicts(
+    first: Provenance, other: Provenance, source_fps: float | None = None, *, in_one_folder: bool = False
+) -> Differences:
+    """Return the differences that make two kinds of value.
+
+    Args:
+        source_fps: The frame rate of the video of `other`, if it is known.
+        in_one_folder: Whether runs have checked the effect of the decoding corrections. Otherwise, these may differ
+            only from the defaults of an older release, so that its outputs and classifiers remain usable.
+    """
+    differences = find_differences(first, other)
+    allowed = {*PER_VIDEO_SETTINGS, *ROUNDING_SETTINGS, *_NEUTRAL_SETTINGS}
+    if differences:
+        allowed.update(list_ineffective_settings(first, other, source_fps))
+    is_upgrade = ("as_stored" in first.implied_settings) != ("as_stored" in other.implied_settings)
+    if in_one_folder or is_upgrade:
+        allowed.update(DECODING_CORRECTIONS)
+    segmenters = f"{SHOTS}.", f"{SPEECH}."
+    conflicts = {
+        name: values for name, values in differences.items() if name not in allowed and not name.startswith(segmenters)
+    }
+    if first.has_other_served_model(other):
+        conflicts["served model"] = first.served_model, other.served_model
+    return conflicts
+
+
+def find_common_provenance(outputs: Iterable[SavedOutput]) -> Provenance | Mixture:
+    """Return the settings that give all these outputs of one folder, or else two outputs of different kinds."""
+    examples = _choose_examples(list(outputs))
     # A legacy output may lack checkpoints in which the other outputs differ.
-    first = max(kinds.values(), key=lambda output: len(output.metadata.provenance.weights))
-    warnings: dict[str, str] = {}
-    for other in kinds.values():
-        for name, values in find_differences(first.metadata.provenance, other.metadata.provenance).items():
-            subject = "code or configuration" if name == "configuration" else name
-            difference = f"{first.name} and {other.name} differ in their {subject} ({' and '.join(values)})"
-            advice = "pass the output folder of a single run"
-            if changes_embedding_space(name):
-                raise OutputError(f"{folder}: {difference}, so their embeddings are not comparable; {advice}")
-            if may_change_embedding_space(name):
-                doubt = f"their embeddings of {name_model(first.model_label)} may not be comparable"
-                warnings.setdefault(name, escape_unprintable(f"{folder}: {difference}, so {doubt}; {advice}"))
-    return list(warnings.values())
+    examples.sort(key=lambda output: -len(output.provenance.weights))
+    # One `frame_step` may give the frames of another, but not the reverse, so try each.
+    candidates: dict[object, SavedOutput] = {}
+    for output in examples:
+        candidates.setdefault(output.provenance.settings.get("frame_step"), output)
+    mixtures = []
+    for candidate in candidates.values():
+        mixture = _find_mixture(candidate, examples)
+        if mixture is None:
+            return candidate.provenance
+        mixtures.append(mixture)
+    return mixtures[0]
+
+
+def _choose_examples(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
+    """Return one output for each set of settings and, if it matters, for each frame rate."""
+    by_kind: dict[str, SavedOutput] = {}
+    for output in outputs:
+        by_kind.setdefault(output.entry.kind_text, output)
+    if len(by_kind) > 1:  # the settings of arrays without metadata are unknown
+        by_kind = {kind: output for kind, output in by_kind.items() if output.provenance.is_known} or by_kind
+    if len({output.provenance.settings.get("frame_step") for output in by_kind.values()}) == 1:
+        return list(by_kind.values())
+    by_rate: dict[object, SavedOutput] = {}
+    for output in outputs:
+        if output.entry.kind_text in by_kind:
+            by_rate.setdefault((output.entry.kind_text, output.entry.get_source_field("fps")), output)
+    return list(by_rate.values())
+
+
+def _find_mixture(first: SavedOutput, others: Iterable[SavedOutput]) -> Mixture | None:
+    for other in others:
+        source_fps = other.entry.get_source_field("fps")
+        differences = find_conflicts(first.provenance, other.provenance, source_fps, in_one_folder=True)
+        if differences:
+            return Mixture(first, other, differences)
+    return None
+
+
+def check_one_kind(outputs: Iterable[SavedOutput], folder: str) -> Provenance:
+    """Return the settings that give all these outputs of one model. Raises OutputError if there are none."""
+    common = find_common_provenance(outputs)
+    if isinstance(common, Provenance):
+        return common
+    name, values = next(iter(common.differences.items()))
+    subject = "code or configuration" if name == "configuration" else name
+    hints = [SAME_COMMAND_HINT]
+    if name == "configuration" and common.first.provenance.code is not None:
+        hints.append("if an edit has not changed the model's features, run `extract --assume-unchanged`")
+    raise OutputError(
+        f"{folder}: {common.first.name} and {common.other.name} differ in their {subject} ({' and '.join(values)}), "
+        f"so their features of {name_model(common.first.model_label)} are not comparable",
+        hints=hints,
+    )
