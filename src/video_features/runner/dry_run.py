@@ -21,19 +21,20 @@ from ..errors import (
     failure_reason,
     pluralize,
 )
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..extraction.flow_notices import has_side_size, warn_if_flow_is_large
 from ..extraction.output_spec import FirstFrames, SamplingEstimate
 from ..inputs.tasks import Task, flatten_tasks, select_shard
 from ..media import MediaSource
 from ..media.video_spec import Video
 from ..messages import Message, to_message
+from ..model_info.feature_traits import get_traits
 from ..models.loading import has_several_videos, match_labels_by_stem, watch_for_filler
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.load_features import load_features
 from ..results import Change, Features
 from ..results.selectors import format_output_title
-from ..results.vectors import SEGMENTING_FEATURES, SENTENCES, SHOTS
+from ..results.vectors import SENTENCES
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
@@ -334,16 +335,16 @@ class DryRun:
         return self._folder.open_index()
 
 
-def _warn_about_large_flow(extractor: Extractor, plan: Plan) -> None:
+def _warn_about_large_flow(extractor: ExtractorCore, plan: Plan) -> None:
     for stream in extractor.streams:
         if has_side_size(stream, extractor.settings):
             num_pairs, *_, height, width = plan.shapes[extractor.name][stream.key]
-            warn_if_flow_is_large(stream, plan.location, height, width, num_pairs)
+            warn_if_flow_is_large(extractor.get_host(stream), plan.location, height, width, num_pairs)
 
 
-def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]]:
+def _build_extractors(request: Request) -> tuple[list[ExtractorCore], dict[str, str]]:
     """Return the extractors, and for each name whose weights are unusable, the reason."""
-    extractors: list[Extractor] = []
+    extractors: list[ExtractorCore] = []
     weights_errors: dict[str, str] = {}
     features = request.features
     for name, settings in features.items():
@@ -355,7 +356,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
             weights_errors[name] = to_message(error)
             if len(weights_errors) == len(features):  # no extractor is left to plan
                 raise
-    if any(extractor.feature == SHOTS for extractor in extractors):
+    if any(get_traits(extractor.feature).finds_shots for extractor in extractors):
         log.info("A dry run does not detect shots: a video whose shots are not saved yet counts as one shot")
     if any(get_segmentation_settings(settings)[0] == SENTENCES for settings in features.values()):
         log.info("A dry run does not transcribe: a video whose speech is not saved yet counts as one sentence")
@@ -365,7 +366,7 @@ def _build_extractors(request: Request) -> tuple[list[Extractor], dict[str, str]
 
 
 def _plan_video(
-    task: Task, sources: _SharedSources, extractors: list[Extractor], run: RunSettings, recipe: Recipe | None
+    task: Task, sources: _SharedSources, extractors: list[ExtractorCore], run: RunSettings, recipe: Recipe | None
 ) -> Plan:
     location = task.location
     try:
@@ -381,12 +382,12 @@ def _plan_video(
         return Plan(location, reasons={extractor.name: failure_reason(error, location) for extractor in extractors})
 
 
-def _load_segmenting_outputs(task: Task, extractors: list[Extractor], run: RunSettings) -> dict[str, Features]:
+def _load_segmenting_outputs(task: Task, extractors: list[ExtractorCore], run: RunSettings) -> dict[str, Features]:
     """Load a video's saved `shots` and `speech` outputs, keyed by feature. Outputs that are not saved are omitted."""
     outputs = {}
     for extractor in extractors:
         feature = extractor.feature
-        if run.output_path is not None and feature in SEGMENTING_FEATURES.values():
+        if run.output_path is not None and get_traits(feature).finds_segments:
             with log_and_ignore(OutputError, log, "No saved %s for %s", feature, task.name):  # not saved yet
                 folder = join_location(run.output_path, feature)
                 outputs[feature] = load_features(folder, video=task.name, feature=feature)
@@ -419,7 +420,7 @@ def _plan_source(
     location: str,
     source: MediaSource,
     first_frames: FirstFrames,
-    extractors: list[Extractor],
+    extractors: list[ExtractorCore],
     segmenting_outputs: dict[str, Features],
 ) -> Plan:
     """Predict each extractor's output shapes from the video's header.

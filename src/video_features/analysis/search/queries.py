@@ -42,6 +42,7 @@ from ...media.source import ReadOptions, SourceWarnings
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either, name_choices, shell_quote, to_message
+from ...model_info.feature_traits import get_traits
 from ...models.custom.base import FeatureRef
 from ...models.registry import family, is_restorable
 from ...outputs.code_versions import find_differences
@@ -79,7 +80,7 @@ from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 from .spoken_words import list_searched_texts
 
 if TYPE_CHECKING:
-    from ...extraction import Extractor
+    from ...extraction import ExtractorCore
     from .text_embeddings import TextEmbedder
 
 log = logging.getLogger(__name__)
@@ -120,7 +121,7 @@ class _ModelKey:
         return cls(_get_feature(saved, model), json.dumps(settings, default=str), fingerprint, model)
 
     @property
-    def loaded(self) -> Extractor | None:
+    def loaded(self) -> ExtractorCore | None:
         """The extractor that the user has passed, if any."""
         return None if self.query_model is None else self.query_model.loaded
 
@@ -520,7 +521,7 @@ def _warn_if_model_changed(saved: FeatureItem, model: QueryModel | None) -> None
         log.warning(message, saved.model_in_messages)
 
 
-def _build_extractor(feature: FeatureRef, settings: dict[str, Any]) -> Extractor:
+def _build_extractor(feature: FeatureRef, settings: dict[str, Any]) -> ExtractorCore:
     from ...models.loading import build_extractor
 
     return build_extractor(feature, settings)
@@ -528,7 +529,7 @@ def _build_extractor(feature: FeatureRef, settings: dict[str, Any]) -> Extractor
 
 # Each of the next three functions keeps its most recent model in memory.
 @lru_cache(maxsize=1)
-def _get_unloaded_extractor(key: _ModelKey) -> Extractor:
+def _get_unloaded_extractor(key: _ModelKey) -> ExtractorCore:
     return key.loaded or _build_extractor(key.feature, json.loads(key.settings))
 
 
@@ -544,7 +545,7 @@ def _text_encoder(key: _ModelKey) -> TextEmbedder:
 
 
 @lru_cache(maxsize=1)
-def _get_loaded_extractor(key: _ModelKey) -> Extractor:
+def _get_loaded_extractor(key: _ModelKey) -> ExtractorCore:
     from ...models.loading import load_extractor
 
     extractor = _build_extractor(key.feature, json.loads(key.settings))
@@ -648,7 +649,8 @@ def _explain_missing_embeddings(index: OutputIndex, spaces: Sequence[SpaceItems]
         choices = name_choices("feature", models)
         return Message("{} has no embeddings of {!r}", folder, feature, hints=[Hint("use {}", choices)])
     features = sorted({output.feature for output in index.listing.outputs if output.entry.kind_text})
-    spoken = [Hint("use {said} to find spoken words", said="WORDS")] if SPEECH in features else []
+    has_words = any(get_traits(name).finds_words for name in features)
+    spoken = [Hint("use {said} to find spoken words", said="WORDS")] if has_words else []
     if not spoken and any(output.has_texts for output in index.listing.outputs):
         spoken = [SAID_HINT]
     advice = _suggest_extraction(root, "video-features extract siglip --fps 1")

@@ -11,6 +11,7 @@ Five frames per second are reduced to small grayscale images. Each is measured, 
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from importlib.util import find_spec
@@ -18,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Literal, NoReturn
 
 from ...errors import NotApplicableError, SettingsError, missing_extra_message
-from ...extraction import Extractor, ModelCard, Paper
+from ...extraction import ExtractorCore, ModelCard, Paper
 from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
@@ -88,8 +89,14 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
         check_stream_selector(self, "audio_stream")
 
 
-class QualityExtractor(Extractor):
+class QualityExtractor(ExtractorCore):
     """An extractor that reads the audio track, if there is one, as well as the frames, to measure loudness."""
+
+    def get_versions(self) -> dict[str, str]:
+        versions = super().get_versions()
+        if "cv2" not in sys.modules:
+            return versions
+        return versions | {"opencv": sys.modules["cv2"].__version__}  # several packages provide cv2
 
     def segment_sampler(
         self,
@@ -140,7 +147,7 @@ class Quality(ModelFamily):
     def published_weights(cls, model_name: str) -> Weights:
         raise SettingsError(f"{QUALITY} has no models and needs no weights")
 
-    def create_extractor(self) -> Extractor:
+    def create_extractor(self) -> ExtractorCore:
         if not has_opencv():
             raise SettingsError(missing_extra_message(QUALITY, "quality"))
         from .gray_frames import to_small_gray
