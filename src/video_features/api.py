@@ -148,7 +148,7 @@ def extract(
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
-    frame_step: int | None = DEFAULT,
+    frame_step: int | Literal["auto"] | None = DEFAULT,
     extraction_total: int | None = DEFAULT,
     keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,
@@ -211,7 +211,8 @@ def extract(
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         fps: Frames sampled per second, as a number or as "30000/1001". Pass None to use every frame.
-        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
+        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`. Most clip models default to
+            "auto", which approaches the rate that they were trained at; 1 keeps every frame.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
         keyframes: Whether to decode only keyframes, for frame models. Each time step ends where the next begins.
         sampling: Which frame to take from each sampling interval: the middle or the first. "linspace" instead spreads
@@ -350,7 +351,7 @@ def load(
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
-    frame_step: int | None = DEFAULT,
+    frame_step: int | Literal["auto"] | None = DEFAULT,
     extraction_total: int | None = DEFAULT,
     keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,
@@ -394,7 +395,8 @@ def load(
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         fps: Frames sampled per second, as a number or as "30000/1001". Pass None to use every frame.
-        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
+        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`. Most clip models default to
+            "auto", which approaches the rate that they were trained at; 1 keeps every frame.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
         keyframes: Whether to decode only keyframes, for frame models. Each time step ends where the next begins.
         sampling: Which frame to take from each sampling interval: the middle or the first. "linspace" instead spreads
@@ -510,7 +512,7 @@ def plan(
     model: str = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
-    frame_step: int | None = DEFAULT,
+    frame_step: int | Literal["auto"] | None = DEFAULT,
     extraction_total: int | None = DEFAULT,
     keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,

@@ -331,7 +331,8 @@ class BaseExtractor:
     def _collect_settings(self) -> dict[str, Any]:
         keys = [*reference_config.MODEL_DEFAULTS[self.feature_type], "device", "show_pred"]
         values = {key: getattr(self, key) for key in keys}
-        return reference_config.drop_stock_values(self.feature_type, values) | self._own_settings
+        inputs = reference_config.get_reference_inputs(self.feature_type, registry.family(self.feature_type).Settings)
+        return inputs | reference_config.drop_stock_values(self.feature_type, values) | self._own_settings
 
     def _check_internals(self) -> None:
         replaced = [name for name in INTERNALS if hasattr(self, name)]
@@ -457,6 +458,7 @@ def _read_own_settings(feature: str, args: Any) -> dict[str, Any]:
     settings_class = registry.family(feature).Settings
     if _get_argument(args, "recipe") is not None:
         log.warning("args.recipe is ignored; for a recipe, use video_features.extract")
+    inputs = reference_config.get_reference_inputs(feature, settings_class)
     settings = {}
     for field in fields(settings_class):
         name = field.name
@@ -468,7 +470,7 @@ def _read_own_settings(feature: str, args: Any) -> dict[str, Any]:
         if not reference_config.accept_own_setting(settings_class, name, value, "args"):
             continue
         if field.metadata["changes_values"] and name not in reference_config.MATCHING_SETTINGS:
-            if str(value) != str(field.default):
+            if str(value) != str(inputs.get(name, field.default)):
                 log.warning("args.%s=%s changes the features; if it has another purpose, rename it", name, value)
             elif name != "precision":  # an explicit fp32 limits what `fast` chooses
                 continue

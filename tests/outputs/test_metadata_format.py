@@ -42,6 +42,21 @@ CHANGED_DEFAULTS: dict[str, Any] = {
     "tone_map": "auto",
     "quality.colours": "bt601",
     "quality.tone_map": None,
+    "hf_video.tail": None,
+    "i3d.frame_step": "auto",
+    "i3d_resnet50.frame_step": "auto",
+    "i3d_resnet50.mean": (0.45, 0.45, 0.45),
+    "i3d_resnet50.std": (0.225, 0.225, 0.225),
+    "pe_av.tail": None,
+    "r21d.frame_step": "auto",
+    "s3d.mean": (0.5, 0.5, 0.5),
+    "s3d.resize": "256",
+    "s3d.std": (0.5, 0.5, 0.5),
+    "torchvision_video.frame_step": "auto",
+    "vggish.before_relu": "auto",
+    "videomae_v2.frame_step": "auto",
+    "videomae_v2.mean": (0.485, 0.456, 0.406),
+    "videomae_v2.std": (0.229, 0.224, 0.225),
 }
 
 

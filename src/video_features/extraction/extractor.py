@@ -68,6 +68,7 @@ from .sampling.adaptive_audio_sampler import AudioSplitting
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.sampler_factory import SamplerFactory
+from .sampling.trained_rate_samplers import TrainedRateSampler
 from .segments.segment_processor import Inference
 from .segments.segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .segments.shot_follower import ShotFollower
@@ -550,6 +551,9 @@ class Extractor:
         if self.settings.shared.extraction_total:
             # Fill the cache of frame times now. Reading them scans the whole file, which is impossible during decoding.
             read_frame_times(self._read_options)
+        sampler = self.sampler(source)
+        if isinstance(sampler, TrainedRateSampler):
+            sampler.count_frames_now()
         return Segmentation(sorted(clipped, key=lambda segment: segment.start), create_sampler, reduction, texts)
 
     def _warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:

@@ -174,7 +174,8 @@ def _check_sampling_has_effect(feature: str, choices: SamplingChoices, *, has_cl
         raise SettingsError(cause, hints=[Hint("give {extraction_total}, or for a clip model {every} or {steps}")])
     has_rate = choices.frame_step is not None or choices.fps is not None
     if not has_rate and not choices.has_steps:
-        cause = Message("{sampling} has no effect, as {} takes every frame", feature, sampling=choices.sampling)
+        frames = "takes every frame" if choices.trained_rate is None else "selects frames by their number"
+        cause = Message("{sampling} has no effect, as {} {}", feature, frames, sampling=choices.sampling)
         raise SettingsError(cause, hints=[Hint("give {extraction_fps} or {extraction_total}")])
 
 

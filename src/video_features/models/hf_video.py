@@ -16,8 +16,10 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+import numpy as np
+
 from ..errors import SettingsError
-from ..extraction import ModelCard, Paper, StreamFields, TimeSteps, Window
+from ..extraction import ImageTransform, ModelCard, Paper, StreamFields, TimeSteps, Window
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Hint, Message
 from ..settings import ClipSettings, ResizeSettings, setting
@@ -132,6 +134,10 @@ ENCODER_TRAITS = {
     "xclip": EncoderTraits(lambda frames: frames / 10, has_text_encoder=True),
 }
 CLASSIFIER_TYPES = ("vjepa2", "videomae", "timesformer", "vivit")  # see `modeling_transformers.CLASSIFIER_HEADS`
+# These weights were trained on pixels from -1 to 1. With its default options, transformers' processor for ViViT centers
+# the pixels twice, which gives -3 to 1. A checkpoint that was fine-tuned with such a processor needs that range.
+PUBLISHED_VIVIT = ("vivit-b-16x2", "vivit-b-16x2-kinetics400")
+VIVIT_MEAN_AND_STD = (0.5, 0.5, 0.5)
 # Examples. Any other repository works too.
 CHECKPOINTS = {
     "facebook/vjepa2-vitl-fpc64-256": Weights(license="mit", paper=V_JEPA_2.url),
@@ -189,12 +195,30 @@ class Settings(ClipSettings, ResizeSettings):
         metavar="FPS",
         changes_model=False,
     )
+    tail: Literal["drop", "pad"] | None = setting(  # type: ignore[assignment]
+        None,
+        "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last frame. "
+        "With pad, an extra output array, padded_frames, counts the repeated frames in each clip.  [default: pad if "
+        "the model has a text encoder, so that search covers the end of a video; otherwise drop]",
+        changes_model=False,
+    )
     pred_texts: tuple[str, ...] | None = setting(
         None,
         Message('With {show_pred} and X-CLIP or VideoPrism LVT: zero-shot prompts, such as "[a dog, a cat]".'),
         metavar="TEXTS",
         changes_model=False,
     )
+
+    @classmethod
+    def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:
+        if _is_published_vivit(given.get("model_name", "")):
+            return {"mean": VIVIT_MEAN_AND_STD, "std": VIVIT_MEAN_AND_STD, **given}
+        return given
+
+
+def _is_published_vivit(model_name: str) -> bool:
+    """Return whether a name is one of Google's ViViT repositories, or a folder that is named like one."""
+    return Path(model_name.partition("@")[0]).name in PUBLISHED_VIVIT
 
 
 _Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
@@ -227,6 +251,8 @@ class HfVideo(TransformersModel, ClipModel):
             settings.model_name, selection, self.traits, Window(clip_length, settings.step_size), frames_per_step
         )
         self.transform = build_processor_transform(info["transform"], checkpoint.load_video_processor, settings)
+        if _is_published_vivit(settings.model_name) and _has_normalization(self.transform, settings):
+            settings = replace(settings, mean=None, std=None)  # no effect, so they must not change the metadata
         self._input_size = get_input_size(self.transform, info["size"])
         self._selection = selection
         self._outputs = _describe_outputs(self, selection, clip_length, self._input_size)
@@ -266,6 +292,14 @@ def inspect_model(settings: Any) -> dict[str, Any]:
     return open_checkpoint(HfVideo.name, settings, HfVideo.locate_weights(settings)).inspect(_inspect_checkpoint)
 
 
+def _has_normalization(transform: object, settings: Settings) -> bool:
+    """Return whether a processor's transform already applies the settings `mean` and `std`."""
+    if not isinstance(transform, ImageTransform) or settings.mean is None or settings.std is None:
+        return False
+    own = transform.with_normalization(None, None)
+    return bool(np.allclose(own.mean, settings.mean, atol=1e-4) and np.allclose(own.std, settings.std, atol=1e-4))
+
+
 def _describe_outputs(
     family: HfVideo, selection: OutputSelection, frames: int, size: tuple[int, int]
 ) -> list[EncoderOutput]:
@@ -287,7 +321,7 @@ def _with_time_axis(output: EncoderOutput) -> EncoderOutput:
 
 
 def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: int | None) -> Settings:
-    """Fill in the encoder's default pooling, clip length and frame rate. Raises SettingsError if one is unknown."""
+    """Fill in the encoder's default pooling, clips and frame rate. Raises SettingsError if one is unknown."""
     name = settings.model_name
     clip_length = settings.stack_size or declared_frames
     if clip_length is None:
@@ -303,8 +337,14 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
     pool = settings.pool
     if not pool:
         pool = "mean" if OutputSelection.from_settings(settings).modules else traits.default_pool
+    covers_end = traits.has_text_encoder and settings.extraction_total is None
     return replace(
-        settings, pool=pool, stack_size=clip_length, step_size=settings.step_size or clip_length, extraction_fps=fps
+        settings,
+        pool=pool,
+        stack_size=clip_length,
+        step_size=settings.step_size or clip_length,
+        extraction_fps=fps,
+        tail=settings.tail or ("pad" if covers_end else "drop"),
     )
 
 

@@ -1,8 +1,9 @@
 """S3D: a Kinetics-400 video model, one embedding per clip.
 
 The weights were converted by kylemin (https://github.com/kylemin/S3D) and are published by the reference tool,
-v-iashin/video_features at a2f61b7a4cf0, whose preprocessing this module follows. The model is torchvision's `s3d`,
-which has the same tensors in the same order under different names.
+v-iashin/video_features at a2f61b7a4cf0. The model is torchvision's `s3d`, which has the same tensors in the same order
+under different names. The reference resizes frames to 224 pixels and scales them to [0, 1]. The defaults follow the
+training instead: 256 pixels, and [-1, 1].
 
     s3d   float32 (N, 1024): the last feature map, averaged over space and then over time
 """
@@ -13,14 +14,16 @@ import math
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
 from ..extraction import ImageTransform, ModelCard, Paper
 from ..extraction.layers.selection import ModelStructure
 from ..extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ..messages import Message
-from ..settings import ClipSettings, ResizeSettings, setting
+from ..settings import setting
+from ..settings.shared import Group
+from ..settings.trained_settings import TrainedSettings, mean_setting, std_setting
 from ..weights import REFERENCE_WEIGHTS_URL, Weights
 from ._kinetics import get_kinetics_400_labels
 from .base import ClipModel
@@ -39,6 +42,7 @@ PAPER = Paper(
 # The smallest clip length and crop size (in pixels) for which the last feature map is as large as the final pooling
 # window of 2 time steps and 7 × 7 positions.
 MIN_FRAMES, MIN_CROP = 13, 209
+SHORTER_SIDE = 256  # as in training
 # torchvision's layer numbers within a block → the published names. A separable convolution is a spatial convolution
 # (s) followed by a temporal one (t).
 LAYERS = {"0": "conv", "1": "bn", "0.0": "conv_s", "0.1": "bn_s", "1.0": "conv_t", "1.1": "bn_t"}
@@ -73,6 +77,7 @@ class S3D(ClipModel):
     name = "s3d"
     structure = ModelStructure(published_name=to_kylemin_module)
     dimension = 1024
+    # The reference's transform. The defaults of `resize`, `mean` and `std` change it.
     transform = S3DTransform(resize=(224,), interpolation=BILINEAR_WITHOUT_ANTIALIASING, crop=(224, 224))
     weights = Weights(
         url=f"{REFERENCE_WEIGHTS_URL}s3d/checkpoint/S3D_kinetics400_torchified.pt",
@@ -91,13 +96,30 @@ class S3D(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ClipSettings, ResizeSettings):
+    class Settings(TrainedSettings):
+        feature = "s3d"
         is_small = True
         extraction_fps: float | None = setting(
             25.0, "Frames sampled per second, as by FFmpeg's fps filter. Use null for every frame.", metavar="FPS"
         )
         stack_size: int = setting(64, f"Frames per clip, at least {MIN_FRAMES}.", metavar="N")
         step_size: int = setting(64, "Stride between consecutive clips, in frames.", metavar="N")
+        mean: tuple[float, ...] | None = mean_setting((0.5, 0.5, 0.5))
+        std: tuple[float, ...] | None = std_setting((0.5, 0.5, 0.5))
+        resize: str | None = setting(
+            str(SHORTER_SIDE),
+            "Frame size before cropping: 256 resizes the shorter side; 340x256 sets width and height, ignoring the "
+            "aspect ratio.",
+            changes_model=False,
+            group=Group.SIZE,
+            metavar="SIDE|WIDTHxHEIGHT",
+        )
+
+        @classmethod
+        def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:
+            if (given.get("crop_size") or 0) > SHORTER_SIDE:  # without `resize`, frames are enlarged to fit the crop
+                return {"resize": None, **given}
+            return given
 
         def __post_init__(self) -> None:
             super().__post_init__()

@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any
 from ..errors import SettingsError, one_line_message
 from ..extraction import ModelCard, Paper, from_pil
 from ..messages import Hint, Message
-from ..settings import ClipSettings, ResizeSettings, setting
+from ..settings import setting
+from ..settings.trained_settings import TrainedRateSettings
 from ..weights import Weights, disk_cached, sha256_prefix_from_url
 from . import r21d, s3d
 from ._library_transforms import build_image_transform, describe_transform
@@ -78,7 +79,8 @@ class TorchvisionVideo(ClipModel):
     card = CARD
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ClipSettings, ResizeSettings):
+    class Settings(TrainedRateSettings):
+        feature = "torchvision_video"
         model_name: str = setting(
             "r3d_18",
             "Model, such as swin3d_t. `video-features models torchvision_video` lists all models.",

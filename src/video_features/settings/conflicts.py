@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
-from .shared import is_set
+from ..model_info.trained_inputs import AUTO_STEP
+from .shared import get_shared, is_set
 
 STEPS = ("every", "steps")
 
@@ -109,5 +110,6 @@ def find_replacements(settings: object) -> dict[str, Setting]:
 
 
 def _find_set(settings: object, names: tuple[str, ...]) -> Setting | None:
-    """Return the first of the named settings that differs from its default, or None."""
-    return next((Setting(name) for name in names if is_set(settings, name)), None)
+    """Return the first of the named settings that differs from its default, or None. "auto" yields to all others."""
+    chosen = (name for name in names if is_set(settings, name) and get_shared(settings, name) != AUTO_STEP)
+    return next(map(Setting, chosen), None)

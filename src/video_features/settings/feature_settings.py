@@ -43,6 +43,7 @@ PER_MEANINGS: dict[str, tuple[str | None, Reduction]] = {
 # List types that users may write without brackets, as in `4,8,12`.
 LayerNumbers = NewType("LayerNumbers", tuple[int, ...])
 ModuleNames = NewType("ModuleNames", tuple[str, ...])
+FrameStep = NewType("FrameStep", int)  # parsed as a whole number, or "auto"
 
 
 def setting(

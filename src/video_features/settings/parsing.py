@@ -18,9 +18,10 @@ from .._utils.data_frames import COLUMN_HINT, SAVE_HINT, reject_data_frame
 from .._utils.option_names import BOOLEANS
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting, join_messages
+from ..model_info.trained_inputs import AUTO_STEP
 from ..storage.paths.locations import Location, parse_location
 from .column_map import ColumnMap, parse_column_map
-from .feature_settings import FeatureSettings, LayerNumbers, ModuleNames
+from .feature_settings import FeatureSettings, FrameStep, LayerNumbers, ModuleNames
 from .model_kwargs import ModelKwargs, parse_model_kwargs
 from .player_defaults import AUTO
 from .questions import Questions, add_questions
@@ -232,6 +233,10 @@ def _to_layers(value: Any) -> tuple[int, ...] | str:
     return "all" if words == ("all",) else tuple(map(_to_int, words))
 
 
+def _to_frame_step(value: Any) -> int | str:
+    return AUTO_STEP if str(value) == AUTO_STEP else _to_int(value)
+
+
 def _to_path(value: Any) -> Path:
     return Path(_path_text(value)).expanduser()
 
@@ -250,6 +255,7 @@ def _path_text(value: Any) -> str:
 _CONVERTERS: dict[Any, Any] = {
     Location: _to_location,
     ByteSize: _to_bytes,
+    FrameStep: _to_frame_step,
     LayerNumbers: _to_layers,
     ModuleNames: _to_words,
     int: _to_int,
@@ -265,6 +271,7 @@ STRING_TYPES = (Location, str, Path, tuple[str, ...])
 _DESCRIPTIONS: dict[Any, str] = {
     Location: "a folder or a URL",
     ByteSize: "a number of bytes, such as 4GB or 500MB",
+    FrameStep: "a whole number, or auto",
     LayerNumbers: "layer numbers, such as 4,8,12, or all",
     ModuleNames: "names of submodules, such as layer3,layer4",
     int: "a whole number",
@@ -403,7 +410,10 @@ def parse_settings(
     arguments = cls.complete_given(parsed) if issubclass(cls, FeatureSettings) else parsed
     settings = cls(**arguments)
     if isinstance(settings, FeatureSettings):
-        check_given_settings(settings, [name for name, value in parsed.items() if value is not None], owner)
+        given = [name for name, value in parsed.items() if value is not None]
+        if parsed.get("frame_step") == AUTO_STEP:  # the default, which yields to other settings
+            given.remove("frame_step")
+        check_given_settings(settings, given, owner)
     return settings
 
 

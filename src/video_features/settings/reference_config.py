@@ -6,15 +6,20 @@ import json
 import logging
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
 from ..errors import SettingsError
 from ..messages import Message, to_message
 from ..storage.paths.locations import absolute_path
+from .conflicts import list_replaced
 from .parsing import coerce
+from .shared import is_shared
 from .validation import get_type_hints, list_choices, unknown_name_message
+from .video_model_settings import VideoModelSettings
+from .vision_language_settings import VisionLanguageSettings
+from .visual_settings import VisualSettings
 
 log = logging.getLogger(__name__)
 
@@ -46,6 +51,40 @@ RUN_DEFAULTS: dict[str, Any] = {
 IGNORE_CLONE_HINT = "config=null ignores the clone's config file"
 # Our own settings that it takes to match some version of the reference.
 MATCHING_SETTINGS = {"weights", "crop_rounding", "colours"}
+# The model inputs of the reference's interfaces, where they differ from our defaults. The reference pins OpenCV 4.7 and
+# PyAV 10, which ignore a video's color tag. Features that it lacks get the input of their usual extraction scripts.
+_EVERY_FRAME = {"frame_step": None}
+_SCRIPT_RANGE = {"mean": None, "std": None}  # see `model_info.trained_inputs.UNSET_PIXEL_SETTINGS`
+MODEL_INPUTS: dict[str, dict[str, Any]] = {
+    "hf_video": {"tail": "drop", "mean": None, "std": None},  # the range of the checkpoint's processor
+    "i3d": _EVERY_FRAME,
+    "i3d_resnet50": _EVERY_FRAME | _SCRIPT_RANGE,
+    "pe_av": {"tail": "drop"},
+    "r21d": _EVERY_FRAME,
+    "s3d": {"resize": None} | _SCRIPT_RANGE,
+    "torchvision_video": _EVERY_FRAME,
+    "vggish": {"before_relu": False},
+    "videomae_v2": _EVERY_FRAME | _SCRIPT_RANGE,
+}
+
+
+def get_reference_inputs(feature: str | None, settings_class: type[Any], given: Collection[str] = ()) -> dict[str, Any]:
+    """Return the settings that give a model the reference's input, except those that the `given` settings decide.
+
+    `feature` is None for a user's model.
+    """
+    inputs: dict[str, Any] = {}
+    if is_shared(settings_class, "as_stored"):
+        inputs["as_stored"] = True
+    always_follows_tag = issubclass(settings_class, VideoModelSettings | VisionLanguageSettings)
+    inherits_colors = (
+        settings_class.__dataclass_fields__.get("colours") is VisualSettings.__dataclass_fields__["colours"]
+    )
+    if inherits_colors and not always_follows_tag:
+        inputs["colours"] = "bt601"
+    inputs |= MODEL_INPUTS.get(feature or "", {})
+    decided = {*given, *(replaced for name in given for replaced in list_replaced(name))}
+    return {name: value for name, value in inputs.items() if name not in decided}
 
 
 def get_reference_defaults(feature: str) -> dict[str, Any]:

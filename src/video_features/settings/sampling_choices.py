@@ -5,13 +5,16 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection
 from dataclasses import dataclass
+from fractions import Fraction
 
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
+from ..model_info.trained_inputs import TrainedRate
 from .conflicts import find_replacements
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
 from .shared import Group, get_group, is_shared
+from .trained_settings import TrainedRateSettings
 from .vision_language_settings import VisionLanguageSettings, explain_removed_setting
 from .visual_settings import ClipSettings
 
@@ -34,29 +37,39 @@ class SamplingChoices:
 
     fps: float | None  # None with `keyframes`, where the frame rate only sets the minimum gap between frames
     total: int | None
-    frame_step: int | None
+    frame_step: int | None  # None for "auto", which sets `trained_rate`
     sampling: str
     every: Length | None
     steps: int | None
     window: Length | None
     anchor: str
     always_spreads: bool = False  # the model has no frame rate of its own, so a step's window is the step itself
+    trained_rate: TrainedRate | None = None
 
     @classmethod
     def from_settings(cls, settings: FeatureSettings) -> SamplingChoices:
         shared = settings.shared
         every, window = shared.every, shared.window
+        trained_rate = settings.trained_rate if isinstance(settings, TrainedRateSettings) else None
+        frame_step = shared.frame_step if trained_rate is None else None
         return cls(
-            fps=None if shared.frame_step or shared.keyframes else shared.extraction_fps,
+            fps=None if frame_step or shared.keyframes else shared.extraction_fps,
             total=shared.extraction_total,
-            frame_step=shared.frame_step,
+            frame_step=frame_step,
             sampling=shared.sampling,
             every=None if every is None else parse_length("every", every),
             steps=shared.steps,
             window=None if window is None else parse_length("window", window),
             anchor=shared.anchor,
             always_spreads=isinstance(settings, VisionLanguageSettings),
+            trained_rate=trained_rate,
         )
+
+    def choose_frame_step(self, video_fps: Fraction) -> Fraction:
+        """Return the distance between sampled frames, in frames of the video, if neither `fps` nor `total` is set."""
+        if self.trained_rate is None:
+            return Fraction(self.frame_step or 1)
+        return self.trained_rate.choose_step(video_fps)
 
     @property
     def has_steps(self) -> bool:

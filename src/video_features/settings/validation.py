@@ -22,6 +22,7 @@ from typing import Any, Literal, Union, get_args, get_origin
 from .._utils.option_names import to_option
 from ..errors import SettingsError, short_repr
 from ..messages import ALIASES, Message, Setting, to_message
+from ..model_info.trained_inputs import AUTO_STEP
 from .shared import is_shadowed
 
 MAX_LISTED_NAMES = 12
@@ -87,7 +88,8 @@ def check_bounds(settings: Any) -> None:
     for field in dataclasses.fields(settings):
         value = getattr(settings, field.name)
         bounds = get_bounds(type(settings), field.name)
-        if value is None or bounds is None or bounds.minimum <= value <= bounds.maximum:
+        is_word = isinstance(value, str) and value == AUTO_STEP
+        if value is None or is_word or bounds is None or bounds.minimum <= value <= bounds.maximum:
             continue
         if value <= 0 and bounds.minimum == 1:
             raise SettingsError(Message("{} must be greater than 0, got {}", Setting(field.name), short_repr(value)))

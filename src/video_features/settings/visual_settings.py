@@ -521,5 +521,5 @@ class SharedSettings(
 def has_small_footprint(settings: FeatureSettings) -> bool:
     """Return whether the model is small and its input is not enlarged, so that more processes can share a GPU."""
     is_long = isinstance(settings, ClipSettings) and (settings.stack_size or 0) > MAX_SMALL_CLIP_FRAMES
-    is_resized = is_set(settings, "resize")
+    is_resized = is_set(settings, "resize") and settings.shared.resize != getattr(type(settings), "resize", None)
     return settings.is_small and not is_long and not is_resized

@@ -287,6 +287,8 @@ def _setting_options(
         metavar = "|".join(choices)
     if default not in (None, ""):
         default_text = f"{default:g}" if isinstance(default, float) else default
+        if isinstance(default, tuple) and metavar == "R,G,B":
+            default_text = ",".join(f"{value:g}" for value in default)
         help = f"{help}  [default: {default_text}]"
     complete = completion.get_setting_completer(field, choices, features)
     make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)

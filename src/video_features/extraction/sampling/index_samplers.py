@@ -5,6 +5,7 @@ A selected frame keeps its presentation time, and lasts until the next selected 
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import Iterator
 from fractions import Fraction
@@ -55,9 +56,10 @@ class StrideSampler(IndexSampler):
     _held: Frame | None = None  # the latest selected frame, whose end is not known yet
     _end = Fraction(0)  # the end time of the latest frame in the time range
 
-    @property
-    def _stride(self) -> int:
-        return self.choices.frame_step or 1
+    @cached_property
+    def _stride(self) -> Fraction:
+        """The distance between selected frames. If it is not a whole number, the positions are rounded down."""
+        return Fraction(self.choices.frame_step or 1)
 
     @property
     def fps(self) -> Fraction:  # type: ignore[override]
@@ -72,22 +74,29 @@ class StrideSampler(IndexSampler):
         return self._stride >= SPARSE_RATIO
 
     def _choose_indices(self) -> Indices:
-        return np.array(self._inside[:: self._stride], np.intp)
+        numerator, denominator = self._stride.as_integer_ratio()
+        count = math.ceil(len(self._inside) / self._stride)
+        return self._inside.start + np.array([k * numerator // denominator for k in range(count)], np.intp)
 
     def _expected_without_limit(self) -> int:
-        return len(range(0, super()._expected_without_limit(), self._stride))
+        return math.ceil(super()._expected_without_limit() / self._stride)
 
     def _select(self, sample: Frame) -> Iterator[Frame]:
         for frame in super()._select(sample):
-            count = self._count_frames(sample)
-            if count and self._num_inside % self._stride == 0:
-                yield from self._release(frame.seconds)
-                self._held = frame
-            self._num_inside += count
-            _, self._end = self.segment.overlap(frame.seconds, frame.end_seconds)
-            # Skipped frames may reach past the range's last frame. MP4 and Matroska keep that end, as in saved outputs.
-            if sample.size is None and self._timeline.is_predicted:
-                self._end = min(self._end, self._timeline.start_of(self._inside.stop))
+            yield from self._take(frame, sample)
+
+    def _take(self, frame: Frame, sample: Frame) -> Iterator[Frame]:
+        """Count a frame of the time range, and hold it if it is selected. `sample` is the frame as it was decoded."""
+        count = self._count_frames(sample)
+        next_position = math.ceil(self._num_inside / self._stride) * self._stride
+        if count and math.floor(next_position) == self._num_inside:
+            yield from self._release(frame.seconds)
+            self._held = frame
+        self._num_inside += count
+        _, self._end = self.segment.overlap(frame.seconds, frame.end_seconds)
+        # Skipped frames may reach past the range's last frame. MP4 and Matroska keep that end, as in saved outputs.
+        if sample.size is None and self._timeline.is_predicted:
+            self._end = min(self._end, self._timeline.start_of(self._inside.stop))
 
     def _count_frames(self, sample: Frame) -> int:
         """Return how many frames a sample stands for. Skipped frames arrive as one placeholder without a size."""

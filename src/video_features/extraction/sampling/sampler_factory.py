@@ -37,6 +37,7 @@ from .step_samplers import (
     StreamingAudioStepSampler,
 )
 from .timeline import StepGrid, get_audio_extent, get_timeline
+from .trained_rate_samplers import LiveTrainedRateSampler, TrainedRateSampler
 from .visual_sampler import FrameSource, VisualSampler, get_requested_fps
 
 # The longest step or window that is cut during decoding. The audio of several steps is then held in memory.
@@ -72,6 +73,10 @@ class SamplerFactory:
         return SamplingChoices.from_settings(self.settings)
 
     @property
+    def _is_live(self) -> bool:
+        return getattr(self.source, "is_live", False)
+
+    @property
     def _frames_per_embedding(self) -> int:
         return max(stream.frames_per_embedding for stream in self.streams)
 
@@ -87,6 +92,10 @@ class SamplerFactory:
             return KeyframeSampler(settings, frames)
         if choices.frame_step is not None:
             return StrideSampler(settings, frames, limit=max_frames)
+        if choices.choose_frame_step(frames.track.fps) > 1 and not frames.track.is_picture:
+            sampler_class = LiveTrainedRateSampler if self._is_live else TrainedRateSampler
+            required = max(stream.required_items() for stream in self.streams)
+            return sampler_class(settings, frames, required=required, limit=max_frames)
         if choices.total is not None and choices.sampling != "middle":
             return TotalSampler(settings, frames, limit=max_frames)
         embeds_each_frame = not choices.has_steps and not takes_clips(settings, self.streams)
@@ -98,7 +107,7 @@ class SamplerFactory:
             return AudioVisualStepSampler(settings, frames, self._get_clip(frames), audio, sample_rate=self.audio_rate)
         has_clips = takes_clips(settings, self.streams)
         layout = self._get_clip(frames) if has_clips else self._create_frame_sampler(settings, frames)
-        if getattr(self.source, "is_live", False) and frames.segment is None:
+        if self._is_live and frames.segment is None:
             return LiveStepSampler(settings, frames, layout)
         if isinstance(layout, ClipLayout):
             return ClipStepSampler(settings, frames, layout)
@@ -108,8 +117,13 @@ class SamplerFactory:
         choices = self._choices
         needs_next_frame = self.settings.shared.stack_size == self._frames_per_embedding - 1  # for flow
         extra = 1 if needs_next_frame else 0
-        fps = get_requested_fps(choices, frames.track)
-        return ClipLayout(length=self._frames_per_embedding - extra, extra_frames=extra, fps=fps, choices=choices)
+        return ClipLayout(
+            length=self._frames_per_embedding - extra,
+            extra_frames=extra,
+            fps=get_requested_fps(choices, frames.track),
+            frame_step=choices.choose_frame_step(frames.track.fps),
+            choices=choices,
+        )
 
     def _create_audio_sampler(self, window: AudioWindow, segment: Segment | None) -> Sampler:
         if self._choices.has_steps and self.splitting is None:

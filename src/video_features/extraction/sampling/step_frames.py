@@ -23,11 +23,13 @@ class ClipLayout:
     Attributes:
         extra_frames: Further frames at the same spacing, such as the frame that completes I3D's last flow field.
         fps: The model's frame rate, or None for the video's frame rate.
+        frame_step: Without `fps`, the distance between the clip's frames, in frames of the video.
     """
 
     length: int
     extra_frames: int
     fps: Fraction | None
+    frame_step: Fraction
     choices: SamplingChoices
 
     @property
@@ -41,7 +43,7 @@ class ClipLayout:
             return None
         if self.fps is not None:
             return Length(self.length / self.fps)
-        return Length(Fraction(self.length * (self.choices.frame_step or 1)), in_frames=True)
+        return Length(self.length * self.frame_step, in_frames=True)
 
     def choose_frames(self, grid: StepGrid, step: int) -> Indices:
         """Return the numbers of the video frames that form the clip of time step `step`.

@@ -34,7 +34,8 @@ from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...extraction.stream import flatten_streams
 from ...messages import Hint, Message, Setting, join_messages
 from ...runtimes.thread_pools import single_threaded_opencv
-from ...settings import Bounds, ClipSettings, ResizeSettings, setting
+from ...settings import Bounds, setting
+from ...settings.trained_settings import TrainedRateSettings
 from ...settings.visual_settings import check_crop_size
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, disk_cached, read_checkpoint, select_weights
 from ...weights.resolve import resolve_weights
@@ -105,7 +106,8 @@ MAX_FLOW_PIXELS = 20  # the flow is clipped to ±20
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClipSettings, ResizeSettings):
+class Settings(TrainedRateSettings):
+    feature = "i3d"
     checkpoint_defaults = ("epsilon",)
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # one file per model
         None,

@@ -1,9 +1,9 @@
 """I3D-ResNet50: Kinetics-400 video models, one embedding per clip.
 
 The model is the inflated ResNet-50 of https://github.com/facebookresearch/video-nonlocal-net at 4b5d2dd105aa.
-Preprocessing follows https://github.com/GowthamGottimukkala/I3D_Feature_Extraction_resnet at 4cd6a1d98160, which is
-used for the features of UCF-Crime, ShanghaiTech and XD-Violence. It scales pixels to [-1, 1], although the model was
-trained on (x − 0.45) / 0.225, so predictions are less accurate than published.
+Sizes follow https://github.com/GowthamGottimukkala/I3D_Feature_Extraction_resnet at 4cd6a1d98160, which is
+used for the features of UCF-Crime, ShanghaiTech and XD-Violence. That script takes every frame and scales pixels to
+[-1, 1]. The defaults follow the training instead: 15 fps, and (x − 0.45) / 0.225.
 
     i3d_resnet50   float32 (N, 2048): the last feature map, averaged over time and space
 """
@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
 from ...messages import Message
-from ...settings import ClipSettings, ResizeSettings, setting
+from ...settings import setting
+from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
 from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from .. import i3d
@@ -52,7 +53,7 @@ MIN_CROP = 32  # the model's total stride
 class I3DResNet50(ClipModel):
     name = "i3d_resnet50"
     dimension = 2048
-    transform = ImageTransform(
+    transform = ImageTransform(  # the script's range, which the defaults of `mean` and `std` replace
         resize=(256, 340), interpolation="lanczos", crop=(224, 224), mean=(0.5, 0.5, 0.5), std=(0.5, 0.5, 0.5)
     )
     weights = WEIGHTS
@@ -66,10 +67,13 @@ class I3DResNet50(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ClipSettings, ResizeSettings):
+    class Settings(TrainedRateSettings):
+        feature = "i3d_resnet50"
         model_name: str = setting("baseline", "Model: baseline, or nonlocal (with non-local blocks).", metavar="NAME")
         stack_size: int = setting(16, f"Frames per clip, at least {MIN_FRAMES}.", metavar="N")
         step_size: int = setting(16, "Stride between consecutive clips, in frames.", metavar="N")
+        mean: tuple[float, ...] | None = mean_setting((0.45, 0.45, 0.45))
+        std: tuple[float, ...] | None = std_setting((0.225, 0.225, 0.225))
 
         def __post_init__(self) -> None:
             super().__post_init__()

@@ -82,6 +82,15 @@ class Settings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "f
     step_size: int | None = setting(
         None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N"
     )
+    tail: Literal["drop", "pad"] | None = setting(  # type: ignore[assignment]
+        None,
+        Message(
+            "The rest of the video after the last full clip: drop it, or pad it to a full clip. With pad, an extra "
+            "output array, padded_frames, counts the padding in each clip.  [default: pad, so that search covers the "
+            "end of a video; drop with {extraction_total}]"
+        ),
+        changes_model=False,
+    )
     pred_texts: tuple[str, ...] | None = setting(
         None,
         Message('With {show_pred}: zero-shot prompts, such as "[a dog barks, applause]".'),
@@ -116,7 +125,9 @@ class PeAudioVideo(TransformersModel):
             )
         frames_per_clip = settings.stack_size or 1
         fps = settings.extraction_fps or FPS
-        self.window = Window(frames_per_clip, settings.step_size or frames_per_clip, settings.tail)
+        tail = settings.tail or ("drop" if settings.extraction_total else "pad")
+        settings = replace(settings, tail=tail)
+        self.window = Window(frames_per_clip, settings.step_size or frames_per_clip, tail)
         self.samples_per_frame = info["rate"] / as_fraction(fps)
         if settings.modality == "video":  # `channels` then has no effect, so it must not change the metadata
             settings = replace(settings, channels="mean")
@@ -142,7 +153,7 @@ class PeAudioVideo(TransformersModel):
             return None
         samples = int(self.samples_per_frame)
         step = self.window.step / as_fraction(settings.extraction_fps or FPS)
-        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.tail)
+        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.shared.tail)
 
     def get_audio_rate(self) -> int | None:
         return self.info["rate"] if self.settings.modality == "both" else None

@@ -2,7 +2,7 @@
 
 The 34-layer models were pretrained on IG-65M and converted from Caffe2 by
 https://github.com/moabitcoin/ig65m-pytorch (release v1.0.0). All models are built from torchvision's `VideoResNet`.
-Preprocessing follows the reference tool, v-iashin/video_features at a2f61b7a4cf0.
+Preprocessing follows the reference tool, v-iashin/video_features at a2f61b7a4cf0, except that it takes every frame.
 
     r21d   float32 (N, 512): the pooled features before `fc`
 """
@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, ClassVar
 from ...extraction import ImageTransform, ModelCard, Paper
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
-from ...settings import ClipSettings, ResizeSettings, setting
+from ...settings import setting
+from ...settings.trained_settings import TrainedRateSettings
 from ...weights import Weights, sha256_prefix_from_url
 from .._kinetics import get_kinetics_400_labels
 from ..base import ClipModel
@@ -81,7 +82,8 @@ class R2Plus1D(ClipModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ClipSettings, ResizeSettings):
+    class Settings(TrainedRateSettings):
+        feature = "r21d"
         is_small = True
         model_name: str = setting("r2plus1d_18_16_kinetics", f"Model: {', '.join(URLS)}.", metavar="NAME")
         stack_size: int | None = setting(

@@ -5,8 +5,8 @@ research/audioset/vggish). The weights were converted by https://github.com/harr
 in the reference tool, v-iashin/video_features at a2f61b7a4cf0, samples are reduced to 16 bits, and channels are
 averaged before resampling.
 
-    vggish   float32 (N, 128): the output of the last layer, after its ReLU; with `post_process`, whitened and
-             quantized to integers 0 … 255, the 8-bit format of AudioSet's published features
+    vggish   float32 (N, 128): the output of the last layer, after its ReLU; with `post_process`, the output before
+             the ReLU, whitened and quantized to integers 0 … 255, the 8-bit format of AudioSet's published features
 
 With `before_relu`, the last ReLU is left out, as for FAD: see the recipe `fad-vggish`.
 """
@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
@@ -29,7 +29,9 @@ from ...extraction.layers.selection import OutputSelection
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Message
 from ...settings import AudioSettings, Bounds, setting
+from ...settings.player_defaults import AUTO
 from ...settings.shared import Group
+from ...settings.validation import Switch
 from ...weights import Weights, select_weights, sha256_prefix_from_url
 from ..base import AudioModel
 
@@ -81,7 +83,13 @@ class Settings(AudioSettings):
         metavar="SECONDS",
         bounds=Bounds(0.01, 24 * 3600, "from the hop of the spectrogram, 0.01 s, to one day"),
     )
-    before_relu: bool = setting(False, "Return the activations before the last ReLU, as FAD requires.")
+    before_relu: Switch = setting(
+        AUTO,
+        Message(
+            "Take the activations before the last ReLU, as FAD requires.  [default: only with {post_process}, whose "
+            "PCA was fitted to them]"
+        ),
+    )
     post_process: bool = setting(
         False, "Whiten and quantize the embeddings to 0 … 255, like AudioSet's published features."
     )
@@ -91,6 +99,9 @@ class Settings(AudioSettings):
         "padded_frames, counts the padded spectrogram frames in each window.",
         group=Group.CLIPS,
     )
+
+
+_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
 
 
 class VGGish(AudioModel):
@@ -110,6 +121,11 @@ class VGGish(AudioModel):
     selects_model = False
     settings: Settings
     Settings = Settings
+
+    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+        if settings.before_relu == AUTO:
+            settings = replace(settings, before_relu=settings.post_process)
+        super().__init__(settings, predict=predict)
 
     def select_checkpoint(self, part: str = "vggish") -> Weights:
         return select_weights((self.settings.weights or {}).get(part), self.published_weights(part))
@@ -146,7 +162,7 @@ class VGGish(AudioModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_vggish import load
 
-        return load(checkpoint, before_relu=self.settings.before_relu)
+        return load(checkpoint, before_relu=bool(self.settings.before_relu))
 
     def build_pca(self, checkpoint: Path) -> nn.Module:
         from .modeling_vggish import load_pca

@@ -1,8 +1,9 @@
 """VideoMAE V2: Kinetics-710 video transformers, used for temporal action detection, one embedding per clip.
 
-Models, clips and preprocessing follow `extract_tad_feature.py` of https://github.com/OpenGVLab/VideoMAEv2 at
+Models, clips and sizes follow `extract_tad_feature.py` of https://github.com/OpenGVLab/VideoMAEv2 at
 29eab1e8a588, which produced the features that OpenTAD and ActionFormer train on: with a stride of 4 frames for
-THUMOS14, and 16 for FineAction.
+THUMOS14, and 16 for FineAction. That script takes every frame and does not normalize it. The defaults follow the
+training instead: every fourth frame at 30 fps, with ImageNet's mean and std.
 
     videomae_v2   float32 (N, D): the layer-normalized mean of the tokens. D is 1408 (giant), 768 (base) or 384 (small)
 
@@ -22,7 +23,8 @@ from ...extraction import ImageTransform, ModelCard, Paper
 from ...extraction.preprocessing.image_transform import with_sizes
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
-from ...settings import ClipSettings, ResizeSettings, setting
+from ...settings import setting
+from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
 from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from .._kinetics import KINETICS_710_LABELS, get_kinetics_710_labels
@@ -80,12 +82,15 @@ MIN_CROP = 16  # one patch
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClipSettings, ResizeSettings, without=["crops"]):
+class Settings(TrainedRateSettings, without=["crops"]):
+    feature = "videomae_v2"
     model_name: str = setting(
         GIANT, f"Model: {', '.join(VARIANTS)}. The giant models are slow without a GPU.", metavar="NAME"
     )
     stack_size: int = setting(16, "Frames per clip, an even number. The models were trained on 16.", metavar="N")
     step_size: int = setting(4, "Stride between consecutive clips, in frames.", metavar="N")
+    mean: tuple[float, ...] | None = mean_setting((0.485, 0.456, 0.406))
+    std: tuple[float, ...] | None = std_setting((0.229, 0.224, 0.225))
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -99,7 +104,7 @@ class Settings(ClipSettings, ResizeSettings, without=["crops"]):
 class VideoMaeV2(ClipModel):
     name = "videomae_v2"
     card = CARD
-    # Scales to [0, 1], and ignores the aspect ratio.
+    # Ignores the aspect ratio. The defaults of `mean` and `std` add the normalization.
     transform: ImageTransform = ImageTransform(resize=(SIDE, SIDE), interpolation=BILINEAR_WITHOUT_ANTIALIASING)
     weights: ClassVar = {
         name: Weights(

@@ -7,6 +7,10 @@ i3d:
   flow_type: pwc
   preprocessing: ffmpeg
   tail: cycle
+  as_stored: true
+  colours: bt601
+vggish:
+  as_stored: true
 files:
   - path: "i3d_25fps_stack64step64_2stream_npy/{video}_rgb.npy"
     array: i3d.rgb

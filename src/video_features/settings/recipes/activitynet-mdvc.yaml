@@ -7,6 +7,10 @@ i3d:
   flow_type: pwc
   preprocessing: ffmpeg
   tail: cycle
+  as_stored: true
+  colours: bt601
+vggish:
+  as_stored: true
 files:
   - path: sub_activitynet_v1-3.i3d_25fps_stack24step24_2stream.hdf5
     arrays:

@@ -4,6 +4,7 @@ hf_audio:
   model_name: laion/clap-htsat-unfused
   hop_seconds: 1
   tail: all
+  as_stored: true
 paper: https://arxiv.org/abs/2311.01616
 source: https://github.com/microsoft/fadtk, version 1.1.0, with the model clap-laion-audio
 compared: >-

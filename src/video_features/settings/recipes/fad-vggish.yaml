@@ -3,6 +3,7 @@ feature: vggish
 vggish:
   before_relu: true
   hop_seconds: 0.96
+  as_stored: true
 paper: https://arxiv.org/abs/1812.08466
 source: https://github.com/microsoft/fadtk, version 1.1.0, with the model vggish
 compared: >-

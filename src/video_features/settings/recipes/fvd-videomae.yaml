@@ -4,6 +4,11 @@ videomae_v2:
   model_name: vit_giant_patch14_224_ssv2
   stack_size: 16
   first_clip: true
+  frame_step: null  # every frame
+  mean: 0
+  std: 1
+  as_stored: true
+  colours: bt601
 paper: https://arxiv.org/abs/2404.12391
 source: https://github.com/songweige/content-debiased-fvd/blob/a1e037ab7cb087debd2221d14ae4a001ec054201/cdfvd/fvd.py
 compared: >-

@@ -8,6 +8,9 @@ i3d:
   first_clip: true
   resize: 224x224
   preprocessing: torch
+  frame_step: null  # every frame
+  as_stored: true
+  colours: bt601
 paper: https://arxiv.org/abs/1812.01717
 source: https://github.com/songweige/content-debiased-fvd/blob/a1e037ab7cb087debd2221d14ae4a001ec054201/cdfvd/fvd.py
 compared: >-

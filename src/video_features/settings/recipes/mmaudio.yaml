@@ -6,8 +6,12 @@ clip:
   resize: 384x384
   crop_size: 384
   normalize: true
+  as_stored: true
+  colours: tagged
 synchformer:
   extraction_fps: 25
+  as_stored: true
+  colours: tagged
 files:
   - path: "{video}.pth"
     arrays:
@@ -20,7 +24,6 @@ compared: >-
   Against the published code, not the released features. With small models and synthetic weights, all embeddings of two
   videos match MMAudio's to 5e-3. Tested separately, Synchformer matches to 1e-4.
 differs: >-
-  MMAudio resizes frames with PyTorch rather than PIL, so pixel values differ by 1 or 2 out of 255. It converts HD
-  videos with the color matrix declared in the file; add --colors tagged to match. The file does not contain the audio
-  and caption features that MMAudio's training also needs. The end of its training/extract_video_training_latents.py
-  merges complete files into the memory-mapped ones that training reads.
+  MMAudio resizes frames with PyTorch rather than PIL, so pixel values differ by 1 or 2 out of 255. The file does not
+  contain the audio and caption features that MMAudio's training also needs. The end of its
+  training/extract_video_training_latents.py merges complete files into the memory-mapped ones that training reads.

@@ -7,6 +7,9 @@ i3d:
   checkpoint: deepmind
   epsilon: 0.001
   flow_type: tvl1
+  frame_step: null  # every frame
+  as_stored: true
+  colours: bt601
 files:
   - path: "features/{video}.npy"
     array: {of: [i3d.rgb, i3d.flow], transposed: true}

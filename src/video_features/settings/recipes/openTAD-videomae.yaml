@@ -4,6 +4,11 @@ videomae_v2:
   model_name: vit_giant_patch14_224
   stack_size: 16
   step_size: 4
+  frame_step: null  # every frame
+  mean: 0
+  std: 1
+  as_stored: true
+  colours: tagged
 files:
   - path: "{video}.npy"
     array: videomae_v2
@@ -13,5 +18,5 @@ compared: >-
   Against the published code, not the released features. With the small model and synthetic weights, the embeddings of
   two videos match to 1e-4.
 differs: >-
-  decord converts HD videos with the color matrix declared in the file; add --colors tagged to match. There are no
-  other known differences.
+  There are no known differences. Like the published code, the recipe takes every frame and does not normalize it,
+  although the model was trained on every fourth frame, with ImageNet's mean and std.

@@ -7,10 +7,14 @@ slowfast:
   stack_size: 60
   step_size: 60
   tail: pad
+  as_stored: true
+  colours: bt601
 clip:
   model_name: ViT-B/32
   preprocessing: hero
   extraction_fps: 0.5
+  as_stored: true
+  colours: bt601
 files:
   - path: "slowfast_features/{video}.npz"
     arrays: {features: {of: slowfast, dtype: float16}}

@@ -3,6 +3,8 @@ feature: resnet
 resnet:
   model_name: resnet50
   extraction_fps: 21.5
+  as_stored: true
+  colours: bt601
 files:
   - path: "feature_resnet50_dim2048_21.5fps/{video}.pkl"
     array: {of: resnet, rows: 215, cycled: true}

@@ -6,6 +6,9 @@ i3d:
   resize: 340x256
   epsilon: 0.001
   flow_type: tvl1
+  frame_step: null  # every frame
+  as_stored: true
+  colours: bt601
 files:
   - path: "{video}.npy"
     array: [i3d.rgb, i3d.flow]

@@ -6,6 +6,8 @@ clip:
   frame_step: 16
   resize: 340x256
   crops: 10
+  as_stored: true
+  colours: bt601
 files:
   - path: "{video}__{crop}.npy"
     array: {of: clip, crops: [4, 0, 1, 2, 3, 9, 6, 5, 8, 7], full_steps: true}

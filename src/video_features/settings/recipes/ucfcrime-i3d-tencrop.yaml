@@ -6,6 +6,11 @@ i3d_resnet50:
   step_size: 16
   crops: 10
   tail: pad
+  frame_step: null  # every frame
+  mean: 0.5
+  std: 0.5
+  as_stored: true
+  colours: bt601
 files:
   - path: "{video}_i3d.npy"
     array: {of: i3d_resnet50, crops: [0, 1, 4, 2, 3, 5, 6, 9, 7, 8]}

@@ -6,8 +6,11 @@ i3d:
   stack_size: 16
   step_size: 16
   crops: 5
+  as_stored: true
+  colours: bt601
 vggish:
   hop_seconds: 2/3
+  as_stored: true
 files:
   - path: "i3d-features/RGB/{video}__{crop}.npy"
     array: {of: i3d.rgb, crops: [4, 0, 1, 2, 3]}

@@ -1,0 +1,111 @@
+"""The samplers of `frame_step="auto"`, for videos that have more frames than the model was trained on.
+
+If that step would leave a video or segment without a clip, one clip is spread over its frames:
+
+    frames      0 1 2 3 4 5 6 7 8 9        a step of 4, and clips of 4 frames
+    step 4      0       4       8          too few
+    step 10/4   0   2     5   7
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Iterator
+from fractions import Fraction
+from functools import cached_property
+
+from ..._utils.logs import log_and_ignore
+from ...errors import MediaError, pluralize
+from ...media import Frame
+from ...runtimes.memory_budget import get_memory_budget
+from ...settings import VisualSettings
+from .index_samplers import StrideSampler
+from .visual_sampler import FrameSource
+
+log = logging.getLogger(__name__)
+
+HEADER_MARGIN = 2  # a header may declare too many frames, so it must have this many times those of a clip
+
+
+class TrainedRateSampler(StrideSampler):
+    """Counts the frames before decoding, unless the header shows that there are plenty.
+
+    Args:
+        required: The number of frames that one embedding needs.
+    """
+
+    rate_hint = ""  # a video that is too short has had all its frames selected
+
+    def __init__(self, settings: VisualSettings, frames: FrameSource, *, required: int, limit: int) -> None:
+        super().__init__(settings, frames, limit=limit)
+        self._required = required
+        self._is_salvaged = settings.shared.salvage
+
+    def describe(self, count: int) -> str:
+        return pluralize(count, "frame")
+
+    def count_frames_now(self) -> None:
+        """Scan the file, which the samplers of its segments cannot do during decoding."""
+        with log_and_ignore(MediaError, log, "Cannot count the frames"):  # decoding reports the error
+            _ = self._timeline
+
+    @cached_property
+    def _stride(self) -> Fraction:
+        with log_and_ignore(MediaError, log, "Cannot count the frames"):  # decoding reports the error
+            trusts_header = self.track.is_length_stated and self.track.has_constant_rate and not self._is_salvaged
+            if not trusts_header or not self._fills_clip(self.count_source_frames() // HEADER_MARGIN):
+                return self._choose_stride(len(self._inside))
+        return self._usual_step
+
+    @property
+    def _usual_step(self) -> Fraction:
+        return self.choices.choose_frame_step(self.track.fps)  # a scan may correct the header's rate
+
+    def _fills_clip(self, num_frames: int) -> bool:
+        return math.ceil(num_frames / self._usual_step) >= self._required
+
+    def _choose_stride(self, num_frames: int) -> Fraction:
+        if self._fills_clip(num_frames):
+            return self._usual_step
+        return max(Fraction(1), Fraction(num_frames, self._required))
+
+
+class LiveTrainedRateSampler(TrainedRateSampler):
+    """For a source that can be read only once: holds the first frames until they fill a clip, or the source ends."""
+
+    def __init__(self, settings: VisualSettings, frames: FrameSource, *, required: int, limit: int) -> None:
+        super().__init__(settings, frames, required=required, limit=limit)
+        self._stride = self._usual_step
+        self._waiting: list[Frame] = []
+        self._has_chosen_stride = False
+
+    def count_frames_now(self) -> None:
+        """A live source cannot be scanned."""
+
+    @property
+    def is_sparse(self) -> bool:
+        return False
+
+    def release(self) -> None:
+        super().release()
+        self._waiting = []
+
+    def _take(self, frame: Frame, sample: Frame) -> Iterator[Frame]:
+        self._waiting.append(frame)
+        rgb_bytes = 3 * math.prod(frame.size or ())
+        exceeds_memory = len(self._waiting) * rgb_bytes > get_memory_budget().limit
+        if self._has_chosen_stride or self._fills_clip(len(self._waiting)) or exceeds_memory:
+            yield from self._take_waiting()
+
+    def _select_remaining(self) -> Iterator[Frame]:
+        if not self._has_chosen_stride:
+            self._stride = self._choose_stride(len(self._waiting))
+            yield from self._take_waiting()
+        yield from super()._select_remaining()
+
+    def _take_waiting(self) -> Iterator[Frame]:
+        self._has_chosen_stride = True
+        waiting, self._waiting = self._waiting, []
+        for frame in waiting:
+            yield from super()._take(frame, frame)

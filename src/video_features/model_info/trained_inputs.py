@@ -1,0 +1,89 @@
+"""The frame rates that `frame_step="auto"` approaches, and which settings give a video the same input.
+
+The models' pages name the source of each rate. Saved outputs record only "auto", so changing a rate changes their
+meaning: it needs a new `REVISION`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import Any, Final
+
+AUTO_STEP: Final = "auto"
+RATE_TOLERANCE = Fraction(1, 20)  # 29.97 fps counts as 30, and so does the average rate of a phone's video
+
+
+@dataclass(frozen=True)
+class TrainedRate:
+    """The frame rates that suit a model's weights, in frames per second."""
+
+    lowest: float
+    highest: float
+
+    def choose_step(self, video_fps: Fraction) -> Fraction:
+        """Return the distance between sampled frames, at least 1. A whole number is preferred, as it keeps motion even.
+
+        video's fps        10    25     30    50     60
+        step for 15        1     5/3    2     10/3   4
+        step for 25–30     1     1      1     2      2
+        """
+        lowest, highest = Fraction(self.lowest), Fraction(self.highest)
+        step = math.ceil(video_fps / (highest * (1 + RATE_TOLERANCE)))
+        if step == 1 or video_fps / step >= lowest * (1 - RATE_TOLERANCE):
+            return Fraction(step)
+        return video_fps / lowest
+
+
+def get_trained_rate(feature: str, model_name: str) -> TrainedRate | None:
+    """Return the rate of a built-in model, or None if its family has no `frame_step="auto"`."""
+    match feature:
+        case "i3d":
+            return TrainedRate(25, 30)
+        case "r21d" if "_34_" in model_name:
+            return TrainedRate(15, 30)
+        case "torchvision_video" if model_name.startswith("mvit"):
+            return TrainedRate(7.5, 7.5)
+        case "i3d_resnet50" | "r21d" | "torchvision_video":
+            return TrainedRate(15, 15)
+        case "videomae_v2" if model_name.endswith("_ssv2"):  # 16 frames of a video that lasts about 4 s
+            return TrainedRate(4, 4)
+        case "videomae_v2":
+            return TrainedRate(7.5, 7.5)
+    return None
+
+
+# The normalization and size that these families have if the settings are None. Their defaults differ from that.
+UNSET_PIXEL_SETTINGS: dict[str, dict[str, Any]] = {
+    "i3d_resnet50": {"mean": (0.5, 0.5, 0.5), "std": (0.5, 0.5, 0.5)},
+    "s3d": {"mean": (0, 0, 0), "std": (1, 1, 1), "resize": "224"},
+    "videomae_v2": {"mean": (0, 0, 0), "std": (1, 1, 1)},
+}
+
+
+def list_redundant_settings(feature: str, settings: Mapping[str, Any]) -> list[str]:
+    """Return the names of the pixel settings whose value has the same effect as None."""
+    redundant = []
+    for name, unset_value in UNSET_PIXEL_SETTINGS.get(feature, {}).items():
+        value = settings.get(name)
+        if (tuple(value) if isinstance(value, list) else value) == unset_value:
+            redundant.append(name)
+    return redundant
+
+
+def get_effective_settings(feature: str, settings: Mapping[str, Any], source_fps: float | None) -> dict[str, Any]:
+    """Return a built-in feature's recorded settings, with None for each value that has no effect on a video.
+
+    Two sets of settings give that video the same features if the results are equal. If the video's rate is unknown,
+    `frame_step="auto"` is assumed to have an effect.
+    """
+    effective = dict(settings) | dict.fromkeys(list_redundant_settings(feature, settings))
+    rate = get_trained_rate(feature, str(settings.get("model_name", "")))
+    step = settings.get("frame_step")
+    if rate is not None and step == AUTO_STEP and source_fps:
+        step = rate.choose_step(Fraction(source_fps))
+    if rate is not None and step == 1:
+        effective["frame_step"] = None
+    return effective
