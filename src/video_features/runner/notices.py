@@ -9,16 +9,16 @@ from dataclasses import is_dataclass
 from .._utils.hints import can_follow
 from .._utils.logs import PACKAGE
 from ..errors import escape_unprintable, pluralize
-from ..extraction import Extractor
+from ..extraction import ExtractorCore
 from ..extraction.color_notice import ColorNotice
 from ..extraction.filler_notice import is_mostly_padding
 from ..extraction.truncation_notice import describe_truncation
 from ..messages import Hint, Message, Setting, either, to_message
+from ..model_info.feature_traits import get_traits
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import get_model_folder
 from ..outputs.readers.index import describe_paths
 from ..results import Outcome
-from ..results.vectors import NON_EMBEDDING_FEATURES
 from ..runtimes.devices import Device
 from ..settings import FeatureSettings
 from ..settings.feature_settings import is_fast
@@ -188,10 +188,10 @@ def has_default_colors(request: Request, name: str) -> bool:
     """Return True for an embedding model, unless the user has set `colors` or chosen a built-in recipe."""
     is_given = not request.given_settings.isdisjoint(["colours", f"{name}.colours"])
     is_benchmark = request.run.recipe in list_recipes()
-    return not is_given and not is_benchmark and request.get_feature_name(name) not in NON_EMBEDDING_FEATURES
+    return not is_given and not is_benchmark and not get_traits(request.get_feature_name(name)).is_measurement
 
 
-def warn_about_stride_gaps(request: Request, extractors: Iterable[Extractor]) -> None:
+def warn_about_stride_gaps(request: Request, extractors: Iterable[ExtractorCore]) -> None:
     """Warn about each clip model whose default stride is longer than its clips."""
     for extractor in extractors:
         name = extractor.name
@@ -231,7 +231,7 @@ def _has_default_stride(request: Request, name: str) -> bool:
     return not is_given or request.features[name].shared.step_size is None  # `null` selects the default
 
 
-def _has_stride_gaps(extractor: Extractor) -> bool:
+def _has_stride_gaps(extractor: ExtractorCore) -> bool:
     settings = extractor.settings
     shared = settings.shared
     size = shared.stack_size
@@ -247,7 +247,7 @@ def _has_stride_gaps(extractor: Extractor) -> bool:
     return not is_single_clip
 
 
-def describe_idle_tensor_cores(extractor: Extractor, device: Device, given: Collection[str]) -> Message | None:
+def describe_idle_tensor_cores(extractor: ExtractorCore, device: Device, given: Collection[str]) -> Message | None:
     """Return a hint if `fast` would use tensor cores that an extractor leaves idle. `given` are the user's settings."""
     if device.type != "cuda" or is_fast(extractor.settings) or extractor.settings.tf32:
         return None
