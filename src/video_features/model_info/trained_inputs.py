@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from fractions import Fraction
 from typing import Any, Final
 
@@ -32,29 +33,22 @@ class TrainedRate:
         """
         lowest, highest = Fraction(self.lowest), Fraction(self.highest)
         step = math.ceil(video_fps / (highest * (1 + RATE_TOLERANCE)))
-        if step == 1 or video_fps / step >= lowest * (1 - RATE_TOLERANCE):
+        if step <= 1:
+            return Fraction(1)
+        if video_fps / step >= lowest * (1 - RATE_TOLERANCE):
             return Fraction(step)
         return video_fps / lowest
 
 
-def get_trained_rate(feature: str, model_name: str) -> TrainedRate | None:
-    """Return the rate of a built-in model, or None if its family has no `frame_step="auto"`."""
-    match feature:
-        case "i3d":
-            return TrainedRate(25, 30)
-        case "r21d" if "_34_" in model_name:
-            return TrainedRate(15, 30)
-        case "torchvision_video" if model_name.startswith("mvit"):
-            return TrainedRate(7.5, 7.5)
-        case "i3d_resnet50" | "r21d" | "torchvision_video":
-            return TrainedRate(15, 15)
-        case "videomae_v2" if model_name.endswith("_ssv2"):  # 16 frames of a video that lasts about 4 s
-            return TrainedRate(4, 4)
-        case "videomae_v2":
-            return TrainedRate(7.5, 7.5)
-    return None
-
-
+# {feature: {pattern of model names: rate}}. The first matching pattern applies.
+TRAINED_RATES = {
+    "i3d": {"*": TrainedRate(25, 30)},
+    "i3d_resnet50": {"*": TrainedRate(15, 15)},
+    "r21d": {"r2plus1d_34_*": TrainedRate(15, 30), "*": TrainedRate(15, 15)},
+    "torchvision_video": {"mvit*": TrainedRate(7.5, 7.5), "*": TrainedRate(15, 15)},
+    # The model for Something-Something V2 got 16 frames of a video that lasts about 4 s.
+    "videomae_v2": {"*_ssv2": TrainedRate(4, 4), "*": TrainedRate(7.5, 7.5)},
+}
 # The normalization and size that these families have if the settings are None. Their defaults differ from that.
 UNSET_PIXEL_SETTINGS: dict[str, dict[str, Any]] = {
     "i3d_resnet50": {"mean": (0.5, 0.5, 0.5), "std": (0.5, 0.5, 0.5)},
@@ -63,12 +57,22 @@ UNSET_PIXEL_SETTINGS: dict[str, dict[str, Any]] = {
 }
 
 
+def get_trained_rate(feature: str, model_name: str) -> TrainedRate | None:
+    """Return the rate of a built-in model, or None if its family has no `frame_step="auto"`."""
+    for pattern, rate in TRAINED_RATES.get(feature, {}).items():
+        if fnmatchcase(model_name, pattern):
+            return rate
+    return None
+
+
 def list_redundant_settings(feature: str, settings: Mapping[str, Any]) -> list[str]:
     """Return the names of the pixel settings whose value has the same effect as None."""
     redundant = []
     for name, unset_value in UNSET_PIXEL_SETTINGS.get(feature, {}).items():
         value = settings.get(name)
-        if (tuple(value) if isinstance(value, list) else value) == unset_value:
+        if isinstance(value, list):
+            value = tuple(value)
+        if value == unset_value:
             redundant.append(name)
     return redundant
 
@@ -87,3 +91,15 @@ def get_effective_settings(feature: str, settings: Mapping[str, Any], source_fps
     if rate is not None and step == 1:
         effective["frame_step"] = None
     return effective
+
+
+def may_have_dropped_tail(settings: Mapping[str, Any], num_clips: int, duration_seconds: float | None) -> bool:
+    """Return whether `tail="pad"` may add a clip to an output that was saved with `tail="drop"` and these settings."""
+    if settings.get("first_clip"):
+        return False
+    fps, clip_length, step = (settings.get(name) for name in ("extraction_fps", "stack_size", "step_size"))
+    has_segments = settings.get("segments") or settings.get("per")
+    if has_segments or not (fps and clip_length and step and duration_seconds):
+        return True
+    num_frames = math.floor(duration_seconds * fps + 0.5)  # as FFmpeg's fps filter counts
+    return bool(num_frames > (num_clips - 1) * step + clip_length)
