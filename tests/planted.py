@@ -594,11 +594,11 @@ FAULTS = [
         "analysis/test_incomplete_folders.py",
     ),
     Fault(
-        "the viewer is served to other sites",
-        "viewer/app.py",
-        "return self._app if is_local else",
-        "return self._app if host else",
-        "viewer/test_viewer_app.py",
+        "the viewer is served without its token",
+        "viewer/access.py",
+        "return hmac.compare_digest(given.encode(), secret.encode())",
+        "return bool(given)",
+        "viewer/test_access.py",
     ),
     # Labels and tables
     Fault(
