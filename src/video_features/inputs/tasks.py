@@ -148,6 +148,10 @@ class Task:
     def open(self, source_fps: float | None) -> MediaSource:
         return open_source(self.video.source, fps=source_fps, identity=self.identity, segment=self.video.segment)
 
+    def open_file(self, source_fps: float | None) -> MediaSource:
+        """Open the entire video, whatever the task's time range is."""
+        return open_source(self.video.source, fps=source_fps, identity=self.identity)
+
     def source_metadata(self, source_fps: float | None) -> SourceMetadata:
         assert self.identity is not None
         metadata = SourceMetadata.from_identity(self.identity, self.video.segment, source_fps)

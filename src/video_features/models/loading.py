@@ -146,6 +146,17 @@ def share_run_folder(extractors: Sequence[ExtractorCore], folder: Path | None) -
         share_folder(extractors, folder)
 
 
+def expect_served_models(extractors: Sequence[ExtractorCore], names: Mapping[str, str]) -> None:
+    """Make extractors that use a server stop if its replies name another model. `names` is keyed by extractor name."""
+    if names:
+        from ._vlm.served_stream import get_client  # other features need none of its imports
+
+        for extractor in extractors:
+            client = get_client(extractor)
+            if client is not None and extractor.name in names:
+                client.model.expect(names[extractor.name])
+
+
 def watch_for_filler(extractors: Sequence[ExtractorCore], recipe: str | None) -> None:
     """Make the extractors of one run warn if the user's settings fill their inputs with repeated frames or silence."""
     presets = find_recipe(recipe).settings if recipe is not None and recipe in list_recipes() else {}

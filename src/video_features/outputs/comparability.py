@@ -18,7 +18,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ..errors import OutputError
-from ..model_info.trained_inputs import get_effective_settings
+from ..model_info.trained_inputs import AUTO_STEP, get_effective_settings
 from ..results.selectors import name_model
 from ..results.vectors import SHOTS, SPEECH
 from ..settings.player_defaults import AS_STORED_VALUES
@@ -62,6 +62,11 @@ def is_decoding_correction(name: str) -> bool:
     return name.rpartition(".")[2] in DECODING_CORRECTIONS
 
 
+def may_leave_untouched(name: str, value: object) -> bool:
+    """Return whether a setting with this value changes the features of some videos, and not those of others."""
+    return is_decoding_correction(name) or name == "tail" or (name, value) == ("frame_step", AUTO_STEP)
+
+
 def list_ineffective_settings(first: Provenance, second: Provenance, source_fps: float | None) -> list[str]:
     """Return the settings that differ, but give a video of this frame rate the same values."""
     if first.feature != second.feature or first.code or second.code:
@@ -87,7 +92,7 @@ def find_conflicts(
     allowed = {*PER_VIDEO_SETTINGS, *ROUNDING_SETTINGS, *_NEUTRAL_SETTINGS}
     if differences:
         allowed.update(list_ineffective_settings(first, other, source_fps))
-    is_upgrade = ("as_stored" in first.implied_settings) != ("as_stored" in other.implied_settings)
+    is_upgrade = first.predates_corrections != other.predates_corrections
     if in_one_folder or is_upgrade:
         allowed.update(DECODING_CORRECTIONS)
     segmenters = f"{SHOTS}.", f"{SPEECH}."
@@ -99,11 +104,11 @@ def find_conflicts(
     return conflicts
 
 
-def find_common_provenance(outputs: Iterable[SavedOutput]) -> Provenance | Mixture:
+def find_common_provenance(outputs: Sequence[SavedOutput]) -> Provenance | Mixture:
     """Return the settings that give all these outputs of one folder, or else two outputs of different kinds."""
-    examples = _choose_examples(list(outputs))
-    # A legacy output may lack checkpoints in which the other outputs differ.
-    examples.sort(key=lambda output: -len(output.provenance.weights))
+    examples = _choose_examples(outputs)
+    # Prefer the newer outputs. Their run has checked the legacy ones, which may also lack checkpoints.
+    examples.sort(key=lambda output: (output.provenance.predates_corrections, -len(output.provenance.weights)))
     # One `frame_step` may give the frames of another, but not the reverse, so try each.
     candidates: dict[object, SavedOutput] = {}
     for output in examples:
@@ -142,7 +147,7 @@ def _find_mixture(first: SavedOutput, others: Iterable[SavedOutput]) -> Mixture 
     return None
 
 
-def check_one_kind(outputs: Iterable[SavedOutput], folder: str) -> Provenance:
+def check_one_kind(outputs: Sequence[SavedOutput], folder: str) -> Provenance:
     """Return the settings that give all these outputs of one model. Raises OutputError if there are none."""
     common = find_common_provenance(outputs)
     if isinstance(common, Provenance):

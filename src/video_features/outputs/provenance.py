@@ -153,6 +153,8 @@ class Provenance:
         measures: The names of the array's columns, if the array holds measures from 0 to 1 instead of embeddings. Only
             the built-in `caption` and `ask` have them, unlike a user's model of the same name.
         implied_settings: The names in `settings` that the extraction did not record, and that an upgrade has filled in.
+        served_model: The `model` in a server's replies, which may be more exact than the requested name. Empty without
+            a server, before its first reply, and in legacy metadata.
     """
 
     feature: str
@@ -166,6 +168,17 @@ class Provenance:
     linked_versions: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
     measures: tuple[str, ...] = ()
     implied_settings: tuple[str, ...] = ()
+    served_model: str = ""
+
+    @property
+    def is_known(self) -> bool:
+        """Whether settings were saved. They were not for another tool's arrays, or for copies of those arrays."""
+        return not self.settings.keys() <= {"model_name"}
+
+    @property
+    def predates_corrections(self) -> bool:
+        """Whether a release without `as_stored` has saved the metadata. It read every video as stored."""
+        return "as_stored" in self.implied_settings
 
     @property
     def revision(self) -> int:
@@ -234,6 +247,9 @@ class Provenance:
         """Return whether `fast` changed these settings, whereas `other` asks for exact values."""
         return bool(self.fast) and other.fast is None
 
+    def has_other_served_model(self, other: Provenance) -> bool:
+        return bool(self.served_model and other.served_model) and self.served_model != other.served_model
+
     def get_fingerprint(self) -> str:
         """Return a hash of the settings and weights. Dataset formats save it with each video."""
         settings = {
@@ -259,6 +275,8 @@ class Provenance:
         data |= {"weights": weights, "versions": dict(self.versions)}
         if self.measures:
             data["measures"] = list(self.measures)
+        if self.served_model:
+            data["served_model"] = self.served_model
         if self.fast is not None:
             data["fast"] = dict(self.fast)
         if self.signatures:
@@ -293,6 +311,7 @@ class Provenance:
             counts_as=counts_as,
             measures=tuple(measures),
             implied_settings=tuple(data.get(IMPLIED_KEY, ())),
+            served_model=str(data.get("served_model", "")),
         )
 
 

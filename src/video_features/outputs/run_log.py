@@ -33,7 +33,7 @@ from .code_versions import CodeVersions
 from .file_names import ExtraFiles
 from .formats import check_format
 from .metadata_format import NewerFormatError
-from .provenance import RANGE_RULE_VERSION, REVISION, Provenance
+from .provenance import Provenance
 from .run_files import read_run_bytes, read_run_files
 
 log = logging.getLogger(__name__)
@@ -63,10 +63,6 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
         entry["reason_parts"] = reason.as_json()
     entry["model_name"] = model
     entry.update(key)
-    # Record the versions against which the output was checked. `runner.resume` reads them in later runs.
-    if outcome.status == "skipped":
-        entry["range_rule"] = RANGE_RULE_VERSION
-        entry["revision"] = REVISION
     entry["host"] = host or socket.gethostname()
     entry["process"] = int(process) if host else os.getpid()
     return entry
@@ -80,8 +76,6 @@ class LoggedOutcome(NamedTuple):
     error: str
     location: str
     is_new: bool
-    range_rule: int | None = None
-    revision: int | None = None
     fault: str = ""
 
 
@@ -308,11 +302,11 @@ _get_key_fields = itemgetter(*KEY_FIELDS)
 
 def _parse_outcome(line: dict[str, Any], is_new: bool) -> LoggedOutcome:
     """Parse a log entry. To save memory, the reason and location of a finished video are dropped."""
-    status, versions = line["status"], (line.get("range_rule"), line.get("revision"))
+    status = line["status"]
     if status in ("done", "skipped"):
-        return LoggedOutcome(status, "", "", "", is_new, *versions)
+        return LoggedOutcome(status, "", "", "", is_new)
     reason, location = _parse_reason(line), display_location(line["location"])
-    return LoggedOutcome(status, reason, line["error"], location, is_new, *versions, line.get("fault", ""))
+    return LoggedOutcome(status, reason, line["error"], location, is_new, line.get("fault", ""))
 
 
 def _parse_reason(line: dict[str, Any]) -> str:

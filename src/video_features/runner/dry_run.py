@@ -42,10 +42,9 @@ from ..storage.paths.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .notices import warn_about_stride_gaps, warn_about_unused_prompts
 from .preparing.checks import check_distinct_folders, check_no_broken_shards, list_model_folders
-from .preparing.run_videos import collect_request_videos, iter_named_tasks, resolve_folders
+from .preparing.run_videos import check_folder, collect_request_videos, iter_named_tasks, resolve_folders
 from .request import Request
 from .resume.known_videos import count_missing
-from .resume.mixed_settings import MixedSettingsNotice
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
 from .resume.saved_episodes import SurplusOutputs, keep_saved_ranges, list_datasets
@@ -239,7 +238,8 @@ class DryRun:
         model_folders = list_model_folders(self._extractors)
         self._folder = PredictedFolder(self._extractors, self._run, model_folders, request.origins)
         self._videos = list(keep_saved_ranges(self._videos, self._folder.context))
-        self._mixed_settings = MixedSettingsNotice(self._folder.context)
+        if self._folder.has_outputs:
+            check_folder(self._folder.decider, request, self._videos, self._folders)
         self._unverified = UnverifiedOutputsNotice(self._folder.context, request.recipe)
 
     @property
@@ -270,7 +270,6 @@ class DryRun:
     def _plan_task(self, task: Task, sources: _SharedSources) -> Plan:
         """Plan one video: decide what a run would do about each output, and predict the shapes from the header."""
         decision = self._folder.decider.decide(task)
-        self._mixed_settings.add(decision)  # for the notice about outputs with different settings
         self._unverified.add(decision)
         lacks_metadata = any(action.lacks_metadata for action in decision.actions.values())
         recipe = None if lacks_metadata else self._recipe  # its files leave out such outputs

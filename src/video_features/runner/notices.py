@@ -30,7 +30,6 @@ from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
 from .resume.conflicts import SourceMatch
-from .resume.mixed_settings import MixedSettingsNotice
 from .resume.reencoded_outputs import ReencodedOutputsNotice
 from .resume.short_windows import ShortWindowsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
@@ -55,7 +54,6 @@ class RunNotices:
         self._tails = DroppedTails()
         self._colors = ColorNotice()
         self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
-        self._mixed_settings = MixedSettingsNotice(context)
         self._reencoded = ReencodedOutputsNotice(context)
         self._unverified = UnverifiedOutputsNotice(context, request.recipe)
         self._short_windows = ShortWindowsNotice(context)
@@ -75,7 +73,6 @@ class RunNotices:
         self._displaced_originals = set[str]()
 
     def add_decision(self, decision: Decision) -> None:
-        self._mixed_settings.add(decision)
         self._reencoded.add(decision)
         self._unverified.add(decision)
         if decision.origin is not None and any(action.verb is Verb.COPY for action in decision.actions.values()):
@@ -117,7 +114,6 @@ class RunNotices:
             log.warning(describe_truncation(self._num_truncated))
         self._short_windows.finish()
         if is_alone:
-            self._mixed_settings.finish()
             self._reencoded.finish()
         if self._run.prune:  # with `overwrite`, this keeps a folder up to date, and there may be nothing to replace
             return

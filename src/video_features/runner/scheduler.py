@@ -83,7 +83,7 @@ class Scheduler:
         self._write_error = write_error  # set if the output folder is read-only
         self._on_decision = on_decision
         self._updater = OutputUpdater(context, decider)
-        self._log = OutcomeLog(context, decider.defects, run_log, is_read_only=write_error is not None)
+        self._log = OutcomeLog(context, run_log, is_read_only=write_error is not None)
         # Claims are locks on output names, which keep jobs that share a folder from extracting the same video.
         self._claims = TaskClaims(claims, context, self._log)
         self._copies = WaitingCopies()
@@ -142,6 +142,7 @@ class Scheduler:
             with ExitStack() as stack:  # runs every callback, in reverse order, even if some raise
                 stack.callback(remaining.close)
                 stack.callback(self._observer.close)
+                stack.callback(self._decider.verdicts.save)
                 stack.callback(self._log.close)
                 stack.callback(self._updater.close)
                 stack.callback(self._claims.close)
@@ -214,8 +215,7 @@ class Scheduler:
         decision = self._decider.look_up(task)
         if decision.writes:
             return decision, {}
-        # `audit` adds a warning to the outcome of a legacy output that has a known defect.
-        return decision, self._log.audit(task, self._decider.to_outcomes(decision))
+        return decision, self._decider.to_outcomes(decision)
 
     def _look_up_first(self, task: Task) -> _LookedUp:
         """Like `_look_up`, with a fast path for a video that a previous run has finished."""
@@ -252,13 +252,13 @@ class Scheduler:
             if claimed is None:  # the task was queued, and will be started again later
                 return
             decision = claimed
-            # Do what needs no model, such as copying outputs. `audit` adds warnings about defects in legacy outputs.
-            outcomes = self._log.audit(decision.task, self._updater.carry_out(decision))
+            # Do what needs no model, such as copying outputs.
+            outcomes = self._updater.carry_out(decision)
             # Do not extract a feature for which another job has just found the video to be broken.
             names_to_extract = decision.actions.keys() - outcomes.keys()
             outcomes |= self._log.find_new_failures(task, names_to_extract)
         elif decision is not first or decision.writes:  # the name has changed, or the folder is read-only
-            outcomes = self._log.audit(task, self._decider.to_outcomes(decision))
+            outcomes = self._decider.to_outcomes(decision)
         self._log_decision(decision)
         self._on_decision(decision)
         # If every feature already has an outcome, there is nothing to extract.

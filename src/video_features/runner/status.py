@@ -32,15 +32,16 @@ from ..outputs.base import Sink
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import ExtraFiles
 from ..outputs.legacy_fingerprints import LegacyFingerprints
-from ..outputs.provenance import Provenance
+from ..outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.caching.catalog import open_catalog
+from ..outputs.readers.caching.catalog_entry import CatalogEntry
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.videos.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.videos.saved_videos import may_differ_in_copy
 from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
-from ..results import NOT_APPLICABLE
+from ..results import NOT_APPLICABLE, Features
 from ..results.vectors import ASK, CAPTION
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
@@ -49,8 +50,10 @@ from ..storage.locks.leases import LeaseHolder
 from ..storage.paths.locations import EMPTY_PATH_MESSAGE, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
+from .corrections import DefectChecker, VerdictLog
 from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
+from .resume.settings_check import SettingsCheck
 from .resume.unchanged_outputs import FinishedOutputCheck
 from .resume.update_decision import NO_EXTRAS, Action, Verb, decide_by_name
 
@@ -130,7 +133,7 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
     """Return the progress of the runs in an output folder, latest run first.
 
     There is one entry for the latest settings of each feature and model, and one for any older settings that still have
-    outputs. Outputs and weights are checked as a rerun would check them. A run that saved nothing because its settings
+    outputs. Outputs and weights are checked as a rerun would check them. A run that was stopped because its settings
     conflict with the existing outputs is not listed.
 
     Args:
@@ -380,10 +383,13 @@ class _Rerun:
         self._label = provenance.model_label
         self._source_fps = run.source_fps
         self._fingerprints = LegacyFingerprints(sink.storage)
+        self._verdicts = VerdictLog(sink.storage, is_read_only=True)
+        self._settings = SettingsCheck(provenance, self._verdicts)
+        self._defects = DefectChecker(run.source_fps, self._verdicts)
         # Runs may differ in the extra files that they save beside the features. Build one check for finished outputs
         # per set of extra files, and index the checks by run.
         self._rules = {
-            extras: FinishedOutputCheck(provenance, extras, run) for extras in map(self._get_extras, group.runs)
+            extras: FinishedOutputCheck(self._settings, extras, run) for extras in map(self._get_extras, group.runs)
         }
         self._rules_by_run = {id(logged_run): self._rules[self._get_extras(logged_run)] for logged_run in group.runs}
 
@@ -403,7 +409,7 @@ class _Rerun:
             # With `source_fps`, the frame rate of an existing video must be compared too, which is left to `decide`.
             if expected.saved_video.is_missing or self._source_fps is None:
                 saved, extras = output.stored_metadata.source, self._get_extras(expected.run)
-                if decide_by_name(self._sink, output.name, self._provenance, saved, extras).verb is Verb.SKIP:
+                if self._decide(output.name, saved, extras).verb is Verb.SKIP:
                     return True
         return False
 
@@ -420,19 +426,32 @@ class _Rerun:
         if task.error is not None:
             return task, Action.conflict(task.error)
         source = task.source_metadata(self._source_fps)
-        return task, decide_by_name(
+        open_video = partial(task.open_file, self._source_fps)
+        return task, self._decide(
+            task.name, source, extras, content=task.fingerprint, fingerprints=self._fingerprints, open_video=open_video
+        )
+
+    def _decide(self, name: str, source: SourceMetadata, extras: ExtraFiles, **options: Any) -> Action:
+        return decide_by_name(
             self._sink,
-            task.name,
+            name,
             self._provenance,
             source,
             extras,
-            content=task.fingerprint,
-            fingerprints=self._fingerprints,
+            settings=self._settings,
+            find_defect=self._get_logged_defect,
+            **options,
         )
+
+    def _get_logged_defect(self, features: Features) -> str | None:
+        """Return the defect that a run has found in an output. Finding one needs the model."""
+        return self._defects.get_verdict(CatalogEntry.from_metadata(0, "", OutputMetadata.from_json(features.record)))
 
     def _passes_skip_rule(self, output: SavedOutput, run: RunMetadata) -> bool:
         try:
-            return self._rules_by_run[id(run)].accepts(output.entry) and self._sink.is_intact(output)
+            if not self._rules_by_run[id(run)].accepts(output.entry) or self._defects.get_verdict(output.entry):
+                return False
+            return self._sink.is_intact(output)
         except OutputError:  # `decide` reports it
             return False
 

@@ -32,6 +32,7 @@ from ..models.custom.base import CustomFeature, FeatureRef, PackedSettings
 from ..models.loading import (
     build_run_extractors,
     enable_cpu_batches,
+    expect_served_models,
     match_labels_by_stem,
     obtain_weights,
     share_run_folder,
@@ -77,6 +78,7 @@ class WorkerConfig:
         has_conversion_failed: Whether a conversion to OpenVINO has killed a worker, so that workers must use PyTorch.
         origins: See `Request.origins`.
         run_folder: A temporary folder that the workers on this machine share, if the run uses a model's server.
+        served_models: By extractor name, the model that a server's replies must name.
     """
 
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
@@ -88,6 +90,7 @@ class WorkerConfig:
     has_conversion_failed: bool = False
     origins: SettingOrigins = field(default_factory=SettingOrigins)
     run_folder: Path | None = None
+    served_models: dict[str, str] = field(default_factory=dict)
 
     def __getstate__(self) -> dict[str, Any]:
         packed = dict(self.by_feature)
@@ -133,6 +136,7 @@ class WorkerConfig:
         if self.has_several_videos:
             match_labels_by_stem(extractors)
         share_run_folder(extractors, self.run_folder)
+        expect_served_models(extractors, self.served_models)
         return extractors
 
     def create_processor(self, threads: int | None = None, device: str | None = None) -> VideoProcessor:

@@ -415,7 +415,7 @@ class FeaturePipeline(Pipeline):
             LazyArrays(values),
             start_seconds=np.array([float(span.seconds) for span in spans]),
             end_seconds=np.array([float(span.end_seconds) for span in spans]),
-            provenance=self._provenance,
+            provenance=replace(self._provenance, served_model=self._streams[0].served_model),  # known by now
             runtimes=self._get_runtime_names(),
             scales=self._take_scales(len(spans)),
             texts=self._list_texts(spans),

@@ -106,7 +106,7 @@ class VisionLanguageExtractor(ExtractorCore):
         settings = dict(provenance.settings)
         if len(self.measures) > 1:
             settings[COLUMN_ORDER] = ",".join(self.measures)
-        return replace(provenance, settings=settings, measures=self.measures)
+        return replace(provenance, settings=settings, measures=self.measures, served_model=self.streams[0].served_model)
 
     def placement(self, device: Device) -> Placement:
         """Use plain PyTorch: `generate` can be neither converted nor captured."""

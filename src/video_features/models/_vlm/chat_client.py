@@ -78,6 +78,11 @@ class ChatClient:
                     if self._has_searched == had_searched:
                         raise self._blame_clip(refusal) from None
 
+    def request_reply_name(self) -> str:
+        """Return the model that the server's replies name now, from a request with a small gray image."""
+        self.complete(_create_gray_frames(), "Describe the image.", ReplySpec(max_tokens=1))
+        return self.model.reply_name
+
     def count_prompt_tokens(self, frames: Content, prompt: str, accepted_spec: ReplySpec) -> int | None:
         """Return the length of a prompt for the model. A failure raises as in `complete`, but affects no other request.
 

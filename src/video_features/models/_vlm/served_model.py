@@ -8,7 +8,7 @@ import threading
 from pathlib import Path
 
 from ...errors import MediaError, ServerError, SettingsError
-from ...messages import Hint
+from ...messages import Hint, either
 from ...storage.atomic_write import short_hash
 from ...storage.http.retries import RetryableError
 from .server_connection import ADDRESS_HINT, ServerConnection, ServerReply, StatusError
@@ -24,6 +24,7 @@ class ServedModel:
 
     Attributes:
         name: The listed name, which requests and outputs use. Replies may have another, such as one with a date.
+        reply_name: The name in the replies. Empty before the first reply, and if the server sends none.
         shared_folder: Where the workers of a run agree on the name in the replies. A worker that starts after a change
             of the model could not notice it by itself.
     """
@@ -33,8 +34,9 @@ class ServedModel:
         self._connection = connection
         self._requested = requested
         self._lock = threading.Lock()
-        self._reply_name = ""
+        self.reply_name = ""
         self._other_reply_name = ""
+        self._has_saved_outputs = False
         self._num_checked_reconnects = 0
         self.name = self._select()
 
@@ -55,26 +57,34 @@ class ServedModel:
             raise ServerError(cause, hints=["restart it with that model"])
         self._num_checked_reconnects = num_reconnects
 
+    def expect(self, reply_name: str) -> None:
+        """Accept only replies from the model that has written the saved outputs."""
+        self.reply_name = reply_name
+        self._has_saved_outputs = True
+
     def check_reply(self, reply_name: str) -> None:
         """Raise ServerError if a reply names another model than the run's first reply."""
         if not reply_name:
             return
         with self._lock:
-            if not self._reply_name:
+            if not self.reply_name:
                 # A later worker may find another listed name, and another feature may request it in another way.
                 first_name = self._agree_with_workers(self._requested, reply_name)
-                self._reply_name = self._agree_with_workers(self.name, first_name)
-        if reply_name != self._reply_name:
+                self.reply_name = self._agree_with_workers(self.name, first_name)
+        if reply_name != self.reply_name:
             self._other_reply_name = reply_name
             self.raise_if_changed()
 
     def raise_if_changed(self) -> None:
-        if self._other_reply_name:
-            change = f"from {self._reply_name} to {self._other_reply_name}"
-            raise ServerError(
-                f"{self._connection.address} has changed its model during the run, {change}",
-                hints=["once it serves only the first model, rerun to resume"],
-            )
+        if not self._other_reply_name:
+            return
+        change = f"from {self.reply_name} to {self._other_reply_name}"
+        when = "since it wrote the saved outputs" if self._has_saved_outputs else "during the run"
+        resume = "once it serves only the first model, rerun to resume"
+        raise ServerError(
+            f"{self._connection.address} has changed its model {when}, {change}",
+            hints=[either(resume, Hint("set {overwrite} to replace the outputs", overwrite=True))],
+        )
 
     def _is_server_down(self) -> bool:
         try:

@@ -76,6 +76,10 @@ class ServedStream(ChatStream):
     def frames_per_embedding(self) -> int:
         return self.window.size
 
+    @property
+    def served_model(self) -> str:
+        return self.client.model.reply_name
+
     def prepare_frame(self, image: Image.Image) -> _EncodedFrame:
         return _EncodedFrame(to_image_part(image), image.size)
 
@@ -207,12 +211,15 @@ class ServedStream(ChatStream):
         self.warn_once("unchecked frames", warning)
 
 
+def get_client(extractor: ExtractorCore) -> ChatClient | None:
+    """Return the client of an extractor that uses a server."""
+    return next((stream.client for stream in extractor.streams if isinstance(stream, ServedStream)), None)
+
+
 def share_folder(extractors: Sequence[ExtractorCore], folder: Path) -> None:
     """Give the served models of a run the temporary folder that all its workers share."""
-    for extractor in extractors:
-        for stream in extractor.streams:
-            if isinstance(stream, ServedStream):
-                stream.client.model.shared_folder = folder
+    for client in filter(None, map(get_client, extractors)):
+        client.model.shared_folder = folder
 
 
 def _stop_with_clip(clip: Clip) -> None:

@@ -1,6 +1,6 @@
 """Finds the saved outputs that a bug of an older release has affected. Other packages import only this module.
 
-`find_defect` looks for three kinds of defect:
+`DefectChecker` looks for three kinds of defect:
 
 - Decoding: the stored frame rate or number of embeddings contradicts the video's header (`decoding_defects`).
 - Time ranges: the legacy rule selected other frames than the current rule (`time_ranges`).
@@ -10,9 +10,9 @@ Commands that only read outputs need two more parts, which are therefore in a lo
 `outputs.legacy_fingerprints` and `outputs.legacy_revisions`.
 """
 
-from .audit import DefectAudit
-from .checker import DefectChecker, find_defect
+from .checker import DefectChecker
 from .family_defects import align_legacy_settings
+from .verdict_log import VerdictLog, get_video_key
 from .video_probe import VideoProbe
 
-__all__ = ["DefectAudit", "DefectChecker", "VideoProbe", "align_legacy_settings", "find_defect"]
+__all__ = ["DefectChecker", "VerdictLog", "VideoProbe", "align_legacy_settings", "get_video_key"]

@@ -2,27 +2,33 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
+from functools import lru_cache
 
 from ..._utils.logs import log_and_ignore
 from ...extraction import ExtractorCore
 from ...inputs.tasks import Task
-from ...messages import Message
+from ...messages import Message, to_message
+from ...outputs.provenance import DECODER_VERSION, RANGE_RULE_VERSION, REVISION, OutputMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...results import Features
+from ...storage.atomic_write import short_hash
 from .decoding_defects import find_decoding_defect, has_legacy_reading, may_have_decoding_defect
 from .known_fixes import list_missing_corrections
+from .verdict_log import VerdictLog, get_video_key
 from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)
 
 
 class DefectChecker:
-    """Holds what one run has found out about legacy outputs, so that similar outputs are checked only once."""
+    """Checks each legacy output once, and keeps the result in the output folder's `VerdictLog`."""
 
-    def __init__(self, source_fps: float | None) -> None:
+    def __init__(self, source_fps: float | None, verdicts: VerdictLog) -> None:
         self._source_fps = source_fps
+        self._verdicts = verdicts
         self._recomputed_verdicts: dict[str, dict[str, bool]] = {}  # by extractor name; see `VideoProbe`
         self._may_have_defect: dict[tuple[str, str, str, bool], bool] = {}
 
@@ -30,20 +36,45 @@ class DefectChecker:
         verdicts = self._recomputed_verdicts.setdefault(extractor.name, {})
         return VideoProbe(task, extractor, self._source_fps, verdicts)
 
-    def is_legacy(self, entry: CatalogEntry, extractor: ExtractorCore) -> bool:
-        """Return whether an output may have a defect of an older release, or lacks a fingerprint of its video."""
+    def is_known_correct(self, entry: CatalogEntry, extractor: ExtractorCore) -> bool:
+        """Return whether no known defect concerns an output, or a run has found that it has none. Opens no file."""
         suffix = os.path.splitext(entry.path)[1]  # noqa: PTH122  # a Path is slower
         key = extractor.name, entry.kind_text, suffix, entry.has_duration
         if key not in self._may_have_defect:
             metadata = entry.to_metadata().as_json()
-            self._may_have_defect[key] = has_legacy_reading(metadata) or bool(
-                list_missing_corrections(extractor, metadata)
-            )
-        return self._may_have_defect[key] or entry.sample_digest is None
+            corrections = list_missing_corrections(extractor, metadata)
+            self._may_have_defect[key] = bool(corrections) or (entry.names_video and has_legacy_reading(metadata))
+        return not self._may_have_defect[key] or self.get_verdict(entry) == ""
+
+    def get_verdict(self, entry: CatalogEntry) -> str | None:
+        """Return the defect that a run has found in an output, "" if it has found none, or None if none has checked."""
+        answers = self._verdicts.get_answers(_get_question(entry.kind_text))
+        answer = answers.get(f"{get_video_key(entry)} {entry.segment_key}")
+        return Message.from_json(answer) if answer else answer
+
+    def find(self, probe: VideoProbe, features: Features) -> str | None:
+        """Describe what an older release got wrong in a stored output, or return None."""
+        record = features.record
+        if not may_have_decoding_defect(probe.task, record) and not list_missing_corrections(probe.extractor, record):
+            return None
+        entry = CatalogEntry.from_metadata(0, probe.task.name, OutputMetadata.from_json(record))
+        defect = self.get_verdict(entry)
+        if defect is None:
+            defect = _find_defect(probe, features)
+            answer = "" if defect is None else to_message(defect).as_json()
+            self._verdicts.add(_get_question(entry.kind_text), f"{get_video_key(entry)} {entry.segment_key}", answer)
+        return defect or None
 
 
-def find_defect(probe: VideoProbe, features: Features) -> str | None:
-    """Describe what an older release got wrong in a stored output, or return None."""
+@lru_cache(maxsize=256)
+def _get_question(kind_text: str) -> str:
+    """Name the check of one kind of output for the defects that this release knows."""
+    kind = CatalogEntry(0, "", kind_text).kind
+    output = [kind.provenance.feature, kind.provenance.get_fingerprint(), kind.provenance.versions, kind.shared_source]
+    return short_hash(json.dumps([REVISION, DECODER_VERSION, RANGE_RULE_VERSION, output], sort_keys=True), 12)
+
+
+def _find_defect(probe: VideoProbe, features: Features) -> str | None:
     metadata = features.record
     if may_have_decoding_defect(probe.task, metadata):
         defect = find_decoding_defect(probe, metadata)

@@ -70,7 +70,7 @@ class Correction:
 
     Attributes:
         revision: The first `REVISION` that has the correction.
-        defect: What older releases did, for the warning.
+        defect: What older releases did, for the error.
         applies: Whether the correction concerns an extractor's model and settings. Must be fast.
         changes: Whether the correction changes a given output. By default, it changes all outputs of the model.
         suffixes: The file suffixes of the videos that may be affected. By default, any video may be.

@@ -12,6 +12,8 @@ from collections import defaultdict
 from typing import Any
 
 from ...errors import OutputError, WriteError
+from ...outputs.provenance import SourceMetadata
+from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...storage import Storage
 
 log = logging.getLogger(__name__)
@@ -20,23 +22,22 @@ VERDICTS_LOG = ".video_features/verdicts"
 MAX_UNSAVED_VERDICTS = 1000  # limits the work that a killed run loses
 
 
-class VerdictLog:
-    """The answer to each question about a subject, which is a video or an output. The log is read on first use.
+def get_video_key(source: SourceMetadata | CatalogEntry) -> str:
+    """Return a name for a video's content, which survives a move if the metadata has a digest."""
+    if source.sample_digest is not None:
+        return f"{source.size_bytes} {source.sample_digest}"
+    return f"{source.size_bytes} {source.modified_ns} {source.path}"
 
-    Attributes:
-        has_news: Whether this process has added an answer.
-    """
+
+class VerdictLog:
+    """The answer to each question about a subject, which is a video or an output. The log is read on first use."""
 
     def __init__(self, storage: Storage | None, *, is_read_only: bool = False) -> None:
-        self.has_news = False
         self._storage = storage
         self._is_read_only = is_read_only
         self._answers: defaultdict[str, dict[str, Any]] | None = None
         self._unsaved: list[str] = []
         self._lock = threading.Lock()
-
-    def __reduce__(self) -> Any:
-        return type(self), (self._storage,)  # another process reads the log again
 
     def get_answers(self, question: str) -> dict[str, Any]:
         """Return the JSON values that answer a question, by subject."""
@@ -47,7 +48,6 @@ class VerdictLog:
 
     def add(self, question: str, subject: str, answer: Any) -> None:
         self.get_answers(question)[subject] = answer
-        self.has_news = True
         with self._lock:
             self._unsaved.append(json.dumps([question, subject, answer]) + "\n")
         if len(self._unsaved) >= MAX_UNSAVED_VERDICTS:

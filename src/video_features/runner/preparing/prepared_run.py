@@ -19,7 +19,7 @@ from ...extraction import ExtractorCore
 from ...inputs.tasks import flatten_tasks
 from ...media.video_spec import Video
 from ...messages import Hint
-from ...models.loading import obtain_weights, share_run_folder, warn_without_classes
+from ...models.loading import expect_served_models, obtain_weights, share_run_folder, warn_without_classes
 from ...outputs.base import Sink
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.run_log import RunLog
@@ -37,6 +37,7 @@ from ..engines.executor_factory import check_engine_output_path, get_local_devic
 from ..notices import warn_about_stride_gaps, warn_about_unused_prompts
 from ..request import Request
 from ..resume.known_videos import KnownVideos
+from ..resume.served_models import choose_served_models
 from ..resume.update_decision import UpdateDecider, Verb
 from ..resume.version_links import link_code_versions
 from ..run_context import RunContext
@@ -49,7 +50,7 @@ from .checks import (
     check_needs_no_files,
     list_model_folders,
 )
-from .run_videos import RunVideos, resolve_folders
+from .run_videos import RunVideos, check_folder, resolve_folders
 
 log = logging.getLogger(__name__)
 
@@ -137,6 +138,9 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         tracked = {extractor.name: extractor.tracked for extractor in extractors if extractor.tracked is not None}
         config = replace(config, tracked=tracked)
         known_videos = None if sink.root is None else KnownVideos(run, list_model_folders(extractors))
+        if known_videos is not None and any(map(count_requests, request.features.values())):
+            config = replace(config, served_models=choose_served_models(extractors, known_videos, run))
+            expect_served_models(extractors, config.served_models)
         context = RunContext.from_extractors(extractors, sink, run, request.origins, known_videos)
         decider = UpdateDecider(context)
         if any(map(count_requests, request.features.values())):
@@ -151,6 +155,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
             run_log = RunLog(sink.root)
 
         inputs = RunVideos(request, folders, context, run_log)
+        check_folder(decider, request, inputs.videos, inputs.folders)
         prepared = PreparedRun(
             request=request,
             features=features,

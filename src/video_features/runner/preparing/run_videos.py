@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import tee
 
 from ...errors import SettingsError
@@ -30,9 +31,12 @@ from ...storage.paths.locations import Location, parse_location
 from ...storage.paths.member_paths import get_holding_file
 from ..prune import check_can_prune, check_folders_have_videos
 from ..request import Request
+from ..resume.folder_check import FolderCheck
 from ..resume.known_videos import KnownVideos
 from ..resume.output_names import OutputNames
+from ..resume.run_inputs import RunInputs
 from ..resume.saved_episodes import keep_saved_ranges, list_datasets
+from ..resume.update_decision import UpdateDecider
 from ..run_context import RunContext
 
 
@@ -223,6 +227,18 @@ def iter_named_tasks(
     is_list = request.list_file is not None or request.is_from_data_frame
     names = OutputNames(known, request.run, folders, videos, is_list=is_list, warns=warns)
     return iter_task_groups(videos, request.run, names.choose_name, folders)
+
+
+def check_folder(decider: UpdateDecider, request: Request, videos: Iterable[Video], folders: list[Location]) -> None:
+    """Raise OutputError if a run would put another kind of value beside the saved outputs."""
+    known = decider.context.known
+    if known is None:  # nothing is saved
+        return
+    inputs = None
+    if isinstance(videos, list):
+        all_shards = replace(request, run=replace(request.run, shard=None))
+        inputs = RunInputs(videos, folders, partial(iter_named_tasks, videos, all_shards, folders, known, warns=False))
+    FolderCheck(decider, inputs).run()
 
 
 def _reject_arrays(videos: Iterable[Video]) -> Iterator[Video]:

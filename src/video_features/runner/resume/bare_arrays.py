@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import fields
+from dataclasses import fields, replace
 from functools import partial
 
 import numpy as np
@@ -12,13 +12,18 @@ from ...errors import pluralize
 from ...extraction import ExtractorCore
 from ...extraction.output_spec import FirstFrames
 from ...inputs.open_video import open_video
+from ...inputs.tasks import Task
 from ...media.open_source import open_source
 from ...media.video_spec import Video
 from ...messages import Message, Setting
+from ...outputs.comparability import DECODING_CORRECTIONS
 from ...outputs.former_defaults import get_version_1_defaults
+from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...results import Features
-from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS
+from ...settings.player_defaults import AS_STORED_VALUES
+from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS, MODEL_INPUTS, get_reference_inputs
 from ..corrections import VideoProbe
+from .settings_check import SettingsCheck
 
 # These settings can be checked without metadata: they affect the file names, the frame rate or the array length.
 VERIFIABLE_SETTINGS = {"model_name", "streams", "extraction_fps", "extraction_total", "stack_size", "step_size"}
@@ -28,9 +33,51 @@ REENCODING_MARGIN_FRAMES = 2  # depending on its version, FFmpeg adds or drops f
 REFERENCE_CHOICES = {"flow_type": FLOW_FEATURES, "finetuned_on": ("sintel", "kitti")}
 
 
-def find_array_mismatch(stored: Features, probe: VideoProbe) -> str | None:
-    """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video."""
-    return probe.extractor.output_spec.find_mismatch(stored, partial(probe.task.open, probe.source_fps))
+def infer_reference_provenance(settings: SettingsCheck, extractor: ExtractorCore) -> Provenance:
+    """Return the run's provenance, with the decoding, the range and the rate that the reference tool has used."""
+    provenance = settings.provenance
+    feature = extractor.feature if provenance.code is None else None
+    # With a newer OpenCV than it pins, the reference tool follows color tags. Only the user knows that.
+    given = {"colours"}.intersection(settings.requested.given if settings.requested else ())
+    inputs = AS_STORED_VALUES | get_reference_inputs(feature, type(extractor.settings), given)
+    saved = {name: inputs.get(name, value) for name, value in provenance.settings.items()}
+    return replace(provenance, settings=saved)
+
+
+def describe_other_inputs(
+    settings: SettingsCheck, extractor: ExtractorCore, task: Task | None, source_fps: float | None
+) -> str | None:
+    """Return an error message if the run gives its model other frames or audio than the reference tool did.
+
+    `task` is None if the video is unknown. Raises MediaError.
+    """
+    provenance = infer_reference_provenance(settings, extractor)
+    if provenance.settings == settings.provenance.settings:
+        return None
+    source, open_file = SourceMetadata(""), None
+    if task is not None:
+        source = replace(task.source_metadata(None), sample_digest=task.fingerprint.sample_digest)
+        open_file = partial(task.open_file, source_fps)
+        if provenance.settings.get("frame_step") != settings.provenance.settings.get("frame_step"):
+            with open_file() as opened:
+                source = replace(source, fps=extractor.track(opened).describe().fps)
+    conflict = settings.describe_conflict(OutputMetadata(provenance, source, {}), SourceMetadata(""), open_file)
+    return None if conflict is None else Message("has no metadata; if it is from v-iashin/video_features, it {}", conflict)
+
+
+def find_mismatch(stored: Features, probe: VideoProbe, *, is_native: bool = False) -> str | None:
+    """Return how the keys, shapes or frame rate differ, or None. Raises MediaError for an unreadable video.
+
+    `is_native` means that an interrupted run of this package has written the arrays.
+    """
+    mismatch = probe.extractor.output_spec.find_mismatch(stored, partial(probe.task.open, probe.source_fps))
+    if mismatch is not None or is_native:
+        return mismatch
+    return (
+        find_other_flow_size(stored, probe)
+        or find_other_i3d_clips(stored, probe)
+        or find_other_clip_count(len(stored), probe.extractor, probe.task.video, probe.source_fps)
+    )
 
 
 def find_other_flow_size(stored: Features, probe: VideoProbe) -> str | None:
@@ -115,9 +162,11 @@ def iter_unverifiable_settings(extractor: ExtractorCore) -> Iterator[Setting]:
     settings = extractor.requested_settings or extractor.settings
     # The reference tool's arrays do not follow a default that has changed.
     former_defaults = get_version_1_defaults(extractor.feature, ()) if extractor.feature in MODEL_DEFAULTS else {}
+    # `describe_other_inputs` compares these.
+    inputs = {*DECODING_CORRECTIONS, *MODEL_INPUTS.get(extractor.feature, ())}
     for field in fields(settings):
         value = getattr(settings, field.name)
-        if not field.metadata["changes_values"] or field.name in VERIFIABLE_SETTINGS:
+        if not field.metadata["changes_values"] or field.name in VERIFIABLE_SETTINGS or field.name in inputs:
             continue
         if field.name in ("side_size", "resize_to_smaller_edge") and extractor.feature in FLOW_FEATURES:
             continue

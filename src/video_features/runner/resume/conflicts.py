@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Container, Mapping
-from dataclasses import fields
+from collections.abc import Collection
 from datetime import datetime, timezone
 from enum import Enum, auto
 from pathlib import Path
@@ -23,6 +22,7 @@ from ...outputs.code_versions import (
     list_equivalent_settings,
     signatures_agree,
 )
+from ...outputs.comparability import is_decoding_correction
 from ...outputs.legacy_revisions import RAW_STREAM_REVISION
 from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata, get_revision
@@ -35,6 +35,7 @@ from ...storage.file_versions import is_unchanged
 from ...storage.paths.spellings import StoredSpellings, fold_name
 from ...weights.resolve import RAFT_ORIGINALS
 from ..corrections import align_legacy_settings
+from .resume_options import is_implied_by_as_stored, list_changed_settings
 
 MAX_NAMED_SETTINGS = 3
 OTHER_WEIGHTS = "other weights"
@@ -46,24 +47,6 @@ ASSUME_UNCHANGED_HINT = Hint(
 CONFLICT_HINTS = either("choose another output folder", OVERWRITE_HINT)
 SEED_HINT = "if a layer has random weights, such as an unused head, call torch.manual_seed before building the model"
 RECOMPUTE_HINT = Hint("in any case, recompute once, in another output folder or with {overwrite}", overwrite=True)
-
-
-class RequestedSettings(NamedTuple):
-    """The settings that the user asked for.
-
-    Attributes:
-        prefix: "clip." in a run of several features, and otherwise "".
-        given: Maps each setting that the user, a config or the recipe has set to its key, such as `clip.batch_size`.
-            The values of other settings may have been filled in.
-        from_recipe: The settings that the recipe has for this feature.
-        from_clone: The settings that come from the config in a clone of v-iashin/video_features.
-    """
-
-    settings: FeatureSettings
-    prefix: str
-    given: Mapping[str, str]
-    from_recipe: Container[str]
-    from_clone: frozenset[str] = frozenset()
 
 
 class SourceMatch(Enum):
@@ -220,20 +203,28 @@ def describe_settings_conflict(
     source: SourceMetadata,
     *,
     overwrite: bool = False,
-    requested: RequestedSettings | None = None,
+    from_clone: bool = False,
+    ignored: Collection[str] = (),
 ) -> str | None:
-    """Return an error message if an output has other settings or weights than a run.
+    """Return an error message if an output has other settings or weights than a run, apart from the `ignored` ones.
 
-    With `requested`, the message says how to change these settings in order to resume.
+    `from_clone` means that some settings come from the config in a clone of v-iashin/video_features.
     """
-    old, new = _align_settings(stored.provenance, provenance, overwrite=overwrite)
+    old, new = align_settings(stored.provenance, provenance, overwrite=overwrite, ignored=ignored)
     if source.fps is not None:  # set only for sources without their own frame rate, such as images
-        if source.fps != stored.source.fps and _may_have_collapsed_rate(stored):
+        if source.fps != stored.source.fps and may_have_collapsed_rate(stored):
             return Message(
                 "was extracted with another {source_fps}, or by an older release that read this raw stream incorrectly",
                 hints=[CONFLICT_HINTS],
             )
         old["source_fps"], new["source_fps"] = stored.source.fps, source.fps
+    if old == new and stored.provenance.has_other_served_model(provenance):
+        return Message(
+            "was written by the server's model {}, and its replies now name {}",
+            stored.provenance.served_model,
+            provenance.served_model,
+            hints=[either("serve the first model again", *CONFLICT_HINTS)],
+        )
     if old == new and stored.provenance.is_approximation_of(provenance):
         return Message(
             "was extracted with {fast}",
@@ -289,11 +280,8 @@ def describe_settings_conflict(
         return Message("was extracted with {} ({})", OTHER_WEIGHTS, changed_model_parts, hints=hints)
     if changed_model_parts:
         changes.append(changed_model_parts)
-    elif requested is not None:
-        resume_hint = _suggest_saved_settings(old, new, requested)
-        if resume_hint is not None:
-            hints[0] = either(resume_hint, *CONFLICT_HINTS)
-        if requested.from_clone:
+    else:
+        if from_clone:
             hints.append(IGNORE_CLONE_HINT)
         if OTHER_WEIGHTS in changes:
             hints += _suggest_original_raft(stored.provenance, provenance)
@@ -314,7 +302,7 @@ def _describe_other_source(old: dict[str, Any], new: dict[str, Any]) -> Message 
     )
 
 
-def _may_have_collapsed_rate(stored: OutputMetadata) -> bool:
+def may_have_collapsed_rate(stored: OutputMetadata) -> bool:
     """Older releases saved a raw stream's rate as measured from wrong frame times, so it must not be suggested."""
     is_raw_stream = stored.source.path.lower().endswith(RAW_H26X_SUFFIXES)
     return is_raw_stream and get_revision(stored.provenance.versions) < RAW_STREAM_REVISION
@@ -324,19 +312,20 @@ def differs_only_in_code(stored: Provenance, current: Provenance) -> bool:
     """Return whether `assume_unchanged` applies: only the model's code differs, and its results seem unchanged."""
     if stored.model_label != current.model_label:
         return False
-    old, new = _align_settings(stored, current, overwrite=False)
+    corrections = [name for name in stored.settings | current.settings if is_decoding_correction(name)]
+    old, new = align_settings(stored, current, overwrite=False, ignored=corrections)  # their effect is checked later
     return old != new and _are_same_except_for_code(old, new, current) and not _find_objection(stored, current)
 
 
-def _align_settings(
-    stored: Provenance, current: Provenance, *, overwrite: bool
+def align_settings(
+    stored: Provenance, current: Provenance, *, overwrite: bool, ignored: Collection[str] = ()
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the stored and the current settings, without the differences that are not conflicts."""
     # `unlinked` describes the code that actually ran, and not a version that it was declared equivalent to.
     old, new = align_legacy_settings(stored.unlinked, current.unlinked, overwrite=overwrite)
     if old == new:
         return old, new
-    for name in list_equivalent_settings(stored, current):
+    for name in (*list_equivalent_settings(stored, current), *ignored):
         old.pop(name, None)
         new.pop(name, None)
     return old, new
@@ -399,39 +388,13 @@ def _describe_changed_time_steps(stored: Provenance, current: Provenance) -> str
     )
 
 
-def _list_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
-    changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
-    # Changing `segments` also adds or removes settings such as `shots.threshold`, which need no mention.
-    if "segments" in changed:
-        changed = [key for key in changed if "." not in key]
-    return changed
-
-
-def _suggest_saved_settings(old: dict[str, Any], new: dict[str, Any], requested: RequestedSettings) -> Hint | None:
-    """Return `set --fps 2 to resume`, or None if the metadata does not say what to type, as for other weights."""
-    declared = {field.name: field for field in fields(requested.settings)}
-    to_set: list[Setting] = []
-    to_remove: list[Setting] = []
-    for key in _list_changed_settings(old, new):
-        value = old.get(key)
-        if key == "source_fps" and value is not None:  # a setting of the run
-            to_set.append(Setting(key, value))
-            continue
-        if key == "weights" or key not in declared or not _can_be_typed(value):
-            return None
-        field = declared[key]
-        if value is None and not field.metadata["is_recorded_by_default"]:
-            value = field.default
-        is_given = key in requested.given and getattr(requested.settings, key) != field.default
-        if value != field.default or key in requested.from_clone:
-            to_set.append(Setting(requested.prefix + key, "null" if value is None else value))
-        elif is_given and key in requested.from_recipe:
-            return None  # removing an option would leave the recipe's value
-        elif is_given:
-            to_remove.append(Setting(requested.given[key]))
-    steps = [Message("set {}", setting) for setting in to_set]
-    steps += [Message("remove {}", setting) for setting in to_remove]
-    return Hint("{} to resume", join_messages(" and ", steps)) if steps else None
+def add_resume_hint(conflict: str, hint: Hint | None) -> Message:
+    """Put the hint before the usual alternatives, which are another folder and `overwrite`."""
+    message = to_message(conflict)
+    if hint is None:
+        return message
+    hints = [either(hint, *group) if group == CONFLICT_HINTS else group for group in message.hints]
+    return Message.from_parts(message.parts, hints)
 
 
 def _suggest_original_raft(stored: Provenance, current: Provenance) -> list[Hint]:
@@ -446,17 +409,11 @@ def _suggest_original_raft(stored: Provenance, current: Provenance) -> list[Hint
     ]
 
 
-def _can_be_typed(value: Any) -> bool:
-    """Return whether a saved value is also an option's value, as opposed to the digest of a file or a table."""
-    if isinstance(value, list):
-        return bool(value) and all(_can_be_typed(item) and "," not in str(item) for item in value)
-    if isinstance(value, str):
-        return bool(value) and not re.fullmatch("(file|table) [0-9a-f]+", value)
-    return value is None or isinstance(value, int | float)
-
-
 def _describe_changed_settings(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
-    changed = _list_changed_settings(old, new)
+    changed = list_changed_settings(old, new)
+    # `as_stored` stands for the corrections that follow it, and a model's corrections for those of its segmenter.
+    changed = [key for key in changed if not (is_implied_by_as_stored(old, key) and is_implied_by_as_stored(new, key))]
+    changed = [key for key in changed if not ("." in key and key.rpartition(".")[2] in changed)]
     changes = list(dict.fromkeys(_describe_change(key, old.get(key), new.get(key)) for key in changed))
     if len(changes) > MAX_NAMED_SETTINGS:
         changes = [*changes[:MAX_NAMED_SETTINGS], "…"]

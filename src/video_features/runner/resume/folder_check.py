@@ -3,38 +3,37 @@
 from __future__ import annotations
 
 import logging
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
-from functools import cached_property, partial
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, nullcontext
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from functools import cache, cached_property
 from typing import NamedTuple
 
 from ..._utils.logs import log_and_ignore
-from ...errors import FolderConflictError, OutputError, escape_unprintable
-from ...extraction import Extractor
-from ...inputs.tasks import ArchiveTasks, Task, iter_tasks
-from ...media.identification.fingerprint import may_be_same_content
-from ...media.video_spec import Video
+from ...errors import OutputError, VideoFeaturesError, escape_unprintable, pluralize
+from ...extraction import ExtractorCore
+from ...inputs.tasks import ArchiveTasks, Task
+from ...media import MediaSource
 from ...messages import AnyHint, Hint, Message, either, to_message
-from ...outputs.comparability import PER_VIDEO_SETTINGS, Mixture, find_common_provenance
+from ...outputs.comparability import Mixture, find_common_provenance
 from ...outputs.file_names import get_model_folder
-from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
+from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import CatalogedFeatures, SavedOutput
-from ...outputs.readers.caching.catalog_entry import get_segment_key
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import list_first_outputs
 from ...outputs.readers.layouts.reference_outputs import ReferenceOutput
 from ...outputs.readers.layouts.sidecar_outputs import SidecarOutput
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state
-from ...settings import RunSettings
-from ...settings.reference_config import MODEL_DEFAULTS
-from ...storage.paths.locations import display_location, is_remote, join_location
-from ...storage.paths.member_paths import get_holding_file
-from .bare_arrays import describe_reference_metadata, find_foreign_setting
-from .conflicts import CONFLICT_HINTS, OVERWRITE_HINT
-from .known_videos import list_permitted_outputs
-from .settings_check import SettingsCheck
-from .update_decision import Decision, UpdateDecider, Verb
+from ...settings.reference_config import IGNORE_CLONE_HINT, MODEL_DEFAULTS
+from ...storage.paths.locations import Location, display_location, is_remote, join_location
+from .bare_arrays import describe_other_inputs, find_foreign_setting, find_mismatch, infer_reference_provenance
+from .conflicts import CONFLICT_HINTS, OVERWRITE_HINT, add_resume_hint
+from .prune_scope import PruneScope
+from .resume_options import suggest_resuming
+from .run_inputs import RunInputs, iter_saved_videos
+from .settings_check import OpenVideo, SettingsCheck
+from .update_decision import UpdateDecider, Verb, decide_removals
 
 log = logging.getLogger(__name__)
 
@@ -42,235 +41,264 @@ log = logging.getLogger(__name__)
 MAX_SAMPLED_OUTPUTS = 8
 # The reference tool's arrays have other settings if the shapes or rates of this many of them do not fit the run.
 NUM_COMPARED_ARRAYS = 3
+MIN_ANNOUNCED_OUTPUTS = 100  # checking fewer takes no noticeable time
 ALL_VIDEOS_HINT = Hint("give all videos of the folder with {overwrite}", overwrite=True)
 PRUNE_HINT = Hint("if the video was deleted, {prune} on its folder removes its outputs", prune=True)
 
-ListTasks = Callable[[], Iterable[Task | ArchiveTasks]]
+
+@dataclass
+class _ModelFolder:
+    """An extractor with its saved outputs. `outputs` is empty if they are known to match the run."""
+
+    extractor: ExtractorCore
+    settings: SettingsCheck
+    outputs: Sequence[SavedOutput] = ()
+
+    @property
+    def provenance(self) -> Provenance:
+        return self.settings.provenance
+
+    @cached_property
+    def saved_kind(self) -> Provenance | Mixture | None:
+        """The settings that give all outputs, or None if there are no outputs."""
+        with_metadata = [output for output in self.outputs if output.entry.kind_text]
+        if with_metadata:
+            return find_common_provenance(with_metadata)
+        return infer_reference_provenance(self.settings, self.extractor) if self.outputs else None
 
 
 class _Conflict(NamedTuple):
+    model: _ModelFolder
     output: SavedOutput
     reason: str
-    is_gone: bool = False
-
-
-class _RunInputs:
-    """Finds the video of a saved output among the inputs of all shards of a run."""
-
-    def __init__(self, groups: Iterable[Task | ArchiveTasks]) -> None:
-        self.by_name: dict[str, Task] = {}
-        self._by_size = defaultdict[tuple[int | None, str], list[Task]](list)
-        self._archives = set[str]()  # without random access
-        for group in groups:
-            if isinstance(group, ArchiveTasks):
-                self._archives.add(Video(group.location).key()[0])
-            elif group.identity is not None and group.error is None:
-                self.by_name[group.name] = group
-                self._by_size[group.identity.size_bytes, get_segment_key(group.video.segment)].append(group)
-
-    def find(self, source: SourceMetadata) -> Task | None:
-        """Return the input with a saved video's content and time range, even if it was moved."""
-        tasks = self._by_size.get((source.size_bytes, get_segment_key(source.segment)), [])
-        for task in tasks:
-            if task.fingerprint.identity.address == source.path and not task.is_local:
-                return task
-        return next((task for task in tasks if task.is_local and _has_content(task, source)), None)
-
-    def has_video_of(self, output: SavedOutput) -> bool:
-        if output.name in self.by_name:
-            return True
-        source = output.stored_metadata.source if output.stored_metadata else None
-        if source is None:
-            return False
-        return get_holding_file(source.path) in self._archives or self.find(source) is not None
+    is_defect: bool = False
 
 
 class FolderCheck:
-    """Compares a run with all saved outputs of its models, once, when it first does more than skip a video.
+    """Compares a run with all saved outputs of its models.
 
-    A run with `overwrite` passes if it is going to replace every output that differs.
+    A run passes despite a difference if it only skips videos, or if it replaces or prunes every output that differs.
 
     Args:
-        list_tasks: Lists the videos of all shards. None if the list is streamed, and cannot be read ahead.
+        inputs: None if the list of videos is streamed, and so cannot be read ahead.
     """
 
-    def __init__(self, decider: UpdateDecider, list_tasks: ListTasks | None) -> None:
+    def __init__(self, decider: UpdateDecider, inputs: RunInputs | None) -> None:
+        assert decider.context.known is not None and decider.context.run.output_path is not None
         self._decider = decider
-        self._context = decider.context
+        self._known = decider.context.known
         self._run = decider.context.run
-        self._list_tasks = list_tasks
-        self._has_passed = decider.context.known is None  # nothing is saved
+        self._root: Location = decider.context.run.output_path
+        self._inputs = inputs
 
-    def check_before(self, decision: Decision) -> None:
-        """Raise FolderConflictError if carrying out the run would mix two kinds of value."""
-        if self._has_passed or decision.task.error is not None:
+    def run(self) -> None:
+        """Raise OutputError if the run would mix two kinds of value. Nothing is written but the `VerdictLog`."""
+        if self._inputs is None and self._run.overwrite:
             return
-        if all(action.verb in (Verb.SKIP, Verb.UPDATE) for action in decision.actions.values()):
-            return
-        if not (self._run.overwrite and self._list_tasks is None):
-            try:
-                for extractor in self._context.extractors:
-                    self._check_model(extractor, decision)
-            finally:
-                self._decider.verdicts.save()  # before any worker needs them
-        self._has_passed = True
+        try:
+            if self._inputs is not None and len(self._inputs.videos) <= 1 and self._only_skips():
+                return  # without listing the folder
+            models = list(map(self._list_model, self._decider.context.extractors))
+            conflicts = self._find_conflicts(models) or list(filter(None, map(self._find_reference_conflict, models)))
+            if conflicts and not self._only_skips():
+                raise self._explain(conflicts, models)
+        finally:
+            self._decider.verdicts.save()
 
-    @cached_property
-    def _inputs(self) -> _RunInputs:
-        return _RunInputs(() if self._list_tasks is None else self._list_tasks())
+    def _only_skips(self) -> bool:
+        if self._inputs is None:
+            return False
+        for group in self._inputs.iter_groups():
+            if isinstance(group, ArchiveTasks):
+                return False
+            if group.error is not None or self._decider.unchanged.skip(group) is not None:
+                continue
+            actions = self._decider.look_up(group).actions.values()
+            if any(action.verb not in (Verb.SKIP, Verb.UPDATE) for action in actions):
+                return False
+        return True
 
-    def _check_model(self, extractor: Extractor, decision: Decision) -> None:
-        provenance = self._context.provenance[extractor.name]
-        check = self._create_check(extractor)
-        # A cached listing lacks the reference tool's arrays, so it is not enough once a video had to be opened.
-        may_have_arrays = decision.actions[extractor.name].lacks_metadata or self._decider.verdicts.has_news
-        outputs = self._list_quickly(provenance, lists_folder=decision.task.is_local)
-        if not may_have_arrays and all(self._is_settled(output, extractor, check) for output in outputs):
-            return
-        assert self._run.output_path is not None
-        listed, _ = list_permitted_outputs(self._run, [get_model_folder(provenance)])
-        outputs = _select_outputs(listed, provenance)
-        index = OutputIndex(self._run.output_path, outputs)
-        conflict = next(self._iter_conflicts(index, extractor, check), None)
-        if conflict is None:
-            conflict = self._find_reference_conflict(outputs, extractor, check)
-        if conflict is not None:
-            raise self._explain(conflict, extractor, outputs)
+    def _list_model(self, extractor: ExtractorCore) -> _ModelFolder:
+        own_check = self._decider.settings_checks[extractor.name]
+        provenance = own_check.provenance
+        settings = SettingsCheck(
+            provenance,
+            self._decider.verdicts,
+            own_check.requested,
+            overwrite=self._run.overwrite,
+            of_other_videos=True,
+            ignored=() if self._run.show_pred else ("pred_texts",),  # prompts do not affect the embeddings
+        )
+        model = _ModelFolder(extractor, settings)
+        has_local_videos = self._inputs is not None and not all(is_remote(video.path) for video in self._inputs.videos)
+        if has_local_videos or self._known.is_listed:
+            outputs = _select_outputs(self._known.list_outputs().listing.outputs, provenance)
+        else:
+            outputs = self._list_folder(provenance, MAX_SAMPLED_OUTPUTS)
+        # Both listings may lack the reference tool's arrays. A run with the same settings has checked them already.
+        if _has_output_like(outputs, provenance) and all(self._is_settled(output, model) for output in outputs):
+            return model
+        return replace(model, outputs=self._list_folder(provenance, None) or outputs)
 
-    def _create_check(self, extractor: Extractor) -> SettingsCheck:
-        provenance = self._context.provenance[extractor.name]
-        ignored = [prefix + name for name in PER_VIDEO_SETTINGS for prefix in ("", "shots.", "speech.")]
-        if not self._run.show_pred:
-            ignored.append("pred_texts")  # prompts do not affect the embeddings
-        requested = self._decider.settings_checks[extractor.name].requested
-        return SettingsCheck(provenance, self._decider.verdicts, requested, ignored=ignored, of_other_videos=True)
+    def _list_folder(self, provenance: Provenance, count: int | None) -> list[SavedOutput]:
+        folder = get_model_folder(provenance)
+        with log_and_ignore(OutputError, log, "Cannot list %s", folder):  # the run reports it
+            return _select_outputs(list_first_outputs(self._root, folder, count), provenance)
+        return []
 
-    def _list_quickly(self, provenance: Provenance, *, lists_folder: bool) -> list[SavedOutput]:
-        """Return the model's outputs from the run's listing, or else the first few."""
-        known = self._context.known
-        assert known is not None and self._run.output_path is not None
-        outputs = []
-        if lists_folder or known.is_listed:
-            outputs = _select_outputs(known.list_outputs().listing.outputs, provenance)
-        if len(outputs) < MAX_SAMPLED_OUTPUTS and provenance.feature in MODEL_DEFAULTS or not known.is_listed:
-            folder = get_model_folder(provenance)
-            with log_and_ignore(OutputError, log, "Cannot look for outputs in %s", folder):
-                first = list_first_outputs(self._run.output_path, folder, MAX_SAMPLED_OUTPUTS)
-                outputs += _select_outputs(first, provenance)
-        return outputs
-
-    def _is_settled(self, output: SavedOutput, extractor: Extractor, check: SettingsCheck) -> bool:
+    def _is_settled(self, output: SavedOutput, model: _ModelFolder) -> bool:
         """Return whether an output is known to match the run, without opening any file."""
         entry = output.entry
-        return bool(entry.kind_text) and check.accepts(entry) and not self._decider.defects.may_affect(entry, extractor)
+        if not entry.kind_text or not model.settings.accepts(entry):
+            return False
+        return self._decider.defects.is_known_correct(entry, model.extractor)
 
-    def _iter_conflicts(self, index: OutputIndex, extractor: Extractor, check: SettingsCheck) -> Iterator[_Conflict]:
+    def _list_unsettled(self, model: _ModelFolder) -> list[SavedOutput]:
+        """Return the outputs with metadata that may differ from the run, and that would still be used after it."""
         settled_videos, positions = set[tuple[str, str]](), []
-        for position, output in enumerate(index.listing.outputs):
-            if self._is_settled(output, extractor, check):
+        for position, output in enumerate(model.outputs):
+            if self._is_settled(output, model):
                 settled_videos.add((output.entry.path, output.entry.segment_key))
             elif output.entry.kind_text:
                 positions.append(position)
-        for output in index.listing.iter_current_outputs(positions):
-            if (output.entry.path, output.entry.segment_key) in settled_videos:  # readers use the other output
-                continue
-            if self._run.overwrite and self._inputs.has_video_of(output):
-                continue
-            metadata = output.entry.to_metadata()
-            task = self._find_video(metadata.source)
-            is_gone = task is None and _is_missing(metadata.source)
-            if is_gone and self._run.prune:
-                continue
-            source_fps = self._run.source_fps or metadata.source.fps
-            open_video = None if task is None else partial(task.open, source_fps)
-            reason = check.describe_conflict(metadata, SourceMetadata(metadata.source.path), open_video)
-            if reason is None:
-                reason = self._describe_defect(output, task, extractor)
-            elif task is None and check.differs_only_in_decoding(metadata):
-                message = to_message(reason)
-                reason = Message("{}, and its video is not there to check their effect", message)
+        current = OutputIndex(self._root, model.outputs).listing.iter_current_outputs(positions)
+        # Readers use one output per video, so one in another format or layout does no harm.
+        outputs = [output for output in current if (output.entry.path, output.entry.segment_key) not in settled_videos]
+        return [output for output in outputs if not self._is_replaced(output)]
+
+    def _is_replaced(self, output: SavedOutput) -> bool:
+        if self._inputs is None:
+            return False
+        if self._run.overwrite and self._inputs.has_video_of(output):
+            return True
+        return self._run.prune and output.version in self._pruned_versions
+
+    @cached_property
+    def _pruned_versions(self) -> set[str]:
+        assert self._inputs is not None
+        index = self._known.list_outputs()
+        removals = decide_removals(index, PruneScope(index, self._inputs.folders, self._run))
+        return {output.version for removal in removals for output in removal.outputs}
+
+    def _find_conflicts(self, models: Sequence[_ModelFolder]) -> list[_Conflict]:
+        """Return the first output with other settings, or else all outputs with a defect, which `status` can count."""
+        model_by_output = {output: model for model in models for output in self._list_unsettled(model)}
+        for output, model in model_by_output.items():  # most differences need no video
+            reason = model.settings.describe_certain_conflict(output.entry.to_metadata())
             if reason is not None:
-                yield _Conflict(output, reason, is_gone)
+                return [_Conflict(model, output, reason)]
+        if len(model_by_output) >= MIN_ANNOUNCED_OUTPUTS:
+            log.info("Comparing %s with their videos, once", pluralize(len(model_by_output), "saved output"))
+        defects = []
+        for task, outputs in iter_saved_videos(model_by_output, self._inputs):
+            with ExitStack() as stack:
+                open_video = None if task is None else _share_source(task, self._run.source_fps, stack)
+                for output in outputs:
+                    model, metadata = model_by_output[output], output.entry.to_metadata()
+                    reason = model.settings.describe_conflict(metadata, SourceMetadata(output.entry.path), open_video)
+                    if reason is not None:
+                        return [_Conflict(model, output, reason)]
+                    defect = self._find_defect(output, task, model.extractor)
+                    if defect is not None:
+                        defects.append(_Conflict(model, output, defect, is_defect=True))
+        return defects
 
-    def _describe_defect(self, output: SavedOutput, task: Task | None, extractor: Extractor) -> str | None:
-        defects = self._decider.defects
-        if not defects.may_affect(output.entry, extractor):
+    def _find_defect(self, output: SavedOutput, task: Task | None, extractor: ExtractorCore) -> str | None:
+        checker, source = self._decider.defects, output.entry.to_metadata().source
+        if checker.is_known_correct(output.entry, extractor):
             return None
-        if task is None:
-            task = Task(Video(output.entry.path), 0, output.name)
-        defect = defects.create_probe(task, extractor).find_defect(CatalogedFeatures(output.load, output.entry))
-        return None if defect is None else to_message(defect, hints=[CONFLICT_HINTS])
+        defect = checker.get_verdict(output.entry)
+        if defect is None and task is None:
+            defect = "an older release may have computed it incorrectly, and its video cannot be opened to check that"
+        elif defect is None and task is not None:
+            start, end = (None, None) if source.segment is None else (source.segment.start, source.segment.end)
+            video = replace(task.video, start_seconds=_to_seconds(start), end_seconds=_to_seconds(end))
+            probe = checker.create_probe(replace(task, video=video), extractor)
+            defect = checker.find(probe, CatalogedFeatures(output.load, output.entry))
+        return None if defect is None else Message("has a defect: {}", defect, hints=[CONFLICT_HINTS])
 
-    def _find_video(self, source: SourceMetadata) -> Task | None:
-        """Return a task for the video of a saved output, or None if no known file has its content."""
-        if source.is_local or is_remote(source.path):
-            segment = source.segment
-            start = None if segment is None else float(segment.start)
-            end = None if segment is None or segment.end is None else float(segment.end)
-            if source.is_local:
-                (task,) = iter_tasks([Video(source.path, start_seconds=start, end_seconds=end)], RunSettings())
-                if task.error is None and _has_content(task, source):
-                    return task
-            else:  # only an input has the credentials of its URL
-                return self._inputs.find(source) or Task(Video(source.path, start_seconds=start, end_seconds=end), 0, "")
-        return self._inputs.find(source)
-
-    def _find_reference_conflict(
-        self, outputs: Sequence[SavedOutput], extractor: Extractor, check: SettingsCheck
-    ) -> _Conflict | None:
+    def _find_reference_conflict(self, model: _ModelFolder) -> _Conflict | None:
         """Check the reference tool's arrays. They name no video, so only a run's inputs can show their effects."""
-        arrays = [output for output in outputs if isinstance(output, ReferenceOutput)]
-        if self._run.overwrite:
-            arrays = [output for output in arrays if not self._inputs.has_video_of(output)]
+        question = f"arrays {model.provenance.get_fingerprint()}"
+        matching = self._decider.verdicts.get_answers(question)
+        arrays = [output for output in model.outputs if isinstance(output, ReferenceOutput)]
+        arrays = [output for output in arrays if output.version not in matching and not self._is_replaced(output)]
         if not arrays:
             return None
-        foreign = find_foreign_setting(extractor)
+        foreign = find_foreign_setting(model.extractor)
         if foreign is not None:
-            return _Conflict(arrays[0], Message("has no metadata, so {}", foreign, hints=[CONFLICT_HINTS]))
-        located = []
+            return _Conflict(model, arrays[0], Message("has no metadata, so {}", foreign, hints=[CONFLICT_HINTS]))
+        mismatch = self._find_mismatch(model, arrays)
         for output in arrays:
-            task = self._inputs.by_name.get(output.name)
-            open_video = None if task is None else partial(task.open, self._run.source_fps)
-            metadata = describe_reference_metadata(output, extractor, check)
-            reason = check.describe_conflict(metadata, SourceMetadata(output.name), open_video)
-            if reason is not None:
-                hints = [] if task else ["only the outputs of videos among the inputs can be checked"]
-                return _Conflict(output, to_message(reason, hints=hints))
-            if task is not None:
-                located.append((output, task))
-        located = located[:NUM_COMPARED_ARRAYS]
-        actions = [self._decider.look_up(task).actions[extractor.name] for _, task in located]
-        if actions and all(action.lacks_metadata and action.verb is Verb.CONFLICT for action in actions):
-            return _Conflict(located[0][0], Message("does not match: {}", actions[0].reason))
-        return None
+            task = None if self._inputs is None else self._inputs.get_by_name(output.name)
+            with log_and_ignore(VideoFeaturesError, log, "Cannot check %s", output.name):  # fails only this video
+                reason = describe_other_inputs(model.settings, model.extractor, task, self._run.source_fps)
+                if reason is not None:
+                    hints = [] if task else ["arrays without metadata are checked only if their video is an input"]
+                    return _Conflict(model, output, to_message(reason, hints=hints))
+                if task is not None and mismatch is None:
+                    self._decider.verdicts.add(question, output.version, True)
+        return mismatch
 
-    def _explain(self, conflict: _Conflict, extractor: Extractor, outputs: Sequence[SavedOutput]) -> FolderConflictError:
-        assert self._run.output_path is not None
-        reason = to_message(conflict.reason)
-        cause = reason.cause
-        hints: list[AnyHint] = list(reason.hints)
-        with_metadata = [output for output in outputs if output.entry.kind_text]
-        if with_metadata and isinstance(find_common_provenance(with_metadata), Mixture):
-            # No options would match all outputs.
-            cause = Message("{}, and the folder already has several kinds of value", cause)
-            hints = [either(ALL_VIDEOS_HINT, "choose another output folder")]
-        elif self._run.overwrite:
-            cause = Message("{}, and its video is not among the inputs", cause)
-            hints = [tuple(ALL_VIDEOS_HINT if one == OVERWRITE_HINT else one for one in group) for group in reason.hints]
-        if conflict.is_gone:
-            hints.append(PRUNE_HINT)
-        folder = join_location(self._run.output_path, get_model_folder(self._context.provenance[extractor.name]))
-        message = Message(
-            "{}: this run would give other values than the saved ones: the output {!r} {}",
-            display_location(folder),
-            conflict.output.name,
-            cause,
-            hints=hints,
-        )
-        return FolderConflictError(message.map_text(escape_unprintable))
+    def _find_mismatch(self, model: _ModelFolder, arrays: Sequence[SavedOutput]) -> _Conflict | None:
+        """Return a conflict if the first arrays all have other shapes or rates than the run would give."""
+        mismatches = list(self._iter_mismatches(model, arrays))
+        if not mismatches or None in mismatches:
+            return None
+        return mismatches[0]
+
+    def _iter_mismatches(self, model: _ModelFolder, arrays: Sequence[SavedOutput]) -> Iterator[_Conflict | None]:
+        if self._inputs is None:
+            return
+        hints: list[AnyHint] = [CONFLICT_HINTS]
+        if model.settings.requested is not None and model.settings.requested.from_clone:
+            hints.append(IGNORE_CLONE_HINT)
+        with_video = [output for output in arrays if self._inputs.get_by_name(output.name)]
+        for output in with_video[:NUM_COMPARED_ARRAYS]:
+            task = self._inputs.get_by_name(output.name)
+            assert task is not None
+            with log_and_ignore(VideoFeaturesError, log, "Cannot check %s", output.name):  # fails only this video
+                mismatch = find_mismatch(output.load(), self._decider.defects.create_probe(task, model.extractor))
+                reason = Message("has no metadata, and does not match ({})", mismatch, hints=hints)
+                yield None if mismatch is None else _Conflict(model, output, reason)
+
+    def _explain(self, conflicts: Sequence[_Conflict], models: Sequence[_ModelFolder]) -> OutputError:
+        model, output, reason, is_defect = conflicts[0]
+        if isinstance(model.saved_kind, Mixture):  # no options would match all outputs
+            cause = Message("{}, and the folder already has several kinds of value", to_message(reason).cause)
+            message = to_message(cause, hints=[either("choose another output folder", ALL_VIDEOS_HINT)])
+        elif is_defect:
+            message = to_message(reason)
+        else:
+            message = add_resume_hint(reason, self._suggest_resuming(models))
+        if self._run.overwrite:
+            hints = [tuple(ALL_VIDEOS_HINT if one == OVERWRITE_HINT else one for one in group) for group in message.hints]
+            message = Message("{}, but its video is not among the inputs", message.cause, hints=hints)
+        if _is_missing(output):
+            message = to_message(message, hints=[PRUNE_HINT])
+        folder = display_location(join_location(self._root, get_model_folder(model.provenance)))
+        others = f" (like {len(conflicts) - 1} more)" if is_defect and len(conflicts) > 1 else ""
+        message = Message("{} holds other values than this run gives: {}{} {}", folder, repr(output.name), others, message)
+        return OutputError(message.map_text(escape_unprintable))
+
+    def _suggest_resuming(self, models: Sequence[_ModelFolder]) -> Hint | None:
+        """Return the options with which every model of the run continues its folder, if there are any."""
+        all_options, unchanged = [], []
+        for model in models:
+            if isinstance(model.saved_kind, Mixture):
+                return None
+            if model.saved_kind is None:
+                if _has_output_like(self._known.list_outputs().listing.outputs, model.provenance):
+                    unchanged.append(model.extractor.settings)
+                continue
+            options = model.settings.find_resume_options(model.saved_kind)
+            if options is None:
+                return None
+            all_options.append(options)
+        return suggest_resuming(all_options, unchanged)
 
 
-def _select_outputs(outputs: Iterable[SavedOutput], provenance: Provenance) -> list[SavedOutput]:
+def _select_outputs(outputs: Sequence[SavedOutput], provenance: Provenance) -> list[SavedOutput]:
     """Return a model's finished outputs that have settings, and the arrays that the reference tool has saved of it."""
     folder, label = get_model_folder(provenance), provenance.model_label
     selected = []
@@ -285,12 +313,30 @@ def _select_outputs(outputs: Iterable[SavedOutput], provenance: Provenance) -> l
     return selected
 
 
-def _has_content(task: Task, source: SourceMetadata) -> bool:
-    if source.sample_digest is None:  # legacy metadata
-        identity = task.fingerprint.identity
-        return (identity.size_bytes, identity.modified_ns) == (source.size_bytes, source.modified_ns)
-    return may_be_same_content(source, task.fingerprint)
+def _has_output_like(outputs: Sequence[SavedOutput], provenance: Provenance) -> bool:
+    """Return whether a run that checked the folder has saved an output with exactly these settings."""
+    kinds = {output.entry.kind for output in outputs if output.entry.kind_text}
+    saved = [kind.provenance for kind in kinds if not kind.provenance.predates_corrections]
+    fingerprint = provenance.get_fingerprint()
+    return any(one.feature == provenance.feature and one.get_fingerprint() == fingerprint for one in saved)
 
 
-def _is_missing(source: SourceMetadata) -> bool:
+def _share_source(task: Task, source_fps: float | None, stack: ExitStack) -> OpenVideo:
+    """Return a function that opens the video on its first call. It stays open for the checks of all models."""
+
+    @cache
+    def open_once() -> MediaSource:
+        return stack.enter_context(task.open_file(source_fps))
+
+    return lambda: nullcontext(open_once())
+
+
+def _to_seconds(time: Fraction | None) -> float | None:
+    return None if time is None else float(time)
+
+
+def _is_missing(output: SavedOutput) -> bool:
+    if output.stored_metadata is None:
+        return False
+    source = output.stored_metadata.source
     return source.is_local and get_file_state(source.path, source) is FileState.MISSING

@@ -66,7 +66,7 @@ class PredictedFolder:
         link_code_versions(extractors, sink, run, self._get_weights, is_dry_run=True)
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
         self.context = RunContext(extractors, sink, run, known_videos, provenance, origins)
-        self.decider = UpdateDecider(self.context)
+        self.decider = UpdateDecider(self.context, is_dry_run=True)
 
     def _get_weights(self, extractor: ExtractorCore) -> dict[str, WeightsMetadata]:
         label = f"{extractor.feature} {get_model_name(extractor.settings) or ''}".rstrip()

@@ -5,23 +5,34 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Callable, Collection, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import NamedTuple
 
 from ...errors import MediaError
 from ...media import MediaSource, ReadOptions
-from ...outputs.comparability import DECODING_CORRECTIONS, is_decoding_correction, list_ineffective_settings
+from ...messages import Message, Setting
+from ...model_info.trained_inputs import may_have_dropped_tail
+from ...outputs.comparability import (
+    DECODING_CORRECTIONS,
+    PER_VIDEO_SETTINGS,
+    is_decoding_correction,
+    list_ineffective_settings,
+)
 from ...outputs.provenance import REVISION, OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...settings.shared import is_shadowed
 from ...storage.atomic_write import short_hash
-from ..corrections import VerdictLog
-from .conflicts import RequestedSettings, describe_settings_conflict
+from ..corrections import VerdictLog, get_video_key
+from .conflicts import add_resume_hint, align_settings, describe_settings_conflict, may_have_collapsed_rate
+from .resume_options import RequestedSettings, ResumeOptions, find_resume_options, suggest_resuming
 
 log = logging.getLogger(__name__)
 
 READ_SETTINGS = (*DECODING_CORRECTIONS, "video_stream", "audio_stream", "bit_depth")
-OpenVideo = Callable[[], MediaSource]
+# {media type: the settings of which a model that takes it has at least one}
+MEDIA_SETTINGS = {"video": ("video_stream", "square_pixels"), "audio": ("audio_stream", "channels")}
+OpenVideo = Callable[[], AbstractContextManager[MediaSource]]
 
 
 class _DecodingChange(NamedTuple):
@@ -40,7 +51,8 @@ class SettingsCheck:
 
     Args:
         requested: What the user has asked for, so that a conflict can name the options that resume.
-        ignored: The settings that may differ.
+        of_other_videos: Allow what may differ between the videos of a folder, such as `box` and `fast`.
+        ignored: Further settings that may differ.
     """
 
     def __init__(
@@ -50,32 +62,40 @@ class SettingsCheck:
         requested: RequestedSettings | None = None,
         *,
         overwrite: bool = False,
+        of_other_videos: bool = False,
         ignored: Collection[str] = (),
     ) -> None:
         self.provenance = provenance
         self.requested = requested
         self._verdicts = verdicts
         self._overwrite = overwrite
+        self._of_other_videos = of_other_videos
         self._ignored = ignored
-        # By kind of output, and by frame rate if it matters. None stands for a conflict in other settings.
-        self._changes: dict[tuple[str, float | None], list[_DecodingChange] | None] = {}
+        # By kind of output and its settings without effect. None stands for a conflict in other settings.
+        self._changes: dict[tuple[str, ...], list[_DecodingChange] | None] = {}
 
     def accepts(self, entry: CatalogEntry) -> bool:
         """Return True if an output is known to match. No file is opened, so False may only mean that it is unknown."""
-        has_other_step = entry.kind.provenance.settings.get("frame_step") != self.provenance.settings.get("frame_step")
-        key = entry.kind_text, entry.get_source_field("fps") if has_other_step else None
+        key: tuple[str, ...] = (entry.kind_text,)
+        saved, settings = entry.kind.provenance.settings, self.provenance.settings
+        if any(saved.get(name) != settings.get(name) for name in ("frame_step", "tail")):
+            key += tuple(self._list_ineffective(entry.to_metadata()))
         if key not in self._changes:
             metadata = entry.to_metadata()
-            corrections = self._list_differing_corrections(metadata.provenance)
-            if self._describe(metadata, SourceMetadata(entry.path), corrections):
+            if self.describe_certain_conflict(metadata):
                 self._changes[key] = None
             else:
+                corrections = self._list_differing_corrections(metadata.provenance)
                 self._changes[key] = self._list_changes(metadata.provenance, corrections)
         changes = self._changes[key]
-        if not changes:
-            return changes is not None
-        video = _get_video_key(entry)
-        return all(self._verdicts.get_answers(change.key).get(video) is False for change in changes)
+        if changes is None:
+            return False
+        return all(self._verdicts.get_answers(change.key).get(get_video_key(entry)) is False for change in changes)
+
+    def describe_certain_conflict(self, stored: OutputMetadata) -> str | None:
+        """Return an error message if the metadata alone shows that an output has other values."""
+        corrections = self._list_differing_corrections(stored.provenance)
+        return self._describe(stored, SourceMetadata(stored.source.path), corrections)
 
     def describe_conflict(
         self, stored: OutputMetadata, source: SourceMetadata, open_video: OpenVideo | None
@@ -88,65 +108,105 @@ class SettingsCheck:
         """
         corrections = self._list_differing_corrections(stored.provenance)
         conflict = self._describe(stored, source, corrections)
-        changes = self._list_changes(stored.provenance, corrections)
-        if conflict is None and changes and self._is_touched(stored.source, changes, open_video):
-            return self._describe(stored, source, ())
-        return conflict
+        if conflict is None and corrections:
+            changes = self._list_changes(stored.provenance, corrections)
+            is_touched = self._is_touched(stored.source, changes, open_video)
+            if is_touched is not False:
+                effect = "that changes this video" if is_touched else "its video cannot be opened to check the effect"
+                conflict = Message("{}, and {}", self._describe(stored, source, ()), effect)
+        if conflict is None or self._of_other_videos:  # the options must then suit the whole folder
+            return conflict
+        options = self.find_resume_options(stored.provenance)
+        if options is None:
+            return conflict
+        if source.fps is not None and source.fps != stored.source.fps:
+            if stored.source.fps is None or may_have_collapsed_rate(stored):
+                return conflict
+            options.to_set.append(Setting("source_fps", stored.source.fps))  # a setting of the run, so without a prefix
+        return add_resume_hint(conflict, suggest_resuming([options], [options.requested.settings]))
 
-    def differs_only_in_decoding(self, stored: OutputMetadata) -> bool:
-        corrections = self._list_differing_corrections(stored.provenance)
-        return bool(corrections) and not self._describe(stored, SourceMetadata(stored.source.path), corrections)
+    def find_resume_options(self, stored: Provenance) -> ResumeOptions | None:
+        """Return how to change the command so that it has the stored settings, or None if that is unknown."""
+        if self.requested is None:
+            return None
+        old, new = align_settings(stored, self.provenance, overwrite=self._overwrite, ignored=self._list_ignored(stored))
+        defaults = stored.uncompared_defaults  # today's defaults may differ from them
+        return find_resume_options(stored.feature, defaults | old, defaults | new, self.requested)
 
     def _describe(self, stored: OutputMetadata, source: SourceMetadata, ignored: Collection[str]) -> str | None:
-        ineffective = list_ineffective_settings(stored.provenance, self.provenance, stored.source.fps)
+        provenance = self.provenance
+        if self._of_other_videos and provenance.fast is None and stored.provenance.fast:
+            provenance = replace(provenance, fast={})  # `fast` hardly changes the values
         return describe_settings_conflict(
             stored,
-            self.provenance,
+            provenance,
             source,
             overwrite=self._overwrite,
-            requested=self.requested,
-            ignored=[*ignored, *ineffective, *self._ignored],
+            from_clone=self.requested is not None and bool(self.requested.from_clone),
+            ignored=[*ignored, *self._list_ineffective(stored), *self._list_ignored(stored.provenance)],
         )
+
+    def _list_ignored(self, stored: Provenance) -> list[str]:
+        ignored = list(self._ignored)
+        if self._of_other_videos:
+            names = stored.settings | self.provenance.settings
+            ignored += [name for name in names if name.rpartition(".")[2] in PER_VIDEO_SETTINGS]
+            if _has_segment_table(stored) and _has_segment_table(self.provenance):
+                ignored.append("segments")  # each table has the segments of its own videos
+        return ignored
+
+    def _list_ineffective(self, stored: OutputMetadata) -> list[str]:
+        """Return the settings whose difference leaves this output's values alone, judging by its metadata."""
+        names = list_ineffective_settings(stored.provenance, self.provenance, stored.source.fps)
+        settings = stored.provenance.settings
+        is_padded_now = settings.get("tail") == "drop" and self.provenance.settings.get("tail") == "pad"
+        if is_padded_now and stored.shapes and stored.provenance.code is None and stored.source.segment is None:
+            if not may_have_dropped_tail(settings, stored.num_steps, stored.source.duration_seconds):
+                names.append("tail")
+        return names
 
     def _list_differing_corrections(self, stored: Provenance) -> list[str]:
         old, new = stored.get_compared_settings(), self.provenance.get_compared_settings()
         names = [name for name in old | new if old.get(name) != new.get(name) and is_decoding_correction(name)]
-        if self.requested is None:
-            return names
-        # A user's model may have its own setting of such a name.
-        return [name for name in names if not is_shadowed(self.requested.settings, name)]
+        return [name for name in names if not self._is_own_setting(name)]
+
+    def _is_own_setting(self, name: str) -> bool:
+        """Return whether a user's model has its own setting with the name of a shared one."""
+        return self.requested is not None and is_shadowed(self.requested.settings, name)
 
     def _list_changes(self, stored: Provenance, corrections: Sequence[str]) -> list[_DecodingChange]:
-        """Return the change for the model, and the change for its segmenter, whose settings are like `shots.colours`."""
+        """Return the change for the model, and the change for its segmenter, which has keys like `shots.colours`."""
         saved_settings, settings = stored.requested_settings, self.provenance.requested_settings
         changes = []
         for segmenter in sorted({name.rpartition(".")[0] for name in corrections}):
             prefix = f"{segmenter}." if segmenter else ""
-            names = [name for name in READ_SETTINGS if prefix + name in settings]
-            if self.requested is not None and not segmenter:
-                names = [name for name in names if not is_shadowed(self.requested.settings, name)]
-            current = ReadOptions(**{name: settings[prefix + name] for name in names})
+            keys = {name: prefix + name for name in READ_SETTINGS if not self._is_own_setting(prefix + name)}
+            values = {name: settings[key] for name, key in keys.items() if key in settings}
+            current = ReadOptions(**values)
             saved_values = {
-                name: saved_settings.get(prefix + name, getattr(ReadOptions, name))
-                for name in DECODING_CORRECTIONS
-                if prefix + name in corrections
+                name: saved_settings.get(key, getattr(ReadOptions, name))
+                for name, key in keys.items()
+                if key in corrections
             }
             saved = replace(current, **saved_values)
-            media_types = tuple(kind for kind, name in (("video", "square_pixels"), ("audio", "channels")) if name in names)
-            values = [[getattr(options, name) for name in READ_SETTINGS] for options in (saved, current)]
-            key = short_hash(json.dumps([REVISION, media_types, values]), 8)
+            media_types = tuple(kind for kind, names in MEDIA_SETTINGS.items() if values.keys() & names)
+            compared = [[getattr(options, name) for name in READ_SETTINGS] for options in (saved, current)]
+            key = short_hash(json.dumps([REVISION, media_types, compared]), 8)
             changes.append(_DecodingChange(saved, current, media_types, key))
         return changes
 
     def _is_touched(
         self, source: SourceMetadata, changes: Sequence[_DecodingChange], open_video: OpenVideo | None
-    ) -> bool:
-        video = _get_video_key(source)
+    ) -> bool | None:
+        """Return whether any of the changes alters a video's frames or audio, or None if that is unknown."""
+        if _is_array_of_frames(source):
+            return False
+        video = get_video_key(source)
         answers = [self._verdicts.get_answers(change.key).get(video) for change in changes]
         if True in answers or None not in answers:
             return any(answers)
         if open_video is None:
-            return not _is_array_of_frames(source)
+            return None
         from ...media.decoding_differences import decodes_differently  # imports FFmpeg
 
         try:
@@ -157,16 +217,13 @@ class SettingsCheck:
                     if is_touched:
                         return True
         except (MediaError, OSError) as error:
-            log.debug("Assuming that %s decodes differently now: %s", source.path, error)
-            return True
+            log.debug("Cannot check whether %s decodes differently now: %s", source.path, error)
+            return None
         return False
 
 
-def _get_video_key(source: SourceMetadata | CatalogEntry) -> str:
-    """Return a name for the video's content, which survives a move if the metadata has a digest."""
-    if source.sample_digest is not None:
-        return f"{source.size_bytes} {source.sample_digest}"
-    return f"{source.size_bytes} {source.modified_ns} {source.path}"
+def _has_segment_table(provenance: Provenance) -> bool:
+    return str(provenance.settings.get("segments")).startswith("table ")  # "table <digest>"
 
 
 def _is_array_of_frames(source: SourceMetadata) -> bool:

@@ -6,6 +6,8 @@ per file. All other videos go through `decide_by_name`.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from ...inputs.row_columns import add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
 from ...outputs.code_versions import lacks_link
@@ -18,8 +20,8 @@ from ...results import Outcome
 from ...settings import RunSettings
 from ..corrections import DefectChecker
 from ..run_context import RunContext
-from .conflicts import describe_settings_conflict
 from .known_videos import describes_task
+from .settings_check import SettingsCheck
 
 ALREADY_EXTRACTED = "already extracted"
 
@@ -35,29 +37,25 @@ def _has_other_cells(entry: CatalogEntry, task: Task) -> bool:
 class FinishedOutputCheck:
     """Checks whether a saved output has a run's model and settings, using only its cached catalog entry."""
 
-    def __init__(self, provenance: Provenance, extras: ExtraFiles, run: RunSettings) -> None:
+    def __init__(self, settings: SettingsCheck, extras: ExtraFiles, run: RunSettings) -> None:
         self.is_applicable = not run.verify and extras == ExtraFiles() and run.source_fps is None
-        self._provenance = provenance
-        self._accepted_kinds: dict[str, bool] = {}
+        self._settings = settings
+        self._model_label = settings.provenance.model_label
 
     def accepts(self, entry: CatalogEntry) -> bool:
-        if entry.kind_text not in self._accepted_kinds:
-            metadata = entry.to_metadata()
-            is_same_model = metadata.provenance.model_label == self._provenance.model_label
-            conflict = describe_settings_conflict(metadata, self._provenance, SourceMetadata(entry.path))
-            self._accepted_kinds[entry.kind_text] = self.is_applicable and is_same_model and not conflict
-        return self._accepted_kinds[entry.kind_text]
+        is_same_model = entry.kind.provenance.model_label == self._model_label
+        return self.is_applicable and is_same_model and self._settings.accepts(entry)
 
 
 class UnchangedOutputs:
     """Recognizes the videos that a run skips."""
 
-    def __init__(self, context: RunContext, defects: DefectChecker) -> None:
+    def __init__(self, context: RunContext, checks: Mapping[str, SettingsCheck], defects: DefectChecker) -> None:
         self._extractors = context.extractors
         self._known = context.known
         self._provenance = context.provenance
         self._rules = {
-            extractor.name: FinishedOutputCheck(context.provenance[extractor.name], extractor.extras, context.run)
+            extractor.name: FinishedOutputCheck(checks[extractor.name], extractor.extras, context.run)
             for extractor in context.extractors
         }
         # The fast path reads only cached metadata, which is not enough with `verify`, `source_fps` or extra files.
@@ -81,8 +79,10 @@ class UnchangedOutputs:
             # The video or the settings have changed.
             if not describes_task(entry, task) or not self._rules[extractor.name].accepts(entry):
                 return None
-            # The output is from an older release, or the table cells that the model reads have changed.
-            if self._defects.is_legacy(entry, extractor) or _has_other_cells(entry, task):
+            # An older release has saved the output without a fingerprint of its video, or perhaps with a defect.
+            if entry.sample_digest is None or not self._defects.is_known_correct(entry, extractor):
+                return None
+            if _has_other_cells(entry, task):
                 return None
             # The output's metadata must first be updated to name the equivalent version of the model's code.
             if provenance.counts_as and lacks_link(entry.kind.provenance, provenance):

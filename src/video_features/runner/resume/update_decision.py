@@ -1,17 +1,21 @@
 """The update decision: what a run does about one feature of one video, or about one saved output, and why.
 
     stored under the video's output name                   action      with `overwrite`
-    -----------------------------------------------------  ----------  ---------------------------------
-    the same video and settings, files intact              SKIP        EXTRACT if it has a legacy defect
-    the same, but with another path or modification time   UPDATE      EXTRACT if it has a legacy defect
-    the same, but without the run's `counts_as`            UPDATE      EXTRACT if it has a legacy defect
+    -----------------------------------------------------  ----------  ----------------
+    the same video and settings, files intact              SKIP        SKIP
+    the same, but with another path or modification time   UPDATE      UPDATE
+    the same, but without the run's `counts_as`            UPDATE      UPDATE
     the same, but files truncated or corrupt               EXTRACT     EXTRACT
     nothing, another format, or an interrupted write       EXTRACT     EXTRACT
     the reference tool's arrays, which match the run       SKIP        EXTRACT
     any output whose main file was deleted                 EXTRACT     EXTRACT
     other content, settings, weights, cells or arrays      CONFLICT    EXTRACT
+    an output that a bug of an older release has affected  CONFLICT    EXTRACT
     broken links                                           CONFLICT    EXTRACT
     unknown, because it cannot be read                     CONFLICT    CONFLICT
+
+Settings are compared by their effect on the video (`SettingsCheck`). Before any of this, `FolderCheck` stops a run whose
+values would differ in kind from the saved ones.
 
 `counts_as` is the metadata that marks an edited version of a user's model as equivalent to an earlier version. "Cells"
 are the values that a model reads from the video's row in an input table.
@@ -38,10 +42,10 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import PurePath
 from typing import Any
 
@@ -76,29 +80,23 @@ from ...outputs.readers.videos.saved_videos import (
     outdates,
 )
 from ...outputs.sink_factory import create_sink
-from ...results import Change, Outcome
+from ...results import Change, Features, Outcome
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...storage.paths.locations import Location, display_location, is_remote, local_address, to_local_path
 from ...storage.paths.member_paths import get_holding_file
-from ..corrections import DefectChecker, VideoProbe, find_defect
+from ..corrections import DefectChecker, VerdictLog, VideoProbe
 from ..run_context import RunContext
-from .bare_arrays import (
-    find_array_mismatch,
-    find_foreign_setting,
-    find_other_clip_count,
-    find_other_flow_size,
-    find_other_i3d_clips,
-)
+from .bare_arrays import describe_other_inputs, find_foreign_setting, find_mismatch
 from .conflicts import (
     CONFLICT_HINTS,
-    RequestedSettings,
     SourceMatch,
     compare_sources,
-    describe_settings_conflict,
     describe_source_conflict,
     find_displaced_video,
 )
 from .prune_scope import PruneScope, has_left_its_folder
+from .resume_options import RequestedSettings
+from .settings_check import OpenVideo, SettingsCheck
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
 
 log = logging.getLogger(__name__)
@@ -200,11 +198,21 @@ class Decision:
 class UpdateDecider:
     """Decides whether to skip, update, copy, extract or fail each output of a video, without loading any model."""
 
-    def __init__(self, context: RunContext) -> None:
+    def __init__(self, context: RunContext, *, is_dry_run: bool = False) -> None:
         self.context = context
         self.fingerprints = LegacyFingerprints(context.sink.storage)
-        self.defects = DefectChecker(context.run.source_fps)
-        self.unchanged = UnchangedOutputs(context, self.defects)
+        self.verdicts = VerdictLog(context.sink.storage, is_read_only=is_dry_run)
+        self.defects = DefectChecker(context.run.source_fps, self.verdicts)
+        self.settings_checks = {
+            extractor.name: SettingsCheck(
+                context.provenance[extractor.name],
+                self.verdicts,
+                self._get_requested(extractor),
+                overwrite=context.run.overwrite,
+            )
+            for extractor in context.extractors
+        }
+        self.unchanged = UnchangedOutputs(context, self.settings_checks, self.defects)
         self.moved_paths = set[str]()  # the current paths of the moved videos that get new outputs
 
     @property
@@ -228,6 +236,7 @@ class UpdateDecider:
         source = task.source_metadata(self.context.run.source_fps)
         actions = {}
         for extractor in self.context.extractors:
+            probe = self.defects.create_probe(task, extractor)
             actions[extractor.name] = decide_by_name(
                 self.context.sink,
                 task.name,
@@ -235,12 +244,14 @@ class UpdateDecider:
                 source,
                 extractor.extras,
                 overwrite=self.context.run.overwrite,
-                probe=self.defects.create_probe(task, extractor),
+                settings=self.settings_checks[extractor.name],
+                open_video=partial(task.open_file, self.context.run.source_fps),
+                probe=probe,
+                find_defect=partial(self.defects.find, probe),
                 content=task.fingerprint,
                 fingerprints=self.fingerprints,
                 cells=add_file_cells(task.video.columns, task.fingerprint.identity),
                 has_id=task.video.id is not None and not task.video.is_in_memory,
-                requested=self._get_requested(extractor),
             )
         return Decision(task, actions)
 
@@ -301,6 +312,7 @@ class UpdateDecider:
         provenance = self.context.provenance[extractor.name]
         current = task.source_metadata(self.context.run.source_fps)
         probe = self.defects.create_probe(task, extractor)
+        open_video = partial(task.open_file, self.context.run.source_fps)
         # Returned if nothing can be copied. A settings conflict may replace this action below.
         fallback = extract
         for name in names:
@@ -308,8 +320,7 @@ class UpdateDecider:
                 stored = self.verifying_sink.find(name, provenance, extractor.extras)
                 if stored is None or not self._is_same_input(stored.metadata.source, task):
                     continue
-                requested = self._get_requested(extractor)
-                conflict = describe_settings_conflict(stored.metadata, provenance, current, requested=requested)
+                conflict = self.settings_checks[extractor.name].describe_conflict(stored.metadata, current, open_video)
                 if conflict:
                     # Renaming a video must not hide a settings conflict that it would have had under its old name.
                     if task.former_paths and not self.context.run.overwrite:
@@ -319,7 +330,7 @@ class UpdateDecider:
             except OutputError as error:
                 log.debug("%s: not copying the outputs named %s: %s", task.location, name, error)
                 continue
-            if original is not None and not find_defect(probe, original.features):
+            if original is not None and not self.defects.find(probe, original.features):
                 if task.former_paths:
                     reason = f"moved from {task.former_paths[-1]}"
                 else:
@@ -404,12 +415,14 @@ def decide_by_name(
     extras: ExtraFiles = NO_EXTRAS,
     *,
     overwrite: bool = False,
+    settings: SettingsCheck | None = None,
+    open_video: OpenVideo | None = None,
     probe: VideoProbe | None = None,
+    find_defect: Callable[[Features], str | None] = lambda features: None,
     content: Content | None = None,
     fingerprints: LegacyFingerprints | None = None,
     cells: Mapping[str, Any] | None = None,
     has_id: bool = False,
-    requested: RequestedSettings | None = None,
 ) -> Action:
     """Choose an action by comparing the output saved under `name` with what a run would write there.
 
@@ -419,15 +432,16 @@ def decide_by_name(
         provenance: The run's settings and weights.
         source: The video as it is now.
         extras: Files that must exist in addition to the features.
-        probe: Opens the video when the stored files alone cannot settle the question. Without it, another tool's
-            arrays always conflict, and legacy outputs are not checked for defects.
+        settings: The run's comparison of settings, which remembers its results.
+        open_video: Shows whether other decoding settings change the video. Without it, they are assumed to.
+        probe: Compares another tool's arrays with the video. Without it, they always conflict.
+        find_defect: Describes what an older release got wrong in an output.
         content: Provides the video's digests, which are needed only if its path or modification time has changed. By
             default, the digests in `source` are used.
         fingerprints: The digests of videos whose outputs an older release saved without digests.
         cells: The values in the video's table row, from `add_file_cells`. By default, `source.columns` is compared, if
             it is set.
         has_id: Whether `name` is the video's ID, which changes the hints of a conflict.
-        requested: See `describe_settings_conflict`.
     """
     wanted = _WantedOutput(
         sink=sink,
@@ -436,12 +450,14 @@ def decide_by_name(
         source=source,
         extras=extras,
         overwrite=overwrite,
+        settings=settings or SettingsCheck(provenance, VerdictLog(None), overwrite=overwrite),
+        open_video=open_video,
         probe=probe,
+        find_defect=find_defect,
         content=content or source,
         fingerprints=fingerprints,
         cells=cells,
         has_id=has_id,
-        requested=requested,
     )
     try:
         return _update_if_unlinked(wanted.decide(), provenance)
@@ -459,12 +475,14 @@ class _WantedOutput:
     source: SourceMetadata
     extras: ExtraFiles
     overwrite: bool
+    settings: SettingsCheck
+    open_video: OpenVideo | None
     probe: VideoProbe | None
+    find_defect: Callable[[Features], str | None]
     content: Content
     fingerprints: LegacyFingerprints | None
     cells: Mapping[str, Any] | None
     has_id: bool
-    requested: RequestedSettings | None
 
     def decide(self) -> Action:
         """Look up what is stored under the output's name. Raises OutputError if the sink cannot be read."""
@@ -476,7 +494,7 @@ class _WantedOutput:
             if not self.overwrite:
                 arrays = self.sink.find_bare_arrays(self.name, self.provenance)
                 if arrays:
-                    return _decide_on_bare_arrays(arrays, self.probe, self.requested)
+                    return _decide_on_bare_arrays(arrays, self.probe, self.settings)
         except DamagedError as error:
             return self._extract_if_name_is_valid(error.problem, damage=error.problem)
         return self._extract_if_name_is_valid(NO_OUTPUTS)
@@ -497,13 +515,7 @@ class _WantedOutput:
             match, saved, self.source, self.content, has_id=self.has_id, displaced_path=displaced_path
         )
         if conflict is None:
-            conflict = describe_settings_conflict(
-                stored.metadata,
-                self.provenance,
-                self.source,
-                overwrite=self.overwrite,
-                requested=self.requested,
-            )
+            conflict = self.settings.describe_conflict(stored.metadata, self.source, self.open_video)
         if conflict is None:
             conflict = _describe_column_conflict(saved, self.source, self.cells)
         if conflict is not None:
@@ -534,11 +546,11 @@ class _WantedOutput:
         Even with `overwrite`, the output is kept unless an older release computed it incorrectly. An interrupted
         `overwrite` run can therefore resume.
         """
-        # `probe` can open the video, to check whether a bug of an older release has affected it.
-        if self.overwrite and self.probe is not None:
-            defect = find_defect(self.probe, finished.features)
-            if defect:
-                return Action(Verb.EXTRACT, Message("overwriting: {}", defect), match=match)
+        defect = self.find_defect(finished.features)
+        if defect and self.overwrite:
+            return Action(Verb.EXTRACT, Message("overwriting: {}", defect), match=match)
+        if defect:
+            return Action.conflict(OutputError(defect, hints=[CONFLICT_HINTS]), match=match)
         if match is SourceMatch.MOVED:
             return Action(Verb.UPDATE, f"moved from {saved.path}", finished, match=match)
         if match is SourceMatch.TOUCHED:
@@ -585,7 +597,7 @@ def _explain_unreadable(video: Fingerprint) -> Exception:
     return error
 
 
-def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, requested: RequestedSettings | None) -> Action:
+def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, settings: SettingsCheck) -> Action:
     """Decide on arrays without metadata, which an interrupted run or the reference tool has written.
 
     An interrupted run's arrays (`is_native`) are replaced, unless they contradict this run. The reference tool's arrays
@@ -597,20 +609,18 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, request
     files = tuple(arrays.output.files)
     cause = f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}"
     hints: list[AnyHint] = ["they are kept", CONFLICT_HINTS, "to extract only this video again, delete its files"]
-    if requested is not None and requested.from_clone:
+    if settings.requested is not None and settings.requested.from_clone:
         hints.append(IGNORE_CLONE_HINT)
     error: VideoFeaturesError = OutputError(cause, hints=hints)
     mismatch = None
     if probe is not None:
         try:
+            if not arrays.is_native and find_foreign_setting(probe.extractor) is None:
+                other_inputs = describe_other_inputs(settings, probe.extractor, probe.task, probe.source_fps)
+                if other_inputs is not None:
+                    return Action.conflict(OutputError(other_inputs), lacks_metadata=True)
             features = arrays.output.load()
-            mismatch = find_array_mismatch(features, probe)
-            if mismatch is None and not arrays.is_native:
-                mismatch = (
-                    find_other_flow_size(features, probe)
-                    or find_other_i3d_clips(features, probe)
-                    or find_other_clip_count(len(features), probe.extractor, probe.task.video, probe.source_fps)
-                )
+            mismatch = find_mismatch(features, probe, is_native=arrays.is_native)
         except VideoFeaturesError as read_error:  # the arrays or the video cannot be read
             if is_access_error(read_error):
                 return Action.conflict(read_error, lacks_metadata=True)

@@ -10,7 +10,6 @@ from typing import Any
 from ...inputs.tasks import Task
 from ...outputs.run_log import LoggedOutcome, RunLog, outcome_to_log_entry
 from ...results import NOT_APPLICABLE, Outcome
-from ..corrections import DefectAudit, DefectChecker
 from ..run_context import RunContext
 
 # How long outcomes may be buffered. The scheduler flushes the outcomes of claimed videos at once.
@@ -23,13 +22,10 @@ class OutcomeLog:
     Without a `run_log`, nothing is logged and look-ups find nothing. Methods that write may raise WriteError.
     """
 
-    def __init__(
-        self, context: RunContext, defects: DefectChecker, run_log: RunLog | None, *, is_read_only: bool
-    ) -> None:
+    def __init__(self, context: RunContext, run_log: RunLog | None, *, is_read_only: bool) -> None:
         self._provenance = context.provenance
         self._run_log = run_log
         self._is_read_only = is_read_only
-        self._defect_audit = DefectAudit(defects, context.extractors, context.provenance, run_log)
         self._pending_entries: list[dict[str, Any]] = []
         self._flushed_at = 0.0
 
@@ -65,10 +61,6 @@ class OutcomeLog:
                     fault="video",
                 )
         return failures
-
-    def audit(self, task: Task, outcomes: dict[str, Outcome]) -> dict[str, Outcome]:
-        """Check legacy outputs for defects, unless the log shows that a run has done so."""
-        return {name: self._defect_audit.audit(task, outcome) for name, outcome in outcomes.items()}
 
     def add(self, task: Task, outcomes: Iterable[Outcome]) -> None:
         self._append(task, [outcome for outcome in outcomes if not self._is_logged(task, outcome)])
@@ -117,16 +109,13 @@ class OutcomeLog:
         return is_same and (logged.is_new or outcome.status == NOT_APPLICABLE)
 
     def _is_skip_logged(self, task: Task, outcome: Outcome) -> bool:
-        """Return whether the log already shows a skipped output as finished, so that no new entry is needed.
-
-        An output that was just checked for defects of older releases does need an entry, which records that check.
-        """
+        """Return whether the log already shows a skipped output as finished, so that no new entry is needed."""
         if self._run_log is not None and not self._run_log.has_read:
             return True  # assume that the run that wrote the outputs has logged them
         logged = self.get_latest(task, outcome.extractor_name, reread=False)
         if not _is_finished(logged):
             logged = self.get_latest(task, outcome.extractor_name, reread=True)
-        return _is_finished(logged) and not self._defect_audit.needs_audit(task, outcome)
+        return _is_finished(logged)
 
 
 def _is_finished(logged: LoggedOutcome | None) -> bool:

@@ -101,8 +101,8 @@ def iter_outputs(
     return _walk_outputs(CachedFolder(open_storage(location), omissions=omissions, required=required))
 
 
-def list_first_outputs(root: Location, subfolder: str, count: int) -> list[SavedOutput]:
-    """Return up to `count` outputs in a subfolder, without reading the sidecars of the others."""
+def list_first_outputs(root: Location, subfolder: str, count: int | None) -> list[SavedOutput]:
+    """Return up to `count` outputs in a subfolder, without reading the sidecars of the others. None means all."""
     return list(islice(_walk_outputs(CachedFolder(open_storage(root), subfolder, open_catalog(root))), count))
 
 

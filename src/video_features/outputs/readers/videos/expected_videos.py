@@ -27,6 +27,7 @@ from ....storage.paths.locations import (
 )
 from ....storage.paths.member_paths import get_holding_file, is_archive
 from ....storage.paths.spellings import fold_name
+from ...comparability import may_leave_untouched
 from ...provenance import Provenance, segment_as_json
 from ...run_log import LoggedOutcome, RunLog, RunMetadata
 from ..base import SavedOutput
@@ -360,11 +361,22 @@ def list_run_groups(run_log: RunLog) -> list[RunGroup]:
     for run in run_log.list_runs():
         for provenance in run.features:
             if id(provenance) not in keys:
-                settings = {name: value for name, value in run.get_recorded_settings().items() if name != "input_root"}
-                compared = [provenance.feature, provenance.get_compared_settings(), settings]
-                keys[id(provenance)] = json.dumps(compared, sort_keys=True)
+                # A run with the corrections has checked that the outputs of earlier runs have its kind of value.
+                key = _get_group_key(provenance, run, by_effect=True)
+                if provenance.predates_corrections and key not in groups:
+                    key = _get_group_key(provenance, run, by_effect=False)
+                keys[id(provenance)] = key
             groups.setdefault(keys[id(provenance)], RunGroup(provenance, run_log)).runs.append(run)
     return list(groups.values())
+
+
+def _get_group_key(provenance: Provenance, run: RunMetadata, *, by_effect: bool) -> str:
+    """With `by_effect`, leave out the settings whose defaults change the values of only some videos."""
+    compared = provenance.get_compared_settings()
+    if by_effect:
+        compared = {name: value for name, value in compared.items() if not may_leave_untouched(name, value)}
+    settings = {name: value for name, value in run.get_recorded_settings().items() if name != "input_root"}
+    return json.dumps([provenance.feature, compared, settings, by_effect], sort_keys=True)
 
 
 def get_extractor_names(groups: Iterable[RunGroup]) -> dict[str, str]:

@@ -1,0 +1,143 @@
+"""Finds the options with which a run gives the values of saved outputs, and so resumes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Container, Mapping, Sequence
+from dataclasses import fields
+from typing import Any, NamedTuple
+
+from ...messages import Hint, Message, Setting, join_messages
+from ...model_info.trained_inputs import AUTO_STEP, UNSET_PIXEL_SETTINGS
+from ...outputs.comparability import DECODING_CORRECTIONS, is_decoding_correction
+from ...settings import FeatureSettings
+from ...settings.player_defaults import AS_STORED_VALUES, AUTO, resolve_auto
+from ...settings.shared import is_shared
+
+# With any of these settings, `frame_step="auto"` is off.
+FRAME_CHOOSING_SETTINGS = ("extraction_fps", "extraction_total", "steps", "window")
+
+
+class RequestedSettings(NamedTuple):
+    """The settings that the user asked for.
+
+    Attributes:
+        prefix: "clip." in a run of several features, and otherwise "".
+        given: Maps each setting that the user, a config or the recipe has set to its key, such as `clip.batch_size`.
+            The values of other settings may have been filled in.
+        from_recipe: The settings that the recipe has for this feature.
+        from_clone: The settings that come from the config in a clone of v-iashin/video_features.
+    """
+
+    settings: FeatureSettings
+    prefix: str
+    given: Mapping[str, str]
+    from_recipe: Container[str]
+    from_clone: frozenset[str] = frozenset()
+
+
+class ResumeOptions(NamedTuple):
+    """How to change a command for one extractor. The names in `to_set` lack the extractor's prefix."""
+
+    requested: RequestedSettings
+    to_set: list[Setting]
+    to_remove: list[Setting]
+
+
+def list_changed_settings(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[str]:
+    changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
+    # Changing `segments` also adds or removes settings such as `shots.threshold`, which need no mention.
+    if "segments" in changed:
+        changed = [key for key in changed if "." not in key]
+    return changed
+
+
+def is_implied_by_as_stored(settings: Mapping[str, Any], key: str) -> bool:
+    """Return whether a correction, such as `tone_map` or `shots.tone_map`, has the value that "auto" would give it."""
+    segmenter, dot, name = key.rpartition(".")
+    if name not in AS_STORED_VALUES:
+        return False
+    as_stored = settings.get(f"{segmenter}{dot}as_stored", False)
+    return bool(settings.get(key) == resolve_auto({"as_stored": as_stored, name: AUTO}).get(name, AUTO))
+
+
+def find_resume_options(
+    feature: str, old: Mapping[str, Any], new: Mapping[str, Any], requested: RequestedSettings
+) -> ResumeOptions | None:
+    """Return what turns the `new` settings into the `old` ones, or None if that is unknown, as for other weights."""
+    declared = {field.name: field for field in fields(requested.settings)}
+    options = ResumeOptions(requested, [], [])
+    for key in _list_keys_to_restore(old, new, requested.settings):
+        value = old.get(key)
+        if key == "weights" or key not in declared or not _can_be_typed(value):
+            return None
+        field = declared[key]
+        is_implied = is_shared(requested.settings, key) and is_implied_by_as_stored(old, key)
+        if is_implied or (value is None and not field.metadata["is_recorded_by_default"]):
+            value = field.default
+        elif value is None and field.default == AUTO_STEP:
+            has_other_choice = any(old.get(name) is not None for name in FRAME_CHOOSING_SETTINGS)
+            value = field.default if has_other_choice else 1
+        elif value is None and field.default is not None:
+            value = UNSET_PIXEL_SETTINGS.get(feature, {}).get(key)
+        if isinstance(value, list):
+            value = tuple(value)
+        is_given = key in requested.given and getattr(requested.settings, key) != field.default
+        if is_implied and is_implied_by_as_stored(new, key):
+            is_given = False  # or it has the same value in any case
+        if value != field.default or key in requested.from_clone:
+            options.to_set.append(Setting(key, _spell_value(value)))
+        elif is_given and key in requested.from_recipe:
+            return None  # removing an option would leave the recipe's value
+        elif is_given:
+            options.to_remove.append(Setting(requested.given[key]))
+    return options
+
+
+def _list_keys_to_restore(old: Mapping[str, Any], new: Mapping[str, Any], settings: FeatureSettings) -> list[str]:
+    """Return the changed settings, and the unchanged ones whose default depends on them."""
+    # A segmenter's corrections are restored through its own extractor.
+    keys = {key for key in list_changed_settings(old, new) if "." not in key or not is_decoding_correction(key)}
+    if "as_stored" in keys:
+        keys.update(name for name in AS_STORED_VALUES if is_shared(settings, name))
+    if keys.intersection(FRAME_CHOOSING_SETTINGS) and getattr(type(settings), "frame_step", None) == AUTO_STEP:
+        keys.add("frame_step")
+    return sorted(keys, key=lambda key: (key in DECODING_CORRECTIONS, key))
+
+
+def suggest_resuming(all_options: Sequence[ResumeOptions], others: Collection[FeatureSettings] = ()) -> Hint | None:
+    """Return a hint such as `set --fps 2 to resume`. `others` are the settings of extractors that need no change."""
+    to_set: list[Setting] = []
+    for options in all_options:
+        for setting in options.to_set:
+            suits_all = all(setting in one.to_set for one in all_options if hasattr(one.requested.settings, setting.name))
+            is_unopposed = not any(hasattr(other, setting.name) for other in others)
+            has_own_option = "." in options.requested.given.get(setting.name, "")
+            prefix = "" if suits_all and is_unopposed and not has_own_option else options.requested.prefix
+            to_set.append(Setting(prefix + setting.name, setting.value))
+    to_remove = [setting for options in all_options for setting in options.to_remove]
+    steps = []
+    if to_set:
+        steps.append(Message("set {}", _join_distinct(to_set)))
+    if to_remove:
+        steps.append(Message("remove {}", _join_distinct(to_remove)))
+    return Hint("{} to resume", join_messages(" and ", steps)) if steps else None
+
+
+def _join_distinct(settings: Sequence[Setting]) -> Message:
+    return join_messages(" and ", {str(setting): setting for setting in settings}.values())
+
+
+def _spell_value(value: Any) -> Any:
+    if isinstance(value, tuple):
+        return ",".join(map(str, value))
+    return "null" if value is None else value
+
+
+def _can_be_typed(value: Any) -> bool:
+    """Return whether a saved value is also an option's value, as opposed to the digest of a file or a table."""
+    if isinstance(value, list):
+        return bool(value) and all(_can_be_typed(item) and "," not in str(item) for item in value)
+    if isinstance(value, str):
+        return bool(value) and not re.fullmatch("(file|table) [0-9a-f]+", value)
+    return value is None or isinstance(value, int | float)
