@@ -218,6 +218,11 @@ class Stream:
     def __post_init__(self) -> None:
         self._check_fields()
 
+    @property
+    def served_model(self) -> str:
+        """See `Provenance.served_model`."""
+        return ""
+
     def _check_fields(self) -> None:
         if self.over is not None and self.over.window.tail != "drop":
             raise ValueError(
@@ -234,6 +239,8 @@ class Stream:
         Raises:
             TypeError: A name is not a field.
         """
+        if "build_model" in fields:  # the tuning was checked only for the original model
+            fields.setdefault("is_cpu_tuned", False)
         stream = copy_with(self, fields)
         stream._check_fields()
         return stream

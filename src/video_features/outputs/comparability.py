@@ -14,8 +14,8 @@ not open any video.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from ..errors import OutputError
 from ..model_info.trained_inputs import AUTO_STEP, get_effective_settings
@@ -38,12 +38,25 @@ SAME_COMMAND_HINT = "extract all videos with the same command, into a new folder
 Differences = dict[str, tuple[str, str]]  # as `find_differences` returns them
 
 
-class Mixture(NamedTuple):
-    """Two outputs that hold different kinds of value."""
+class Example(NamedTuple):
+    """A video that stands for all videos with its settings and its frame rate."""
 
-    first: SavedOutput
-    other: SavedOutput
+    name: str
+    provenance: Provenance
+    source_fps: float | None
+
+
+class Mixture(NamedTuple):
+    """Two videos whose features are different kinds of value."""
+
+    first: Example
+    other: Example
     differences: Differences
+
+    def describe(self) -> str:
+        name, values = next(iter(self.differences.items()))
+        subject = "code or configuration" if name == "configuration" else name
+        return f"{self.first.name} and {self.other.name} differ in their {subject} ({' and '.join(values)})"
 
 
 def changes_embedding_space(name: str) -> bool:
@@ -62,7 +75,7 @@ def is_decoding_correction(name: str) -> bool:
     return name.rpartition(".")[2] in DECODING_CORRECTIONS
 
 
-def may_leave_untouched(name: str, value: object) -> bool:
+def _may_leave_untouched(name: str, value: object) -> bool:
     """Return whether a setting with this value changes the features of some videos, and not those of others."""
     return is_decoding_correction(name) or name == "tail" or (name, value) == ("frame_step", AUTO_STEP)
 
@@ -89,9 +102,10 @@ def find_conflicts(
             only from the defaults of an older release, so that its outputs and classifiers remain usable.
     """
     differences = find_differences(first, other)
+    if not differences and not first.served_model:
+        return {}
     allowed = {*PER_VIDEO_SETTINGS, *ROUNDING_SETTINGS, *_NEUTRAL_SETTINGS}
-    if differences:
-        allowed.update(list_ineffective_settings(first, other, source_fps))
+    allowed.update(list_ineffective_settings(first, other, source_fps))
     is_upgrade = first.predates_corrections != other.predates_corrections
     if in_one_folder or is_upgrade:
         allowed.update(DECODING_CORRECTIONS)
@@ -104,44 +118,46 @@ def find_conflicts(
     return conflicts
 
 
-def find_common_provenance(outputs: Sequence[SavedOutput]) -> Provenance | Mixture:
-    """Return the settings that give all these outputs of one folder, or else two outputs of different kinds."""
-    examples = _choose_examples(outputs)
+def get_common_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings in which the outputs of a folder agree, even if runs of two releases have filled it."""
+    return {name: value for name, value in settings.items() if not _may_leave_untouched(name, value)}
+
+
+def list_examples(outputs: Sequence[SavedOutput]) -> list[Example]:
+    """Return one example for each set of settings and, if it matters, for each frame rate."""
+    by_kind: dict[str, SavedOutput] = {}
+    for output in outputs:
+        by_kind.setdefault(output.entry.kind_text, output)
+    chosen = list(by_kind.values())
+    if len({output.provenance.settings.get("frame_step") for output in chosen}) > 1:
+        by_rate: dict[object, SavedOutput] = {}
+        for output in outputs:
+            by_rate.setdefault((output.entry.kind_text, output.entry.get_source_field("fps")), output)
+        chosen = list(by_rate.values())
+    return [Example(output.name, output.provenance, output.entry.get_source_field("fps")) for output in chosen]
+
+
+def find_common_provenance(examples: Sequence[Example], *, in_one_folder: bool = True) -> Provenance | Mixture:
+    """Return the settings that give the values of all examples, or else two examples of different kinds."""
+    known = [example for example in examples if example.provenance.is_known] or list(examples)
     # Prefer the newer outputs. Their run has checked the legacy ones, which may also lack checkpoints.
-    examples.sort(key=lambda output: (output.provenance.predates_corrections, -len(output.provenance.weights)))
+    known.sort(key=lambda example: (example.provenance.predates_corrections, -len(example.provenance.weights)))
     # One `frame_step` may give the frames of another, but not the reverse, so try each.
-    candidates: dict[object, SavedOutput] = {}
-    for output in examples:
-        candidates.setdefault(output.provenance.settings.get("frame_step"), output)
+    candidates: dict[object, Example] = {}
+    for example in known:
+        candidates.setdefault(example.provenance.settings.get("frame_step"), example)
     mixtures = []
     for candidate in candidates.values():
-        mixture = _find_mixture(candidate, examples)
+        mixture = _find_mixture(candidate, known, in_one_folder=in_one_folder)
         if mixture is None:
             return candidate.provenance
         mixtures.append(mixture)
     return mixtures[0]
 
 
-def _choose_examples(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
-    """Return one output for each set of settings and, if it matters, for each frame rate."""
-    by_kind: dict[str, SavedOutput] = {}
-    for output in outputs:
-        by_kind.setdefault(output.entry.kind_text, output)
-    if len(by_kind) > 1:  # the settings of arrays without metadata are unknown
-        by_kind = {kind: output for kind, output in by_kind.items() if output.provenance.is_known} or by_kind
-    if len({output.provenance.settings.get("frame_step") for output in by_kind.values()}) == 1:
-        return list(by_kind.values())
-    by_rate: dict[object, SavedOutput] = {}
-    for output in outputs:
-        if output.entry.kind_text in by_kind:
-            by_rate.setdefault((output.entry.kind_text, output.entry.get_source_field("fps")), output)
-    return list(by_rate.values())
-
-
-def _find_mixture(first: SavedOutput, others: Iterable[SavedOutput]) -> Mixture | None:
+def _find_mixture(first: Example, others: Iterable[Example], *, in_one_folder: bool) -> Mixture | None:
     for other in others:
-        source_fps = other.entry.get_source_field("fps")
-        differences = find_conflicts(first.provenance, other.provenance, source_fps, in_one_folder=True)
+        differences = find_conflicts(first.provenance, other.provenance, other.source_fps, in_one_folder=in_one_folder)
         if differences:
             return Mixture(first, other, differences)
     return None
@@ -149,16 +165,11 @@ def _find_mixture(first: SavedOutput, others: Iterable[SavedOutput]) -> Mixture 
 
 def check_one_kind(outputs: Sequence[SavedOutput], folder: str) -> Provenance:
     """Return the settings that give all these outputs of one model. Raises OutputError if there are none."""
-    common = find_common_provenance(outputs)
+    common = find_common_provenance(list_examples(outputs))
     if isinstance(common, Provenance):
         return common
-    name, values = next(iter(common.differences.items()))
-    subject = "code or configuration" if name == "configuration" else name
     hints = [SAME_COMMAND_HINT]
-    if name == "configuration" and common.first.provenance.code is not None:
+    if "configuration" in common.differences and common.first.provenance.code is not None:
         hints.append("if an edit has not changed the model's features, run `extract --assume-unchanged`")
-    raise OutputError(
-        f"{folder}: {common.first.name} and {common.other.name} differ in their {subject} ({' and '.join(values)}), "
-        f"so their features of {name_model(common.first.model_label)} are not comparable",
-        hints=hints,
-    )
+    model = name_model(common.first.provenance.model_label)
+    raise OutputError(f"{folder}: {common.describe()}, so their features of {model} are not comparable", hints=hints)

@@ -69,12 +69,14 @@ class TimeRanges:
 
     Attributes:
         steps_of: Set if the ranges are exactly the time steps of these features. Range k then covers only step k.
+        takes_nearest: Give a range between two sampled frames the nearer one, even if it is from another shot.
     """
 
     starts: Times
     ends: Times
     steps_of: FeaturesLike | None = None
     are_shots: bool = False
+    takes_nearest: bool = False
 
 
 @dataclass(frozen=True)
@@ -122,8 +124,8 @@ def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
     """Find the time steps that each range covers.
 
     A step that summarizes many frames (`min_change`, `per`) is split among the ranges that it overlaps, so it may
-    appear several times. A range that is too short to contain a step's midpoint gets the step that overlaps it most.
-    Shots do not get this fallback for keyframes or `quality`, because that step's frame would be from another shot.
+    appear several times. A range that is too short to contain a step's midpoint gets the step that overlaps it most,
+    unless that step stands for one sampled frame, which lies outside the range and may be from another shot.
     """
     if ranges.steps_of is features:  # range k is exactly step k
         return _identity_lookup(len(features))
@@ -137,9 +139,24 @@ def find_steps(features: FeaturesLike, ranges: TimeRanges) -> StepLookup:
     # A step belongs to the range that contains its frame, which is at the step's start or at its midpoint.
     times = starts.clip(0) + KEYFRAME_MARGIN if starts_with_frame(settings) else (starts + ends) / 2
     lookup = _find_by_time(steps, times, ends - starts, ranges)
-    if ranges.are_shots and (are_keyframes or get_traits(features.feature).measures_quality):
+    if ranges.are_shots and get_traits(features.feature).measures_quality:
+        return lookup
+    if _samples_single_frames(features) and not ranges.takes_nearest:
         return lookup
     return _fill_empty_ranges(lookup, ranges, times, starts, ends)
+
+
+def _samples_single_frames(features: FeaturesLike) -> bool:
+    """Return whether each time step has the values of one frame, and lasts longer than that frame is displayed."""
+    settings = features.record.get("settings", {})
+    if any(settings.get(name) for name in ("per", "stack_size", "every", "steps", "min_change")):
+        return False
+    rate, source_fps = settings.get("extraction_fps"), features.record.get("source", {}).get("fps")
+    if rate:
+        return bool(source_fps is None or rate < source_fps)
+    return bool(
+        settings.get("keyframes") or settings.get("extraction_total") or settings.get("frame_step") not in (None, 1)
+    )
 
 
 def _fill_empty_ranges(lookup: StepLookup, ranges: TimeRanges, times: Times, starts: Times, ends: Times) -> StepLookup:

@@ -18,7 +18,6 @@ from ..._utils.hints import names_unsupported_libraries
 from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
 from ...messages import Message, Setting
-from ...outputs.comparability import check_same_embedding_space
 from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key, get_single_feature_set
@@ -139,12 +138,13 @@ def find_duplicates_in(
     progress: bool = False,
 ) -> Duplicates:
     """Like `find_duplicates`, for outputs that are already listed. The warnings are returned, but not logged."""
-    warnings = check_same_embedding_space(feature_set.videos, display_location(feature_set.root))
+    feature_set.check_one_kind()
+    warnings: list[str] = []
     is_default_key = key is None
     key = feature_set.resolve_key(key)
     against_videos = against.videos if against else ()
     if against:
-        warnings += check_comparable_sets(feature_set, against, key)
+        check_comparable_sets(feature_set, against, key)
     if is_default_key:
         warnings += describe_default_key(feature_set.videos[0].metadata.shapes, key)
     ranks = _rank_by_folder(feature_set.videos, prefer)  # decides which of two copies is kept

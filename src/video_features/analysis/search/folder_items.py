@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Hashable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
 from itertools import chain
 from pathlib import Path, PurePath
@@ -16,7 +16,7 @@ from ...media.sources.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...model_info.feature_traits import get_traits
 from ...outputs.comparability import changes_embedding_space
-from ...outputs.provenance import OutputMetadata
+from ...outputs.provenance import OutputMetadata, Provenance
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo, drop_copies
@@ -355,10 +355,17 @@ class SpaceItems:
 
     items: FolderItems
     positions: list[int]
+    first_index: int = 0  # in `positions`
 
     @property
     def first(self) -> FeatureItem:
-        return self.items.get(self.positions[0])
+        """The output with whose settings queries are embedded."""
+        return self.items.get(self.positions[self.first_index])
+
+    def with_example(self, provenance: Provenance) -> SpaceItems:
+        """Return the same outputs, of which `first` has this provenance."""
+        provenances = (output.entry.kind.provenance for output in self.outputs)
+        return replace(self, first_index=next(index for index, one in enumerate(provenances) if one == provenance))
 
     @property
     def outputs(self) -> list[SavedOutput]:

@@ -9,6 +9,7 @@ from functools import cached_property
 
 from ...errors import OutputError, SettingsError, pluralize
 from ...messages import Hint, name_choices, shell_quote
+from ...outputs.comparability import check_one_kind
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
@@ -104,6 +105,10 @@ class SavedRun:
                 f"{self.name} has several features for {purpose}", hints=[Hint("choose one with {}", choices)]
             )
         return label
+
+    def check_one_kind(self, label: str) -> None:
+        """Raise OutputError if the numbers of a model's videos cannot share a column."""
+        check_one_kind(self.by_label[label], self.name)
 
     def suggest_extraction(self, features: str, folder: str | None = None) -> str:
         return f"first run `video-features extract {features} VIDEOS -o {shell_quote(folder or self.name)}`"

@@ -14,6 +14,7 @@ from ...results.selectors import name_model, name_models
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
 from ...storage.paths.locations import Location, display_location
+from ..comparability import Example, check_one_kind
 from ..provenance import Provenance
 from .base import SavedOutput
 
@@ -33,6 +34,16 @@ class FeatureSet:
     @property
     def provenance(self) -> Provenance:
         return self.videos[0].metadata.provenance
+
+    def check_one_kind(self) -> Provenance:
+        """Return the settings that give the values of all videos. Raises OutputError if there are none."""
+        return check_one_kind(self.videos, display_location(self.root))
+
+    def list_examples(self) -> list[Example]:
+        """Return what another set is compared with: the settings of this set, at each frame rate of its videos."""
+        provenance = self.check_one_kind()
+        rates = dict.fromkeys(video.entry.get_source_field("fps") for video in self.videos)
+        return [Example(display_location(self.root), provenance, fps) for fps in rates]
 
     @cached_property
     def unique_names(self) -> dict[SavedOutput, str]:

@@ -21,7 +21,7 @@ from ...results.selectors import suggest_selector
 from ...settings import unknown_name_message
 from ...settings.validation import find_close_names
 from ...storage.paths.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
-from ..comparability import selects_region
+from ..comparability import Mixture, find_common_provenance, list_examples
 from .base import SavedOutput
 from .index import NO_OUTPUTS_HINT, OutputIndex, open_index, prefer_entire_videos, warn_if_changed
 from .layouts.discovery import (
@@ -340,10 +340,8 @@ def _list_differing_settings(output: SavedOutput, other: SavedOutput) -> list[st
     # Outputs with the same `kind_text` have the same settings, so their metadata need not be parsed.
     if output.entry.kind_text and output.entry.kind_text == other.entry.kind_text:
         return []
-    settings = output.provenance.get_linked_settings()
-    other_settings = other.provenance.get_linked_settings()
-    differing = [name for name in settings | other_settings if settings.get(name) != other_settings.get(name)]
-    return [name for name in differing if not (selects_region(name) and name in settings and name in other_settings)]
+    mixture = find_common_provenance(list_examples([output, other]))
+    return list(mixture.differences) if isinstance(mixture, Mixture) else []
 
 
 def _load_as(output: SavedOutput, to: str) -> Features:

@@ -62,7 +62,9 @@ def describe_other_inputs(
             with open_file() as opened:
                 source = replace(source, fps=extractor.track(opened).describe().fps)
     conflict = settings.describe_conflict(OutputMetadata(provenance, source, {}), SourceMetadata(""), open_file)
-    return None if conflict is None else Message("has no metadata; if it is from v-iashin/video_features, it {}", conflict)
+    return (
+        None if conflict is None else Message("has no metadata; if it is from v-iashin/video_features, it {}", conflict)
+    )
 
 
 def find_mismatch(stored: Features, probe: VideoProbe, *, is_native: bool = False) -> str | None:

@@ -8,13 +8,13 @@ from collections.abc import Collection
 from datetime import datetime, timezone
 from enum import Enum, auto
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from ...errors import redact_location
 from ...media.file_kinds import RAW_H26X_SUFFIXES
 from ...media.identification.fingerprint import Content, is_same_content, may_be_same_content
 from ...media.timeline.segments import Segment
-from ...messages import AnyHint, Hint, Message, Setting, either, join_messages
+from ...messages import AnyHint, Hint, Message, Setting, either, join_messages, to_message
 from ...outputs.code_versions import (
     get_code_settings,
     has_other_scheme,
@@ -27,7 +27,6 @@ from ...outputs.legacy_revisions import RAW_STREAM_REVISION
 from ...outputs.model_signature import hash_parts, list_changed_parts
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata, get_revision
 from ...outputs.readers.videos.saved_videos import FileState, get_file_state, get_fingerprint, locate_video
-from ...settings import FeatureSettings
 from ...settings.column_map import NO_ID_HINT
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...settings.vision_language_settings import COLUMN_ORDER, SERVED

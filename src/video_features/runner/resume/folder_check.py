@@ -16,7 +16,7 @@ from ...extraction import ExtractorCore
 from ...inputs.tasks import ArchiveTasks, Task
 from ...media import MediaSource
 from ...messages import AnyHint, Hint, Message, either, to_message
-from ...outputs.comparability import Mixture, find_common_provenance
+from ...outputs.comparability import Mixture, find_common_provenance, list_examples
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import CatalogedFeatures, SavedOutput
@@ -63,7 +63,7 @@ class _ModelFolder:
         """The settings that give all outputs, or None if there are no outputs."""
         with_metadata = [output for output in self.outputs if output.entry.kind_text]
         if with_metadata:
-            return find_common_provenance(with_metadata)
+            return find_common_provenance(list_examples(with_metadata))
         return infer_reference_provenance(self.settings, self.extractor) if self.outputs else None
 
 
@@ -272,13 +272,17 @@ class FolderCheck:
         else:
             message = add_resume_hint(reason, self._suggest_resuming(models))
         if self._run.overwrite:
-            hints = [tuple(ALL_VIDEOS_HINT if one == OVERWRITE_HINT else one for one in group) for group in message.hints]
+            hints = [
+                tuple(ALL_VIDEOS_HINT if one == OVERWRITE_HINT else one for one in group) for group in message.hints
+            ]
             message = Message("{}, but its video is not among the inputs", message.cause, hints=hints)
         if _is_missing(output):
             message = to_message(message, hints=[PRUNE_HINT])
         folder = display_location(join_location(self._root, get_model_folder(model.provenance)))
         others = f" (like {len(conflicts) - 1} more)" if is_defect and len(conflicts) > 1 else ""
-        message = Message("{} holds other values than this run gives: {}{} {}", folder, repr(output.name), others, message)
+        message = Message(
+            "{} holds other values than this run gives: {}{} {}", folder, repr(output.name), others, message
+        )
         return OutputError(message.map_text(escape_unprintable))
 
     def _suggest_resuming(self, models: Sequence[_ModelFolder]) -> Hint | None:

@@ -129,7 +129,9 @@ class SettingsCheck:
         """Return how to change the command so that it has the stored settings, or None if that is unknown."""
         if self.requested is None:
             return None
-        old, new = align_settings(stored, self.provenance, overwrite=self._overwrite, ignored=self._list_ignored(stored))
+        old, new = align_settings(
+            stored, self.provenance, overwrite=self._overwrite, ignored=self._list_ignored(stored)
+        )
         defaults = stored.uncompared_defaults  # today's defaults may differ from them
         return find_resume_options(stored.feature, defaults | old, defaults | new, self.requested)
 
@@ -160,9 +162,10 @@ class SettingsCheck:
         names = list_ineffective_settings(stored.provenance, self.provenance, stored.source.fps)
         settings = stored.provenance.settings
         is_padded_now = settings.get("tail") == "drop" and self.provenance.settings.get("tail") == "pad"
-        if is_padded_now and stored.shapes and stored.provenance.code is None and stored.source.segment is None:
-            if not may_have_dropped_tail(settings, stored.num_steps, stored.source.duration_seconds):
-                names.append("tail")
+        is_whole_built_in = stored.provenance.code is None and stored.source.segment is None and bool(stored.shapes)
+        duration = stored.source.duration_seconds
+        if is_padded_now and is_whole_built_in and not may_have_dropped_tail(settings, stored.num_steps, duration):
+            names.append("tail")
         return names
 
     def _list_differing_corrections(self, stored: Provenance) -> list[str]:

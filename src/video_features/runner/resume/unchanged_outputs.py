@@ -14,7 +14,6 @@ from ...outputs.code_versions import lacks_link
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_names import ExtraFiles
 from ...outputs.file_sink import FileSink
-from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...results import Outcome
 from ...settings import RunSettings

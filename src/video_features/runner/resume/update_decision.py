@@ -14,8 +14,8 @@
     broken links                                           CONFLICT    EXTRACT
     unknown, because it cannot be read                     CONFLICT    CONFLICT
 
-Settings are compared by their effect on the video (`SettingsCheck`). Before any of this, `FolderCheck` stops a run whose
-values would differ in kind from the saved ones.
+Settings are compared by their effect on the video (`SettingsCheck`). Before any of this, `FolderCheck` stops a run
+whose values would differ in kind from the saved ones.
 
 `counts_as` is the metadata that marks an edited version of a user's model as equivalent to an earlier version. "Cells"
 are the values that a model reads from the video's row in an input table.

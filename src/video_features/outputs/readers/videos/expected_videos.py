@@ -27,7 +27,7 @@ from ....storage.paths.locations import (
 )
 from ....storage.paths.member_paths import get_holding_file, is_archive
 from ....storage.paths.spellings import fold_name
-from ...comparability import may_leave_untouched
+from ...comparability import get_common_settings
 from ...provenance import Provenance, segment_as_json
 from ...run_log import LoggedOutcome, RunLog, RunMetadata
 from ..base import SavedOutput
@@ -374,7 +374,7 @@ def _get_group_key(provenance: Provenance, run: RunMetadata, *, by_effect: bool)
     """With `by_effect`, leave out the settings whose defaults change the values of only some videos."""
     compared = provenance.get_compared_settings()
     if by_effect:
-        compared = {name: value for name, value in compared.items() if not may_leave_untouched(name, value)}
+        compared = get_common_settings(compared)
     settings = {name: value for name, value in run.get_recorded_settings().items() if name != "input_root"}
     return json.dumps([provenance.feature, compared, settings, by_effect], sort_keys=True)
 
