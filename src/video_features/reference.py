@@ -375,7 +375,8 @@ class ExtractI3D(BaseExtractor):
 
     def _compute_timestamps_ms(self, features: Features, video_path: PathLike) -> Array:
         settings = self._collect_settings()
-        if not settings.keys().isdisjoint([*TIME_SETTINGS, "tail", "extraction_total", "video_stream"]):
+        chosen = {name for name, value in settings.items() if value is not None}
+        if not chosen.isdisjoint([*TIME_SETTINGS, "tail", "extraction_total", "video_stream"]):
             return features.end_timestamps_ms - 1000 / features.fps
         if "extraction_fps" in settings:
             num_frames = round((features.end_seconds[-1] - features.start_seconds[0]) * features.fps)

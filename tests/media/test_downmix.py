@@ -133,6 +133,6 @@ def test_only_vggish_clips_to_16_bits() -> None:
     loud = (tones(1, RATE, 2) / np.float32(8192)).astype(np.float32)  # up to 12 dB above full scale
     block = AudioChunk(Fraction(0), Fraction(1), RATE, waveform=loud)
     clipped = np.clip(np.rint(loud * 32768), -32768, 32767) / 32768
-    for settings, expected in ((AudioSettings(), loud), (vggish.Settings(), clipped)):
+    for settings, expected in ((AudioSettings(), loud), (vggish.VGGishSettings(), clipped)):
         mixer = create_downmixer(SimpleNamespace(), settings)  # type: ignore[arg-type]
         assert np.abs(mixer.mix(block) - expected.mean(axis=1)).max() < 1e-6

@@ -146,7 +146,7 @@ def test_raft_weight_urls_and_defaults() -> None:
 
 
 def test_fetch_selects_default_raft_model_and_all_i3d_models() -> None:
-    assert get_model_name(raft.Settings) == "sintel" and get_model_name(i3d.Settings) is None
+    assert get_model_name(raft.Settings) == "sintel" and get_model_name(i3d.I3DSettings) is None
     assert i3d.I3D.list_models() == ["i3d_rgb", "i3d_flow", "raft", "pwc", "i3d_tfhub"]
 
 

@@ -35,7 +35,14 @@ from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names, is_known_setting
 from ..settings.recipes import find_recipe
-from ..settings.reference_config import RUN_DEFAULTS, check_folders_differ, get_reference_inputs, list_gpus
+from ..settings.reference_config import (
+    INPUT_MISTAKES,
+    RUN_DEFAULTS,
+    check_folders_differ,
+    get_reference_inputs,
+    list_gpus,
+)
+from ..settings.sampling_choices import SamplingChoices
 from ..settings.yaml_loader import YAML_NULLS, StringLoader
 from ..settings.yaml_values import QuotedString
 from .clone_config import read_clone_config, warn_if_i3d_step_is_too_long
@@ -115,7 +122,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         request = _build_request(values, dict(map(_split_pair, pairs)))
         if dry_run:
             return report_dry_run(request)
-        return run_and_report(request, with_logits=True, note=_describe_first_outputs(request))
+        notes = [_describe_wrong_input(request, values), _describe_first_outputs(request)]
+        return run_and_report(request, with_logits=True, note="\n".join(filter(None, notes)))
 
 
 def _build_request(values: Mapping[str, Any], typed: Mapping[str, str]) -> Request:
@@ -132,6 +140,23 @@ def _build_request(values: Mapping[str, Any], typed: Mapping[str, str]) -> Reque
         typed = {**typed, "step_size": from_clone["step_size"]}
     clone_settings = frozenset(from_clone.keys() - RUN_DEFAULTS.keys())
     return replace(request, clone_settings=clone_settings).with_override_layer(typed)
+
+
+def _describe_wrong_input(request: Request, values: Mapping[str, Any]) -> str:
+    """Return a line about the inputs that differ from the model's training, except those that the user has chosen."""
+    ((name, settings),) = request.features.items()
+    if request.recipe or isinstance(request.get_feature(name), CustomFeature):
+        return ""
+    chosen = {key.rpartition(".")[2] for key, value in values.items() if value is not None}
+    choices = SamplingChoices.from_settings(settings)
+    if choices.fps is not None or choices.total is not None or choices.spreads_clips:
+        chosen.add("frame_step")
+    feature = request.get_feature_name(name)
+    mistakes = [text for setting, text in INPUT_MISTAKES.get(feature, {}).items() if setting not in chosen]
+    if not mistakes:
+        return ""
+    cause = f"for compatibility, key=value commands give {feature} {' and '.join(mistakes)}"
+    return f"note: {cause}; `video-features extract {feature}` follows the training"
 
 
 def _describe_first_outputs(request: Request) -> str:

@@ -38,7 +38,7 @@ MIN_ANSWER_SHARE = 0.5  # of the next token's probability; for a yes/no question
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(VisionLanguageSettings):
+class AskSettings(VisionLanguageSettings):
     questions: Questions | None = setting(
         None,
         "A yes/no question, and the name of its column. Give one for each question.",
@@ -48,16 +48,13 @@ class Settings(VisionLanguageSettings):
     )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class Ask(VisionLanguageModel):
     name = "ask"
     card = CARD
-    Settings = Settings
-    settings: _Settings
+    Settings = AskSettings
+    settings: AskSettings
 
-    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+    def __init__(self, settings: AskSettings, *, predict: bool = False) -> None:
         if not settings.questions:
             raise SettingsError(f"{self.name} needs a question", hints=[QUESTION_HINT])
         self.questions = settings.questions
@@ -79,7 +76,7 @@ class Ask(VisionLanguageModel):
             raise SettingsError(f"{self.name}: {self.checkpoint.name} has no single tokens for yes and no")
         return settings
 
-    def list_prompts(self, settings: _Settings) -> Sequence[str]:
+    def list_prompts(self, settings: AskSettings) -> Sequence[str]:
         return [question + INSTRUCTION for question in self.questions.values()]
 
     def list_measures(self) -> tuple[str, ...]:

@@ -33,7 +33,7 @@ CARD = ModelCard(
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(VisionLanguageSettings):
+class CaptionSettings(VisionLanguageSettings):
     prompt: str = setting(
         "Describe this video in one or two factual sentences.",
         "What to ask the model about the frames, as plain text.",
@@ -49,14 +49,11 @@ class Settings(VisionLanguageSettings):
     )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class Caption(VisionLanguageModel):
     name = CAPTION
     card = CARD
-    Settings = Settings
-    settings: _Settings
+    Settings = CaptionSettings
+    settings: CaptionSettings
     has_texts = True
 
     @classmethod
@@ -67,7 +64,7 @@ class Caption(VisionLanguageModel):
             cause = Message("{prompt} is the name of a file, and the model gets only this name", prompt=settings.prompt)
             log.warning(to_message(cause, hints=[Hint("give the text itself, or put {prompt} into a config file")]))
 
-    def list_prompts(self, settings: _Settings) -> Sequence[str]:
+    def list_prompts(self, settings: CaptionSettings) -> Sequence[str]:
         return [settings.prompt]
 
     def list_measures(self) -> tuple[str, ...]:

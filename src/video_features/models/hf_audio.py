@@ -120,7 +120,7 @@ AST_FRAME = Window(KALDI_FRAME, KALDI_HOP)  # one spectrogram frame, in samples
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(SpeechEncoderSettings):
+class HfAudioSettings(SpeechEncoderSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as laion/clap-htsat-unfused, or a "
@@ -171,17 +171,14 @@ class WaveformStream(Stream):
         return self.window_length
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class HfAudio(TransformersModel, AudioModel):
     name = "hf_audio"
     card = CARD
     weights = CHECKPOINTS
-    Settings = Settings
-    settings: _Settings
+    Settings = HfAudioSettings
+    settings: HfAudioSettings
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: HfAudioSettings) -> HfAudioSettings:
         """Set the embedding shape and the preprocessing from the checkpoint's config, and return the final settings."""
         name = settings.model_name
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)

@@ -98,7 +98,7 @@ BF16_TYPES = ("siglip", "dinov2", "vit")
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(PatchSettings):
+class HfImageSettings(PatchSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/dinov2-base, or a "
@@ -120,18 +120,15 @@ class Settings(PatchSettings):
     )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class HfImage(TransformersModel, FrameModel):
     name = "hf_image"
     card = CARD
     weights = CHECKPOINTS
     structure = PATCH_STRUCTURE
-    Settings = Settings
-    settings: _Settings
+    Settings = HfImageSettings
+    settings: HfImageSettings
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: HfImageSettings) -> HfImageSettings:
         """Set the preprocessing, the pooling and the embedding shape from the checkpoint's config."""
         checkpoint, name = self.checkpoint, settings.model_name
         self.info = info = checkpoint.inspect(_inspect_checkpoint)

@@ -120,8 +120,8 @@ class EncoderTraits:
 
 # The keys are the `model_type` of a config. Each comment gives the authors' frame sampling and its source.
 ENCODER_TRAITS = {
-    # Every 2nd frame at 30 fps, as in the demo (vjepa2, notebooks/vjepa2_demo.py). The evaluation on Kinetics-400 takes
-    # 16 frames at a step of 4 (configs/eval/vitl/k400.yaml).
+    # Every 2nd frame at 30 fps, as in the demo (vjepa2, notebooks/vjepa2_demo.py). Pretraining takes 4 fps, and the
+    # evaluations a step of 2 or 4 (configs/train, configs/eval).
     "vjepa2": EncoderTraits(lambda frames: 15),
     "videomae": EncoderTraits(lambda frames: 7.5),  # every 4th at 30 fps (VideoMAE, scripts/kinetics/…/finetune.sh)
     # From the first to the last of 256 frames at 30 fps (TimeSformer, configs/Kinetics, datasets/decoder.py)
@@ -161,7 +161,7 @@ CHECKPOINTS = {
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClipSettings, ResizeSettings):
+class HfVideoSettings(ClipSettings, ResizeSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/vjepa2-vitl-fpc64-256, "
@@ -211,7 +211,7 @@ class Settings(ClipSettings, ResizeSettings):
 
     @classmethod
     def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:
-        if _is_published_vivit(given.get("model_name", "")):
+        if _is_published_vivit(given.get("model_name", "")) and given.get("weights") is None:
             return {"mean": VIVIT_MEAN_AND_STD, "std": VIVIT_MEAN_AND_STD, **given}
         return given
 
@@ -221,18 +221,15 @@ def _is_published_vivit(model_name: str) -> bool:
     return Path(model_name.partition("@")[0]).name in PUBLISHED_VIVIT
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class HfVideo(TransformersModel, ClipModel):
     name = "hf_video"
     card = CARD
     weights = CHECKPOINTS
     structure = PATCH_STRUCTURE
-    Settings = Settings
-    settings: _Settings
+    Settings = HfVideoSettings
+    settings: HfVideoSettings
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: HfVideoSettings) -> HfVideoSettings:
         """Set the preprocessing and the embedding shape, and return the settings with the model's defaults."""
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
@@ -292,7 +289,7 @@ def inspect_model(settings: Any) -> dict[str, Any]:
     return open_checkpoint(HfVideo.name, settings, HfVideo.locate_weights(settings)).inspect(_inspect_checkpoint)
 
 
-def _has_normalization(transform: object, settings: Settings) -> bool:
+def _has_normalization(transform: object, settings: HfVideoSettings) -> bool:
     """Return whether a processor's transform already applies the settings `mean` and `std`."""
     if not isinstance(transform, ImageTransform) or settings.mean is None or settings.std is None:
         return False
@@ -320,7 +317,7 @@ def _with_time_axis(output: EncoderOutput) -> EncoderOutput:
     return output._replace(layout=replace(layout, grid=(1, *layout.grid))) if len(layout.grid) == 2 else output
 
 
-def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: int | None) -> Settings:
+def _with_defaults(settings: HfVideoSettings, traits: EncoderTraits, declared_frames: int | None) -> HfVideoSettings:
     """Fill in the encoder's default pooling, clips and frame rate. Raises SettingsError if one is unknown."""
     name = settings.model_name
     clip_length = settings.stack_size or declared_frames
@@ -337,7 +334,8 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
     pool = settings.pool
     if not pool:
         pool = "mean" if OutputSelection.from_settings(settings).modules else traits.default_pool
-    covers_end = traits.has_text_encoder and settings.extraction_total is None
+    has_tail = settings.extraction_total is None and "tail" not in list_unused_settings(settings)
+    covers_end = traits.has_text_encoder and has_tail
     return replace(
         settings,
         pool=pool,

@@ -66,6 +66,21 @@ MODEL_INPUTS: dict[str, dict[str, Any]] = {
     "vggish": {"before_relu": False},
     "videomae_v2": _EVERY_FRAME | _SCRIPT_RANGE,
 }
+# {feature: {setting: how its value in `MODEL_INPUTS` differs from the model's training}}
+INPUT_MISTAKES = {
+    "i3d": {"frame_step": "every frame even above 30 fps (trained at 25 fps)"},
+    "i3d_resnet50": {
+        "mean": "pixels from -1 to 1 (trained on -2 to 2.4)",
+        "frame_step": "every frame (trained at 15 fps)",
+    },
+    "r21d": {"frame_step": "every frame (trained at 15 fps, or up to 30 with 34 layers)"},
+    "s3d": {"mean": "pixels from 0 to 1 (trained on -1 to 1)"},
+    "torchvision_video": {"frame_step": "every frame (trained at 15 fps, MViT at 7.5)"},
+    "videomae_v2": {
+        "mean": "pixels from 0 to 1 (trained with ImageNet's mean and std)",
+        "frame_step": "every frame (trained at 7.5 fps or less)",
+    },
+}
 
 
 def get_reference_inputs(feature: str | None, settings_class: type[Any], given: Collection[str] = ()) -> dict[str, Any]:

@@ -100,7 +100,8 @@ class SamplerFactory:
         if choices.total is not None and choices.sampling != "middle":
             return TotalSampler(settings, frames, limit=max_frames)
         embeds_each_frame = not choices.has_steps and not takes_clips(settings, self.streams)
-        return FrameSampler(settings, frames, limit=max_frames, keeps_short_video=embeds_each_frame)
+        pads_clips = not choices.has_steps and shared.tail == "pad"
+        return FrameSampler(settings, frames, limit=max_frames, keeps_short_video=embeds_each_frame or pads_clips)
 
     def _create_step_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
         if self.audio_rate is not None:

@@ -60,7 +60,7 @@ FRAMES_PER_AUDIO_TOKEN = 4  # spectrogram frames, not video frames
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(FrameSettings, ClipSettings, AudioSettings, without=["first_clip"]):
+class EmbeddingGemmaSettings(FrameSettings, ClipSettings, AudioSettings, without=["first_clip"]):
     model_name: str = setting(
         next(iter(CHECKPOINTS)),
         "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",
@@ -132,21 +132,18 @@ class Settings(FrameSettings, ClipSettings, AudioSettings, without=["first_clip"
                 )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class EmbeddingGemma2(TransformersModel):
     name = "embeddinggemma"
     structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS
-    Settings = Settings
-    settings: _Settings
+    Settings = EmbeddingGemmaSettings
+    settings: EmbeddingGemmaSettings
     has_text_encoder = True
     is_normalized = True
     sentence_modules = ("Pooling",)
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: EmbeddingGemmaSettings) -> EmbeddingGemmaSettings:
         info = self.checkpoint.inspect(_inspect_checkpoint, settings.modality)
         settings = _with_defaults(settings, info)
         size, step = settings.stack_size, settings.step_size
@@ -186,7 +183,7 @@ class EmbeddingGemma2(TransformersModel):
         return to_unit_length(embeddings[..., : self.dimension])
 
 
-def _with_defaults(settings: Settings, info: dict[str, Any]) -> Settings:
+def _with_defaults(settings: EmbeddingGemmaSettings, info: dict[str, Any]) -> EmbeddingGemmaSettings:
     """Fill in the default settings, and reset the settings that have no effect with the chosen modality.
 
     Two runs that compute the same embeddings then also save the same settings.
@@ -204,7 +201,7 @@ def _with_defaults(settings: Settings, info: dict[str, Any]) -> Settings:
     return replace(settings, **values, stack_size=size, step_size=settings.step_size or size)
 
 
-def _get_audio_window(settings: Settings, window: Window, info: dict[str, Any]) -> AudioWindow:
+def _get_audio_window(settings: EmbeddingGemmaSettings, window: Window, info: dict[str, Any]) -> AudioWindow:
     """Return an audio window that lasts as long as one clip, rounded to a whole number of audio tokens."""
     fps = as_fraction(settings.extraction_fps or FPS)
     rate = info["rate"]
@@ -226,7 +223,7 @@ def _get_audio_window(settings: Settings, window: Window, info: dict[str, Any]) 
     return AudioWindow(rate, token, tokens, window.step / fps, settings.tail, pads_with_silence=False)
 
 
-def _check_context(settings: Settings, window: Window, audio: AudioWindow | None) -> None:
+def _check_context(settings: EmbeddingGemmaSettings, window: Window, audio: AudioWindow | None) -> None:
     """Raise SettingsError if the tokens of a clip's frames and audio exceed the model's context."""
     # A start token and an end token enclose each frame, the audio, and the whole input.
     markers = 2
@@ -244,7 +241,7 @@ def _check_context(settings: Settings, window: Window, audio: AudioWindow | None
 
 
 def _get_input_functions(
-    settings: Settings, info: dict[str, Any], audio: AudioWindow | None
+    settings: EmbeddingGemmaSettings, info: dict[str, Any], audio: AudioWindow | None
 ) -> tuple[Callable[[Any], Array], Callable[..., Any]]:
     """Return the `preprocess` and `collate` functions of the stream."""
     if settings.image_tokens is None:  # audio alone

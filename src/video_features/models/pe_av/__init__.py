@@ -25,6 +25,7 @@ from ...extraction.preprocessing.image_transform import FrameAndAudioTransform, 
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, either
 from ...settings import AudioSettings, ClipSettings, ResizeSettings, setting
+from ...settings.sampling_choices import list_unused_settings
 from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from .._text.text_encoder import TextEncoder
@@ -64,7 +65,7 @@ FPS = 1.6  # 16 frames in 10 s
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "first_clip"]):
+class PeAudioVideoSettings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "first_clip"]):
     model_name: str = setting(
         "facebook/pe-av-base-16-frame",
         "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder. `video-features models pe_av` lists "
@@ -99,23 +100,20 @@ class Settings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "f
     )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class PeAudioVideo(TransformersModel):
     name = "pe_av"
     structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS
-    Settings = Settings
-    settings: _Settings
+    Settings = PeAudioVideoSettings
+    settings: PeAudioVideoSettings
     has_text_encoder = True
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
         return locate_weights(model_name, PUBLISHED)
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: PeAudioVideoSettings) -> PeAudioVideoSettings:
         """Set the clip window and the preprocessing for the modality, and return the settings with their defaults."""
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
         if settings.extraction_total is not None and settings.modality != "video":
@@ -125,7 +123,8 @@ class PeAudioVideo(TransformersModel):
             )
         frames_per_clip = settings.stack_size or 1
         fps = settings.extraction_fps or FPS
-        tail = settings.tail or ("drop" if settings.extraction_total else "pad")
+        has_tail = settings.extraction_total is None and "tail" not in list_unused_settings(settings)
+        tail = settings.tail or ("pad" if has_tail else "drop")
         settings = replace(settings, tail=tail)
         self.window = Window(frames_per_clip, settings.step_size or frames_per_clip, tail)
         self.samples_per_frame = info["rate"] / as_fraction(fps)
@@ -169,7 +168,7 @@ class PeAudioVideo(TransformersModel):
 
 
 def _get_input_functions(
-    checkpoint: TransformersCheckpoint, info: dict[str, Any], settings: Settings
+    checkpoint: TransformersCheckpoint, info: dict[str, Any], settings: PeAudioVideoSettings
 ) -> tuple[Callable[[Any], Floats], Callable[[Sequence[Floats]], Any]]:
     """Return the `preprocess` and `collate` functions of the stream."""
     transform = build_processor_transform(info["transform"], checkpoint.load_video_processor)

@@ -61,11 +61,8 @@ FLOW_SCALE = 20.0  # PWC-Net was trained on flow divided by 20
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(FlowSettings):
+class PwcNetSettings(FlowSettings):
     pass
-
-
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
 
 
 class PwcNet(FlowModel):
@@ -73,13 +70,13 @@ class PwcNet(FlowModel):
     card = CARD
     weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
     selects_model = False
-    Settings = Settings
-    settings: _Settings
+    Settings = PwcNetSettings
+    settings: PwcNetSettings
     align_corners = True  # see `modeling_pwc.warp`
 
     def __init__(
         self,
-        settings: _Settings,
+        settings: PwcNetSettings,
         resize: tuple[int, ...] | None = None,
         *,
         predict: bool = False,

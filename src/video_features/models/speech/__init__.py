@@ -75,7 +75,7 @@ WORDS_PER_SECOND = Fraction(5, 2)  # in a typical talk
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings, without=(*list_settings(Group.LAYERS, Group.STEPS), "normalize", "tail")):
+class SpeechSettings(AudioSettings, without=(*list_settings(Group.LAYERS, Group.STEPS), "normalize", "tail")):
     model_name: str = setting(
         "openai/whisper-small",
         "Whisper checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",
@@ -126,19 +126,16 @@ class SpeechStreamFields(StreamFields):
     transcriber: Transcriber
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class Speech(TransformersModel, AudioModel):
     name = "speech"
     card = CARD
     weights = CHECKPOINTS
-    Settings = Settings
-    settings: _Settings
+    Settings = SpeechSettings
+    settings: SpeechSettings
     dimension = 1
     stream_class = SpeechStream
 
-    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+    def __init__(self, settings: SpeechSettings, *, predict: bool = False) -> None:
         self.vad_weights = _locate_vad_weights()  # a missing extra is reported before any download
         super().__init__(settings, predict=predict)
 
@@ -150,7 +147,7 @@ class Speech(TransformersModel, AudioModel):
         weights = super().published_weights(model_name)
         return replace(weights, companions=(*weights.companions, GENERATION_CONFIG)) if weights.repository else weights
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: SpeechSettings) -> SpeechSettings:
         """Set up the transcriber from the checkpoint. Return the settings with `language` converted to its code."""
         self.checkpoint = checkpoint = _add_text_files(self.checkpoint)
         name = checkpoint.display_name
@@ -202,7 +199,7 @@ def _add_text_files(checkpoint: TransformersCheckpoint) -> TransformersCheckpoin
     architecture = checkpoint.inspect(get_architecture)
     if architecture != ARCHITECTURE:
         raise SettingsError(
-            f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {Settings.model_name}"
+            f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {SpeechSettings.model_name}"
         )
     folder = checkpoint.fetch_tokenizer()
     vocabulary = next(file for file in VOCABULARY_FILES if is_file(folder / file))

@@ -78,7 +78,7 @@ class _Architecture(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(PatchSettings, LibrarySettings):
+class TimmSettings(PatchSettings, LibrarySettings):
     model_name: str = setting(
         "",
         "Model (required): a name such as resnet50.a1_in1k, a folder that timm has saved, or "
@@ -92,20 +92,17 @@ class Settings(PatchSettings, LibrarySettings):
         return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None and not self.model_kwargs
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class Timm(FrameModel):
     name = "timm"
     card = CARD
     accepts_unlisted_models = True
     returns_logits = True
     structure = PATCH_STRUCTURE
-    Settings = Settings
-    settings: _Settings
+    Settings = TimmSettings
+    settings: TimmSettings
     folder: LibraryFolder | None = None
 
-    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+    def __init__(self, settings: TimmSettings, *, predict: bool = False) -> None:
         folder = find_library_folder("timm", settings.model_name, self.list_models)
         if folder is not None:
             settings = replace(settings, model_name=folder.get_recorded_name(settings.weights))
@@ -159,7 +156,7 @@ class Timm(FrameModel):
         return replace(weights, url=info["url"], has_unique_name=not _is_user_registered(model_name))
 
     @classmethod
-    def check_settings(cls, settings: _Settings, given: Container[str]) -> None:
+    def check_settings(cls, settings: TimmSettings, given: Container[str]) -> None:
         """Warn if the checkpoint lies beside a config with other preprocessing or pooling than the named model."""
         folder = None if settings.weights is None else find_library_folder("timm", str(settings.weights.parent))
         if folder is None or "mean" in given or settings.model_name not in cls.list_models():

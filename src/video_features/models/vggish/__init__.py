@@ -63,7 +63,7 @@ LOG_OFFSET = 0.01
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings):
+class VGGishSettings(AudioSettings):
     is_small = True
     cpu_batch_size = 8  # its dense layers have 270 MB
     in_16_bits: ClassVar[bool] = True
@@ -102,9 +102,6 @@ class Settings(AudioSettings):
     )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class VGGish(AudioModel):
     name = "vggish"
     card = CARD
@@ -120,10 +117,10 @@ class VGGish(AudioModel):
         for name, url in URLS.items()
     }
     selects_model = False
-    settings: Settings
-    Settings = Settings
+    settings: VGGishSettings
+    Settings = VGGishSettings
 
-    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+    def __init__(self, settings: VGGishSettings, *, predict: bool = False) -> None:
         if settings.before_relu == AUTO:
             settings = replace(settings, before_relu=settings.post_process)
         super().__init__(settings, predict=predict)
