@@ -26,6 +26,7 @@ from site_links import read_for_folder
 from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.extraction import ExtractorCore
 from video_features.model_info.feature_traits import get_traits
+from video_features.model_info.trained_inputs import AUTO_STEP
 from video_features.weights import Weights
 from video_features.weights.resolve import list_sources
 
@@ -57,10 +58,6 @@ TESTED_CHECKPOINTS = "../parity.md#which-checkpoints-are-tested"
 LOADED_DEFAULTS = ("ask", "caption", "clip", "embeddinggemma", "shots", "speech")
 CLASSIFIERS = ("clip", "i3d", "r21d", "resnet", "s3d", "timm")
 Cells = tuple[tuple[str, str], ...]  # (column, text)
-COLOR_ADVICE = {
-    "bt601": "The default conversion, BT.601, gives the same colors.",
-    "tagged": "For HD video, pass `--colors tagged`.",
-}
 
 
 def render_page(info: FamilyInfo) -> str:
@@ -71,7 +68,7 @@ def render_page(info: FamilyInfo) -> str:
         *(_render_output(info, info.extractor()) if info.shapes_are_known else _render_checkpoint_output(info)),
         *_render_settings(info),
         *(_render_preprocessing(info, info.extractor()) if info.shapes_are_known and info.models else ()),
-        *_render_colors(info),
+        *_render_training(info),
         *(_render_models(info) if info.models else ()),
         *_render_parity(info.name),
         *_render_papers(info),
@@ -86,7 +83,7 @@ def _render_example(info: FamilyInfo) -> Iterator[str]:
     pairs = "".join(f" {name}={word}" for name, word in words.items())
     yield (
         f"```sh\nvideo-features extract {info.name} video.mp4{options} -o features\n"
-        "# The same in the syntax of v-iashin/video_features:\n"
+        "# With the syntax and the inputs of v-iashin/video_features:\n"
         f"video-features feature_type={info.name} video_paths=video.mp4{pairs} on_extraction=save_numpy "
         "output_path=features\n```"
     )
@@ -218,6 +215,8 @@ def _describe_length(extractor: ExtractorCore) -> str:
     size, step = extractor.streams[0].frames_per_embedding, extractor.streams[0].window.step
     fps = extractor.settings.shared.extraction_fps
     rate = "all frames" if fps is None else f"{fps:g} per second"
+    if extractor.settings.shared.frame_step == AUTO_STEP:
+        rate = "at the [rate of the training](#input-in-training)"
     frames = f"For T sampled frames ({rate} by default)"
     if size == 1:
         return f"{frames}, N = T. {link}"
@@ -257,13 +256,16 @@ def _get_preprocessing_cells(extractor: ExtractorCore) -> tuple[Cells, ...]:
     return tuple((("model", f"`{key}`"), *cells.items()) for key, cells in steps.items())
 
 
-def _render_colors(info: FamilyInfo) -> Iterator[str]:
-    if not info.card or not info.card.colours:
+def _render_training(info: FamilyInfo) -> Iterator[str]:
+    if not info.card or not info.card.training:
         return
-    yield "## Color conversion"
-    for value, reason in info.card.colours.items():
-        is_default = value == "tagged" and get_traits(info.name).prompts_chat_model
-        yield f"{reason}. {'Colors follow the tag of the file by default.' if is_default else COLOR_ADVICE[value]}"
+    yield "## Input in training"
+    columns = ["range", "rate", "source"]
+    if len(info.card.training) > 1:
+        columns.insert(0, "models")
+    yield format_table(columns, ([getattr(row, column) for column in columns] for row in info.card.training))
+    if info.card.bt601_decoder:
+        yield f"{info.card.bt601_decoder}. That ignores a video's color tag, as `--colors bt601` does."
 
 
 def _render_models(info: FamilyInfo) -> Iterator[str]:

@@ -32,12 +32,8 @@ from family_pages import COMMITTED_FAMILIES, render_page  # noqa: E402
 from public_names import MEMBERS, MODEL_MODULES  # noqa: E402
 from site_pages import generate_files  # noqa: E402
 
-from video_features.settings.validation import list_choices  # noqa: E402
-from video_features.settings.visual_settings import VisualSettings  # noqa: E402
-
 __all__ = ["fake_models", "videos", "workdir"]
 
-COLOR_MODES = list_choices(VisualSettings, "colours")
 FAMILIES = registry.installed()
 EXPECTED = {name: family.shapes for name, family in family_cases.FAMILIES.items() if family.shapes}
 
@@ -137,11 +133,12 @@ def test_citations_are_valid_bibtex(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", FAMILIES)
-def test_visual_models_document_their_color_conversion(name: str) -> None:
-    colors = registry.card(name).colours
-    is_visual = issubclass(registry.family(name).Settings, VisualSettings)
-    assert bool(colors) == is_visual, f"{name}: set `colours` in the card of a visual model, and only there"
-    assert set(colors) <= set(COLOR_MODES)
+def test_models_document_the_input_of_their_training(name: str) -> None:
+    training = registry.card(name).training
+    assert bool(training) == bool(registry.family(name).list_models()), f"{name}: set `training` in the card"
+    assert all(row.range and row.rate and row.source for row in training)
+    if name in COMMITTED_FAMILIES:
+        assert all(f"{row.range} | {row.rate} | {row.source} |" in get_page(name) for row in training)
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from PIL import Image, ImageFilter
+from PIL import Image, ImageDraw, ImageFilter, ImageFont
 
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import write_video
@@ -20,7 +20,6 @@ from video_features import SettingsError, extract, load, load_features, plan
 from video_features.extraction.extractor import run_extractors
 from video_features.media import open_source
 from video_features.models import quality
-from video_features.outputs.provenance import REVISION_KEY, get_library_versions
 
 pytestmark = pytest.mark.slow
 NOISE = 0.002  # motion below this counts as none; a fifth of the threshold that the manual suggests
@@ -144,13 +143,13 @@ def to_still(gray: np.ndarray) -> np.ndarray:
     return np.stack([gray, gray]).astype(np.uint8)[..., None].repeat(3, axis=-1)
 
 
-@pytest.mark.parametrize(("level", "share"), [(11, 0.25), (16, 0.25), (24, 0.25), (25, 0)])
+@pytest.mark.parametrize("level", [11, 16, 25, 128, 235, 255])
 @pytest.mark.parametrize("bars", [((45, 45), (0, 0)), ((0, 0), (80, 80))])
-def test_flat_gray_bars_count_up_to_level_24(level: int, share: float, bars: tuple) -> None:
+def test_flat_bars_count_at_any_level(level: int, bars: tuple) -> None:
     frame = np.random.default_rng(0).integers(60, 200, (360, 640))
     (top, _), (left, _) = bars
     boxed = np.pad(frame[top : 360 - top, left : 640 - left], bars, constant_values=level)
-    assert measure(to_still(boxed))["borders"] == pytest.approx(share)
+    assert measure(to_still(boxed))["borders"] == pytest.approx(0.25)
 
 
 @pytest.mark.parametrize(
@@ -174,17 +173,63 @@ def test_dark_gray_content_is_not_a_bar(kind: str) -> None:
     assert not measure(to_still(frame))["borders"].any()
 
 
-@pytest.mark.parametrize(("level", "is_outdated"), [(16, True), (0, False), (100, False)])
-def test_rerun_finds_legacy_outputs_with_gray_bars(level, is_outdated, tmp_path, monkeypatch) -> None:
-    frame = np.pad(np.full((96, 160), 150), ((16, 16), (0, 0)), constant_values=level)
-    video = write_video(tmp_path / "a.mp4", to_still(frame))
+@pytest.mark.parametrize("color", ["white", "gray", "0x00b140", "blue"])
+def test_colored_bars_beside_a_pan_are_borders_and_no_object(tmp_path: Path, color: str) -> None:
+    options = f"-vf pad=640:360:184:0:{color} -c:v libx264 -preset veryfast -crf 26"
+    measures = measure(encode(film(pan=0.1, size=(270, 360)), tmp_path / "bars.mp4", options=options))
+    assert measures["borders"] == pytest.approx(1 - 270 / 640, abs=0.01)
+    assert measures["object_motion"].max() < NOISE
+
+
+def draw_slide(background: str, ink: str, *, has_rules: bool) -> Image.Image:
+    slide = Image.new("RGB", (640, 360), background)
+    draw = ImageDraw.Draw(slide)
+    for top in range(50, 310, 22):
+        draw.text((40, top), "The quick brown fox jumps over the lazy dog again", ink, ImageFont.load_default(20))
+    if has_rules:
+        draw.rectangle((30, 40, 610, 320), outline=ink, width=2)
+    return slide
+
+
+@pytest.mark.parametrize("has_rules", [False, True])
+@pytest.mark.parametrize(("background", "ink"), [("white", "black"), ("royalblue", "white")])
+def test_slide_is_sharp_and_has_no_bars(background: str, ink: str, has_rules: bool) -> None:
+    measures = measure(np.asarray(draw_slide(background, ink, has_rules=has_rules))[None])
+    assert measures["sharpness"] > 0.6 and not measures["borders"].any()
+
+
+@pytest.mark.parametrize("kind", ["sky", "wall"])
+def test_blank_area_is_neither_a_bar_nor_blur(kind: str) -> None:
+    scene = film(seconds=0.2)[0]
+    frame = np.full_like(scene, 215)
+    detail = np.s_[290:] if kind == "sky" else np.s_[100:260, 240:400]  # a horizon, or a picture on the wall
+    frame[detail] = scene[detail]
+    measures = measure(frame[None])
+    assert measures["sharpness"] > 0.3 and not measures["borders"].any()
+
+
+@pytest.mark.parametrize("overlay", ["subtitles", "logo"])
+@pytest.mark.parametrize(("name", "index"), [("bigbuckbunny", 60), ("bikes", 160), ("bikes", 100)])
+def test_overlay_does_not_make_a_blurred_frame_sharp(name: str, index: int, overlay: str) -> None:
+    blurred = photo(name, index).resize((640, 360)).filter(ImageFilter.GaussianBlur(5))
+    covered = blurred.copy()
+    draw, font = ImageDraw.Draw(covered), ImageFont.load_default(22)
+    if overlay == "subtitles":
+        draw.text((150, 295), "I waited for you until the morning.\nWhere have you been?", "white", font)
+    else:
+        draw.rectangle((555, 15, 620, 50), "white")
+        draw.text((565, 20), "TV 5", "black", font)
+    plain, with_overlay = measure(np.stack([blurred, covered]))["sharpness"]
+    assert plain < 0.2 and with_overlay == pytest.approx(plain, abs=0.06)
+
+
+def test_outputs_of_former_measures_are_not_taken_for_done(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    video = write_video(tmp_path / "a.mp4", to_still(np.full((96, 160), 150)))
     with monkeypatch.context() as legacy:
-        legacy.setitem(get_library_versions(), REVISION_KEY, "11")
+        legacy.setattr(quality, "MEASURES_VERSION", "1")
         extract_all(video, "quality", tmp_path / "out")
-    (outcome,) = extract_all(video, "quality", tmp_path / "out")
-    assert outcome.status == "skipped" and ["gray bars" in text for text in outcome.warnings] == [True] * is_outdated
     (outcome,) = extract_all(video, "quality", tmp_path / "out", overwrite=True)
-    assert outcome.status == ("done" if is_outdated else "skipped")
+    assert outcome.status == "done"
 
 
 def test_dark_content_is_not_a_bar() -> None:

@@ -10,6 +10,7 @@ from ..media.timeline.windows import AudioWindow as AudioWindow
 from ..media.timeline.windows import Window
 from ..model_info.model_card import ModelCard as ModelCard
 from ..model_info.model_card import Paper as Paper
+from ..model_info.model_card import Training as Training
 from .extractor import ExtractorCore as ExtractorCore
 from .layers.selection import ModelStructure
 from .preprocessing.array_ops import as_clip as as_clip

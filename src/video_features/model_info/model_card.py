@@ -1,10 +1,8 @@
-"""`ModelCard` and `Paper`: the hand-written parts of a model family's documentation page."""
+"""`ModelCard`, `Paper` and `Training`: the hand-written parts of a model family's documentation page."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import Literal
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,6 +34,23 @@ class Paper:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Training:
+    """The input that a model's weights were trained on. All texts are Markdown.
+
+    Attributes:
+        range: The values of the pixels or samples, such as "−1 to 1".
+        rate: The frame rate or sample rate.
+        source: Where the authors declare both.
+        models: Which of the family's models this describes. By default, all.
+    """
+
+    range: str
+    rate: str
+    source: str
+    models: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
 class ModelCard:
     """Facts about a model family that the documentation cannot derive from the code.
 
@@ -45,8 +60,8 @@ class ModelCard:
         shown: The models that the page describes. By default, all of them.
         shapes_are_known: False if input and output shapes depend on a checkpoint's configuration.
         step_shape: With `shapes_are_known=False`: the output shape of one time step, if all checkpoints share it.
-        colours: Maps a value of the `colours` setting to a Markdown note on why that value matches the model's training
-            data, such as a link to the authors' video decoder. Empty for audio models.
+        training: The input that the weights were trained on, which the family's defaults must give them.
+        bt601_decoder: A Markdown sentence on the authors' video decoder, if that ignores the color tag.
     """
 
     embedding: str
@@ -54,4 +69,5 @@ class ModelCard:
     shown: tuple[str, ...] = ()
     shapes_are_known: bool = True
     step_shape: tuple[int, ...] | None = None
-    colours: Mapping[Literal["bt601", "tagged"], str] = field(default_factory=dict)
+    training: tuple[Training, ...] = ()
+    bt601_decoder: str = ""

@@ -20,7 +20,7 @@ from ..messages import Message, Setting, to_message
 from ..settings import setting
 from ..settings.questions import QUESTION_HINT, Questions
 from ..settings.vision_language_settings import VisionLanguageSettings
-from ._vlm import COLORS_NOTE, SMOLVLM, VisionLanguageModel
+from ._vlm import SMOLVLM, TRAINING, VisionLanguageModel
 from ._vlm.base import ChatStream, Clip, StepResult, YesOrNo
 
 log = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ CARD = ModelCard(
     embedding="One video, segment or time step, with the probability of yes for each question.",
     papers=(SMOLVLM,),
     shapes_are_known=False,
-    colours={"tagged": COLORS_NOTE},
+    training=(TRAINING,),
 )
 INSTRUCTION = " Answer yes or no."
 OPEN_QUESTION = re.compile(r"\W*(what|which|who|whom|whose|where|why|how)\b(?!-)", re.IGNORECASE)  # not "How-to video?"

@@ -18,7 +18,7 @@ from ..messages import Hint, Message, to_message
 from ..results.vectors import CAPTION, TRUNCATED_MEASURE
 from ..settings import Bounds, setting
 from ..settings.vision_language_settings import VisionLanguageSettings
-from ._vlm import COLORS_NOTE, SMOLVLM, VisionLanguageModel
+from ._vlm import SMOLVLM, TRAINING, VisionLanguageModel
 from ._vlm.base import ChatStream, Clip, StepResult
 
 log = logging.getLogger(__name__)
@@ -28,7 +28,7 @@ CARD = ModelCard(
     papers=(SMOLVLM,),
     shapes_are_known=False,
     step_shape=(1,),
-    colours={"tagged": COLORS_NOTE},
+    training=(TRAINING,),
 )
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from ..errors import SettingsError, WeightsError
-from ..extraction import AudioWindow, ModelCard, Paper, Stream, StreamFields, TimeSteps, Window
+from ..extraction import AudioWindow, ModelCard, Paper, Stream, StreamFields, TimeSteps, Training, Window
 from ..extraction.layers.selection import ModelStructure, OutputSelection, TokenLayout
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
@@ -96,6 +96,13 @@ CARD = ModelCard(
     embedding="A window of about 10 s (CLAP, AST), or 20 ms of audio (Whisper, WavLM, HuBERT, wav2vec 2.0, w2v-BERT).",
     papers=(CLAP, AST, WAVLM, HUBERT, WAV2VEC2, W2V_BERT, WHISPER),
     shapes_are_known=False,
+    training=(
+        Training(
+            range="as in the checkpoint's feature extractor",
+            rate="the checkpoint's sample rate",
+            source="the checkpoint's `preprocessor_config.json`",
+        ),
+    ),
 )
 # Examples. Any other repository with one of these architectures works too.
 CHECKPOINTS = {

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
-from ..extraction import ModelCard, Paper, StreamFields
+from ..extraction import ModelCard, Paper, StreamFields, Training
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Message, to_message
 from ..settings import setting
@@ -60,7 +60,13 @@ CARD = ModelCard(
     "token or the mean of the patch tokens.",
     papers=(DINO_V2, DINO_V3, SIGLIP_2),
     shapes_are_known=False,
-    colours={"tagged": "The models were trained on still images"},
+    training=(
+        Training(
+            range="as in the checkpoint's processor",
+            rate="still images",
+            source="the checkpoint's `preprocessor_config.json`",
+        ),
+    ),
 )
 # Examples. Any other repository works too.
 CHECKPOINTS = {

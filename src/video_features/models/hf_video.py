@@ -1,7 +1,7 @@
 """Video encoders from Hugging Face transformers, such as V-JEPA 2 and VideoMAE, one embedding per clip.
 
 Any video encoder checkpoint works, from the Hub or a local folder. Resizing, cropping and normalization come from the
-checkpoint's own processor, and the default frame rate from `ENCODER_TRAITS`. See
+checkpoint's own processor, except for `TRAINED_NORMALIZATIONS`, and the default frame rate from `ENCODER_TRAITS`. See
 https://github.com/huggingface/transformers.
 
     hf_video   float32 (N, D): the mean of the tokens. With `pool`: cls (N, D), step (N, D) with one embedding per
@@ -10,6 +10,7 @@ https://github.com/huggingface/transformers.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
@@ -19,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from ..errors import SettingsError
-from ..extraction import ImageTransform, ModelCard, Paper, StreamFields, TimeSteps, Window
+from ..extraction import ImageTransform, ModelCard, Paper, StreamFields, TimeSteps, Training, Window
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Hint, Message
 from ..settings import ClipSettings, ResizeSettings, setting
@@ -90,17 +91,51 @@ CARD = ModelCard(
     "tokens. The `pool` setting selects other outputs, such as the class token.",
     papers=(V_JEPA_2, VIDEO_MAE, VIDEO_PRISM, X_CLIP, TIMESFORMER, VIVIT),
     shapes_are_known=False,
-    colours={
-        "tagged": "The authors of [V-JEPA 2](https://github.com/facebookresearch/vjepa2/blob/c2963a47433e/src/datasets/"
-        "video_dataset.py), [VideoMAE](https://github.com/MCG-NJU/VideoMAE/blob/14ef8d856287/kinetics.py) and "
-        "[X-CLIP](https://github.com/microsoft/VideoX/blob/1744b2159c3d/X-CLIP/datasets/pipeline.py) read videos "
-        "with decord, the authors of [VideoPrism](https://github.com/google-deepmind/videoprism/blob/d481d91b9bf8/"
-        "videoprism/colabs/videoprism_video_encoder_demo.ipynb) with mediapy",
-        "bt601": "The authors of [TimeSformer](https://github.com/facebookresearch/TimeSformer/blob/a5ef29a7b726/"
-        "timesformer/datasets/decoder.py) read videos with PyAV before version 17; the authors of [ViViT]("
-        "https://github.com/deepmind/dmvr/blob/adf78b7a8edd/examples/generate_from_file.py) read JPEG files that the "
-        "`ffmpeg` command wrote",
-    },
+    bt601_decoder="The authors of [TimeSformer](https://github.com/facebookresearch/TimeSformer/blob/a5ef29a7b726/"
+    "timesformer/datasets/decoder.py) read videos with PyAV before version 17; the authors of [ViViT](https://"
+    "github.com/deepmind/dmvr/blob/adf78b7a8edd/examples/generate_from_file.py) read JPEG files that the `ffmpeg` "
+    "command wrote",
+    training=(
+        Training(
+            models="V-JEPA 2",
+            range="ImageNet's mean and std",
+            rate="4 fps in pretraining, 7.5 or 15 in the evaluations. The default is the demo's 15",
+            source="[configs and demo](https://github.com/facebookresearch/vjepa2/tree/c2963a47433e)",
+        ),
+        Training(
+            models="VideoMAE",
+            range="ImageNet's mean and std",
+            rate="7.5 fps",
+            source="[`kinetics.py`](https://github.com/MCG-NJU/VideoMAE/blob/14ef8d856287/kinetics.py) and the "
+            "scripts for Kinetics",
+        ),
+        Training(
+            models="TimeSformer",
+            range="mean 0.45, std 0.225",
+            rate="8 frames in 8.5 s",
+            source="[configs](https://github.com/facebookresearch/TimeSformer/tree/a5ef29a7b726/configs/Kinetics)",
+        ),
+        Training(
+            models="ViViT",
+            range="−1 to 1, which replaces the processor's range for Google's checkpoints",
+            rate="12.5 fps",
+            source="[`vivit_base_k400.py`](https://github.com/google-research/scenic/blob/03c3032af3e4/scenic/"
+            "projects/vivit/configs/kinetics400/vivit_base_k400.py)",
+        ),
+        Training(
+            models="VideoPrism",
+            range="0 to 1",
+            rate="16 frames of a whole video, taken to last 10 s",
+            source="[demo](https://github.com/google-deepmind/videoprism/blob/d481d91b9bf8/videoprism/colabs/"
+            "videoprism_video_encoder_demo.ipynb)",
+        ),
+        Training(
+            models="X-CLIP",
+            range="ImageNet's mean and std",
+            rate="8 frames of a Kinetics video, which lasts 10 s",
+            source="[`build.py`](https://github.com/microsoft/VideoX/blob/1744b2159c3d/X-CLIP/datasets/build.py)",
+        ),
+    ),
 )
 NON_COMMERCIAL = "cc-by-nc-4.0"
 
@@ -134,10 +169,13 @@ ENCODER_TRAITS = {
     "xclip": EncoderTraits(lambda frames: frames / 10, has_text_encoder=True),
 }
 CLASSIFIER_TYPES = ("vjepa2", "videomae", "timesformer", "vivit")  # see `modeling_transformers.CLASSIFIER_HEADS`
-# These weights were trained on pixels from -1 to 1. With its default options, transformers' processor for ViViT centers
-# the pixels twice, which gives -3 to 1. A checkpoint that was fine-tuned with such a processor needs that range.
-PUBLISHED_VIVIT = ("vivit-b-16x2", "vivit-b-16x2-kinetics400")
-VIVIT_MEAN_AND_STD = (0.5, 0.5, 0.5)
+# {pattern of repository names: the (mean, std) of their training}. These weights do not rely on their processor's
+# config: transformers' default options center ViViT's pixels twice, which gives -3 to 1, and normalize VideoPrism's. A
+# checkpoint that was fine-tuned with such a processor needs that processor's range.
+TRAINED_NORMALIZATIONS = {
+    r"vivit-b-16x2(-kinetics400)?": ((0.5, 0.5, 0.5), (0.5, 0.5, 0.5)),
+    r"videoprism(-lvt)?-(base|large)-f\d+r288": ((0.0, 0.0, 0.0), (1.0, 1.0, 1.0)),
+}
 # Examples. Any other repository works too.
 CHECKPOINTS = {
     "facebook/vjepa2-vitl-fpc64-256": Weights(license="mit", paper=V_JEPA_2.url),
@@ -211,14 +249,20 @@ class HfVideoSettings(ClipSettings, ResizeSettings):
 
     @classmethod
     def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:
-        if _is_published_vivit(given.get("model_name", "")) and given.get("weights") is None:
-            return {"mean": VIVIT_MEAN_AND_STD, "std": VIVIT_MEAN_AND_STD, **given}
-        return given
+        normalization = _find_trained_normalization(given.get("model_name", ""))
+        if normalization is None or given.get("weights") is not None:
+            return given
+        mean, std = normalization
+        return {"mean": mean, "std": std, **given}
 
 
-def _is_published_vivit(model_name: str) -> bool:
-    """Return whether a name is one of Google's ViViT repositories, or a folder that is named like one."""
-    return Path(model_name.partition("@")[0]).name in PUBLISHED_VIVIT
+def _find_trained_normalization(model_name: str) -> tuple[tuple[float, ...], tuple[float, ...]] | None:
+    """Return the (mean, std) of a repository in `TRAINED_NORMALIZATIONS`, or of a folder that is named like one."""
+    name = Path(model_name.partition("@")[0]).name
+    for pattern, normalization in TRAINED_NORMALIZATIONS.items():
+        if re.fullmatch(pattern, name):
+            return normalization
+    return None
 
 
 class HfVideo(TransformersModel, ClipModel):
@@ -248,7 +292,7 @@ class HfVideo(TransformersModel, ClipModel):
             settings.model_name, selection, self.traits, Window(clip_length, settings.step_size), frames_per_step
         )
         self.transform = build_processor_transform(info["transform"], checkpoint.load_video_processor, settings)
-        if _is_published_vivit(settings.model_name) and _has_normalization(self.transform, settings):
+        if _find_trained_normalization(settings.model_name) and _has_normalization(self.transform, settings):
             settings = replace(settings, mean=None, std=None)  # no effect, so they must not change the metadata
         self._input_size = get_input_size(self.transform, info["size"])
         self._selection = selection

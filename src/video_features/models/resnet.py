@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ..extraction import ModelCard, Paper, from_pil
+from ..extraction import ModelCard, Paper, Training, from_pil
 from ..extraction.layers.selection import ModelStructure
 from ..settings import FrameSettings, ResizeSettings, setting
 from ..settings.visual_settings import CropRoundingSettings
@@ -44,7 +44,13 @@ class ResNet(FrameModel):
     card = ModelCard(
         embedding="One frame: the pooled features before the classifier.",
         papers=(PAPER,),
-        colours={"tagged": "The models were trained on still images"},
+        training=(
+            Training(
+                range="ImageNet's mean and std",
+                rate="still images",
+                source="[torchvision's transform of the weights](https://pytorch.org/vision/stable/models/resnet.html)",
+            ),
+        ),
     )
 
     @dataclass(frozen=True, kw_only=True)

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
-from ..extraction import ImageTransform, ModelCard, Paper
+from ..extraction import ImageTransform, ModelCard, Paper, Training
 from ..extraction.layers.selection import ModelStructure
 from ..extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ..messages import Message
@@ -89,10 +89,16 @@ class S3D(ClipModel):
     card = ModelCard(
         embedding="One clip: the last feature map, averaged over space and then over time.",
         papers=(PAPER,),
-        colours={
-            "bt601": "The [authors' code](https://github.com/kylemin/S3D/blob/ecd3786ae8c6/main.py) reads JPEG files "
-            "that the `ffmpeg` command wrote",
-        },
+        bt601_decoder="The [authors' code](https://github.com/kylemin/S3D/blob/ecd3786ae8c6/main.py) reads JPEG files "
+        "that the `ffmpeg` command wrote",
+        training=(
+            Training(
+                range="−1 to 1",
+                rate="25 fps, as I3D",
+                source="[`main.py`](https://github.com/kylemin/S3D/blob/ecd3786ae8c6/main.py) and the [author's "
+                "answer](https://github.com/kylemin/S3D/issues/6)",
+            ),
+        ),
     )
 
     @dataclass(frozen=True, kw_only=True)

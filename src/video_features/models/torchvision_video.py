@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError, one_line_message
-from ..extraction import ModelCard, Paper, from_pil
+from ..extraction import ModelCard, Paper, Training, from_pil
 from ..messages import Hint, Message
 from ..settings import setting
 from ..settings.trained_settings import TrainedRateSettings
@@ -58,13 +58,25 @@ CARD = ModelCard(
     embedding="One clip: the features before the classifier.",
     papers=(r21d.PAPER, s3d.PAPER, MVIT, MVIT_V2, SWIN),
     shown=("r3d_18", "mc3_18", "r2plus1d_18", "s3d", "mvit_v1_b", "mvit_v2_s", "swin3d_t", "swin3d_s", "swin3d_b"),
-    colours={
-        "bt601": "The authors of R3D, MC3, R(2+1)D, S3D and MViT read videos with [PyAV](https://github.com/pytorch/"
-        "vision/blob/010984d4ad55/torchvision/io/video.py) before version 17 or with torchvision's [own decoder]("
-        "https://github.com/pytorch/vision/blob/01224a54dd96/torchvision/csrc/io/decoder/video_sampler.cpp)",
-        "tagged": "The authors of Video Swin read videos with [decord](https://github.com/SwinTransformer/"
-        "Video-Swin-Transformer/blob/db018fb88962/mmaction/datasets/pipelines/loading.py)",
-    },
+    bt601_decoder="The authors of R3D, MC3, R(2+1)D, S3D and MViT read videos with [PyAV](https://github.com/pytorch/"
+    "vision/blob/010984d4ad55/torchvision/io/video.py) before version 17 or with torchvision's [own decoder](https://"
+    "github.com/pytorch/vision/blob/01224a54dd96/torchvision/csrc/io/decoder/video_sampler.cpp)",
+    training=(
+        Training(
+            models="MViT",
+            range="as in the weights' transform",
+            rate="7.5 fps",
+            source="[torchvision's metadata of the weights](https://pytorch.org/vision/stable/"
+            "models.html#video-classification)",
+        ),
+        Training(
+            models="others",
+            range="as in the weights' transform",
+            rate="15 fps",
+            source="[torchvision's metadata of the weights](https://pytorch.org/vision/stable/"
+            "models.html#video-classification)",
+        ),
+    ),
 )
 # For weights that torchvision ported: {prefix of their `recipe` URL: license of the original release}.
 AUTHOR_LICENSES = {

@@ -21,7 +21,7 @@ import numpy as np
 from PIL import Image
 
 from ...errors import ServerError, SettingsError, WeightsError, escape_unprintable, short_repr
-from ...extraction import RGB, ExtractorCore, Paper, Window
+from ...extraction import RGB, ExtractorCore, Paper, Training, Window
 from ...extraction.inference.model_host import ModelHost
 from ...extraction.truncation_notice import count_truncated, describe_truncation
 from ...messages import Hint, Message, Setting
@@ -58,7 +58,11 @@ SMOLVLM = Paper(
     year=2025,
     url="https://arxiv.org/abs/2504.05299",
 )
-COLORS_NOTE = "The model's makers and its servers read videos as FFmpeg does"
+TRAINING = Training(
+    range="as in the checkpoint's processor, or the server's",
+    rate="any: frames are spread over each time step",
+    source="the checkpoint's `preprocessor_config.json`",
+)
 # Examples. Any other chat model with images works too.
 CHECKPOINTS = {
     DEFAULT_MODEL: Weights(

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, VideoFeaturesError, WeightsError
-from ...extraction import ModelCard, Paper, StreamFields, from_pil
+from ...extraction import ModelCard, Paper, StreamFields, Training, from_pil
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message, either
 from ...settings import setting
@@ -90,7 +90,14 @@ CARD = ModelCard(
     embedding="One frame: its embedding in the joint image-text space, not normalized.",
     papers=(PAPER, OPEN_CLIP),
     shown=(*OPENAI_ARCHITECTURES, "ViT-B-32/laion2b_s34b_b79k"),
-    colours={"tagged": "The models were trained on still images"},
+    training=(
+        Training(
+            range="the mean and std of the weights' config",
+            rate="still images",
+            source="[open_clip](https://github.com/mlfoundations/open_clip), and [OpenAI's `clip.py`](https://"
+            "github.com/openai/CLIP/blob/main/clip/clip.py)",
+        ),
+    ),
 )
 
 

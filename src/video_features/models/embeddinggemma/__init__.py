@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import numpy as np
 
 from ...errors import SettingsError, WeightsError
-from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Window
+from ...extraction import AudioWindow, ModelCard, Paper, StreamFields, Training, Window
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.predictions.zero_shot import to_unit_length
 from ...extraction.preprocessing.array_ops import single_item
@@ -49,7 +49,13 @@ CARD = ModelCard(
     embedding="One frame by default. The `modality` setting selects a clip instead: its frames, its audio, or both.",
     papers=(PAPER,),
     shapes_are_known=False,
-    colours={"tagged": "The transformers library reads videos with torchcodec"},
+    training=(
+        Training(
+            range="as in the checkpoint's processor",
+            rate="1 fps",
+            source="the checkpoint's processor config and model card",
+        ),
+    ),
 )
 CHECKPOINTS = {"google/embeddinggemma-2": Weights(license="apache-2.0", paper=PAPER.url)}
 FPS = 1.0  # as in the model card

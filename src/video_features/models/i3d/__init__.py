@@ -27,7 +27,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import ImageTransform, ModelCard, Paper, Stream, Window, as_clip, identity, take_crops
+from ...extraction import ImageTransform, ModelCard, Paper, Stream, Training, Window, as_clip, identity, take_crops
 from ...extraction.layers.selection import ModelStructure, OutputSelection
 from ...extraction.preprocessing.image_transform import normalize_pixels
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
@@ -62,10 +62,15 @@ CARD = ModelCard(
     embedding="One clip, with two embeddings: `rgb` from its frames and `flow` from its optical flow. Each is the "
     "last feature map, averaged over space and then over time.",
     papers=(PAPER, *raft.CARD.papers, *pwc.CARD.papers, tvl1_stream.PAPER),
-    colours={
-        "bt601": "The authors' [preprocessing](https://github.com/google-ai-edge/mediapipe/blob/f42c8fd442de/mediapipe/"
-        "graphs/media_sequence/tvl1_flow_and_rgb_from_file.pbtxt) reads videos with OpenCV before version 4.13",
-    },
+    bt601_decoder="The authors' [preprocessing](https://github.com/google-ai-edge/mediapipe/blob/f42c8fd442de/"
+    "mediapipe/graphs/media_sequence/tvl1_flow_and_rgb_from_file.pbtxt) reads videos with OpenCV before version 4.13",
+    training=(
+        Training(
+            range="−1 to 1; flow from ±20 pixels to ±1",
+            rate="25 fps. Videos up to 30 fps keep every frame",
+            source="[the authors' README](https://github.com/google-deepmind/kinetics-i3d)",
+        ),
+    ),
 )
 GIT_BLOBS = {
     "i3d_rgb": "2a7c22e23e6c74f50a0166ce61110bccd2ab48bb",

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ...errors import SettingsError
-from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
+from ...extraction import ImageTransform, ModelCard, Paper, StreamFields, Training
 from ...messages import Message
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
@@ -60,10 +60,16 @@ class I3DResNet50(ClipModel):
     card = ModelCard(
         embedding="One clip: the last feature map, averaged over time and space.",
         papers=(PAPER, i3d.PAPER),
-        colours={
-            "bt601": "The [authors' code](https://github.com/facebookresearch/video-nonlocal-net/blob/c253ed5eb004/"
-            "caffe2_customized_ops/video/customized_video_decoder.cc) reads videos with libswscale's defaults",
-        },
+        bt601_decoder="The [authors' code](https://github.com/facebookresearch/video-nonlocal-net/blob/c253ed5eb004/"
+        "caffe2_customized_ops/video/customized_video_decoder.cc) reads videos with libswscale's defaults",
+        training=(
+            Training(
+                range="mean 0.45, std 0.225",
+                rate="15 fps: every second frame of Kinetics",
+                source="[`config.py`](https://github.com/facebookresearch/video-nonlocal-net/blob/c253ed5eb004/lib/"
+                "core/config.py) and `run_i3d_baseline_400k_32f.sh`",
+            ),
+        ),
     )
 
     @dataclass(frozen=True, kw_only=True)

@@ -18,7 +18,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import AudioWindow, ImageTransform, ModelCard, Paper, StreamFields, Window
+from ...extraction import AudioWindow, ImageTransform, ModelCard, Paper, StreamFields, Training, Window
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import get_array_module, single_item
 from ...extraction.preprocessing.image_transform import FrameAndAudioTransform, with_sizes
@@ -53,10 +53,13 @@ CARD = ModelCard(
     "frames or only the audio.",
     papers=(PAPER,),
     shapes_are_known=False,
-    colours={
-        "tagged": "The [authors' code](https://github.com/facebookresearch/perception_models/blob/3e352cca6606/core/"
-        "audio_visual_encoder/transforms.py) reads videos with torchcodec",
-    },
+    training=(
+        Training(
+            range="as in the checkpoint's processor",
+            rate="16 frames of a clip, taken to last 10 s; without `-16-frame`, all frames",
+            source="the checkpoint's `preprocessor_config.json` and model card",
+        ),
+    ),
 )
 SIZES = ("small", "base", "large")
 PUBLISHED = Weights(license="apache-2.0", paper=PAPER.url)

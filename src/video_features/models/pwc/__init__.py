@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, ClassVar
 import numpy as np
 import numpy.typing as npt
 
-from ...extraction import ModelCard, Paper, StreamFields, resize_bilinear
+from ...extraction import ModelCard, Paper, StreamFields, Training, resize_bilinear
 from ...weights import Weights
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
 
@@ -42,7 +42,13 @@ CARD = ModelCard(
     embedding=f"{FLOW_DESCRIPTION} The model upscales width and height to multiples of 64, and scales pixel values "
     "to [0, 1].",
     papers=(PAPER, IMPLEMENTATION),
-    colours={"tagged": "The model was trained on pairs of image files"},
+    training=(
+        Training(
+            range="0 to 1, as BGR",
+            rate="consecutive frames",
+            source="[the authors' `script_pwc.py`](https://github.com/NVlabs/PWC-Net)",
+        ),
+    ),
 )
 URL = (  # an older commit, because the reference tool has since removed the file
     "https://github.com/v-iashin/video_features/raw/bd827df5e543ef3270946bcf63e47e18abcdd9ab/"

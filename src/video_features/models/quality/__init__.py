@@ -1,4 +1,4 @@
-"""Quality measures: motion, sharpness, exposure, black bars, freezes and loudness, without weights.
+"""Quality measures: motion, sharpness, exposure, bars, freezes and loudness, without weights.
 
 Five frames per second are reduced to small grayscale images. Each is measured, and compared with its neighbors:
 
@@ -45,10 +45,9 @@ PAPER = Paper(
 CARD = ModelCard(
     embedding="0.2 s of video, with one column per [measure](../quality.md#measures).",
     papers=(PAPER,),
-    colours={"bt601": "The measures are defined on the luma that the video stores"},
 )
 # Saved with the outputs. Increment it when a measure changes, so that old and new values are never mixed.
-MEASURES_VERSION = "1"
+MEASURES_VERSION = "2"
 STEPS_PER_SECOND = 5
 
 

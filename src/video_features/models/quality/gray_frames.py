@@ -1,7 +1,8 @@
-"""Reduces frames to small grayscale images, removes their black bars, and measures their appearance."""
+"""Reduces frames to small grayscale images, removes their bars, and measures their appearance."""
 
 from __future__ import annotations
 
+import math
 import operator
 from typing import NamedTuple
 
@@ -12,8 +13,9 @@ import numpy.typing as npt
 from ...media import RGB
 
 Gray = npt.NDArray[np.uint8]
+Floats = npt.NDArray[np.float32]
 
-# A frame's size is halved only while its shorter side stays at least this many pixels long. Even if black bars take up
+# A frame's size is halved only while its shorter side stays at least this many pixels long. Even if bars take up
 # a quarter of that side, more than `SHORTER_SIDE` pixels remain.
 MIN_SIDE = 360
 SHORTER_SIDE = 250  # pixels; images are measured at this size, so that videos of 360p and above are comparable
@@ -21,22 +23,27 @@ MAX_BLACK_LEVEL = 10  # a brighter pixel (of 255) is "lit"; lossy codecs do not 
 # A line (a row or column) belongs to the image if this fraction of its pixels is lit. Subtitles and logos cover less.
 MIN_LIT_SHARE = 0.25
 MAX_BAR_LIT_SHARE = 0.05  # at most this fraction of the pixels in a black bar may be lit
-# A wrong range conversion lifts black to about 16. Dark scenes have such levels too, so gray bars must also be flat.
-MAX_GRAY_LEVEL = 24
+# Skies, walls and slides have any level too, so bars that are not black must be flat, and come in pairs.
 FLAT_LEVELS = 2  # compression moves the pixels of a bar by up to this much
+RINGING_LEVELS = 10  # and by this much next to the image
 MIN_FLAT_SHARE = 0.8  # of a bar's pixels; the rest may be subtitles or a logo
 MIN_EDGE_SHARE = 0.6  # of a bar's length, along which its flat level must end at one straight line
-MIN_SHARE_WITHIN_GRAY_BARS = 0.25  # of the frame. A phone's video in 16:9 has more; a title on a gray background less
+MIN_SHARE_WITHIN_FLAT_BARS = 0.25  # of the frame. A phone's video in 16:9 has more; a title on a plain background less
+MAX_BACKGROUND_SHARE = 0.5  # of the image between flat bars may have their level. More is the background of a slide
 MAX_ASPECT_RATIO = 8  # a more elongated image is squeezed to this ratio, to limit its number of pixels
 EDGE_LINES = 2  # scaling and compression smear the edge of a bar over this many lines
 REBLUR_SIGMA = 1.25  # the blur with which sharpness is measured, in pixels: 0.5% of `SHORTER_SIDE`
 # Added to the gradient energy when measuring sharpness, so that 8-bit rounding noise does not make a blank frame look
 # sharp. The unit is (gray levels per pixel)².
 NOISE_ENERGY = 0.05
+TILE_SIDE = 25  # pixels; sharpness is measured in tiles of about this size
+# A tile's weight is its gradient energy, up to this quantile of all tiles. So text weighs no more than other detail.
+MAX_WEIGHT_QUANTILE = 0.6
+MIN_DETAIL_ENERGY = 2.0  # the limit is at least this, so that a little detail outweighs much blank sky or wall
 
 
 class ActiveArea(NamedTuple):
-    """The part of a frame within its black bars, in fractions of its height and width."""
+    """The part of a frame within its bars, in fractions of its height and width."""
 
     top: float = 0.0
     bottom: float = 1.0
@@ -96,10 +103,6 @@ def to_active_image(gray: Gray) -> ActiveImage:
     return ActiveImage(resize(active, get_scaled_size(active, SHORTER_SIDE)), area)
 
 
-def shows_gray_bars(gray: Gray) -> bool:
-    return _find_gray_bars(_find_margins(gray > MAX_BLACK_LEVEL).crop(gray)) is not None
-
-
 def to_small_gray(rgb: RGB) -> Gray:
     """Convert uint8 (H, W, 3) to grayscale (h, w), and halve its size as often as `MIN_SIDE` allows."""
     gray: Gray = cv2.cvtColor(rgb, cv2.COLOR_RGB2GRAY)
@@ -130,7 +133,7 @@ def resize(gray: Gray, size: tuple[int, int]) -> Gray:
 def _to_slice(start: float, stop: float, length: int, margin: int) -> slice:
     """Convert the fractions `start` and `stop` of a side with `length` pixels to a slice of at least one pixel.
 
-    An end that borders a black bar is moved inward by `margin` pixels.
+    An end that borders a bar is moved inward by `margin` pixels.
     """
     first, end = round(start * length), round(stop * length)
     if start > 0:
@@ -142,11 +145,11 @@ def _to_slice(start: float, stop: float, length: int, margin: int) -> slice:
 
 
 def _find_active_area(gray: Gray) -> ActiveArea:
-    """Detect black or dark gray bars on all four sides. A blank frame has none."""
+    """Detect black or flat bars on all four sides. A blank frame has none."""
     height, width = gray.shape
     black = _find_margins(gray > MAX_BLACK_LEVEL)
-    # Gray bars lie within the black ones, if those were added after the wrong conversion.
-    inner = _find_gray_bars(black.crop(gray))
+    # Flat bars lie within the black ones, if those were added later.
+    inner = _find_flat_bars(black.crop(gray))
     top, bottom, left, right = black if inner is None else map(operator.add, black, inner)
     return ActiveArea(top / height, 1 - bottom / height, left / width, 1 - right / width)
 
@@ -158,14 +161,14 @@ def _find_margins(is_lit: npt.NDArray[np.bool_]) -> Margins:
     return Margins(top, bottom, left, right)
 
 
-def _find_gray_bars(gray: Gray) -> Margins | None:
-    """Detect pairs of flat bars that have the level of the frame's corners. A dark sky has no such partner."""
+def _find_flat_bars(gray: Gray) -> Margins | None:
+    """Detect pairs of flat bars that have the level of the frame's corners. A sky has no such partner."""
     height, width = gray.shape
     if min(height, width) <= 2 * EDGE_LINES:
         return None
     corners = [EDGE_LINES, -1 - EDGE_LINES]  # past the smeared edge of a black bar
     level = int(np.median(gray[np.ix_(corners, corners)]))
-    if not MAX_BLACK_LEVEL < level <= MAX_GRAY_LEVEL:
+    if level <= MAX_BLACK_LEVEL:
         return None
     deviation = cv2.absdiff(gray, np.full_like(gray, level))
     top, bottom, left, right = _find_margins(deviation > MAX_BLACK_LEVEL)
@@ -173,25 +176,28 @@ def _find_gray_bars(gray: Gray) -> Margins | None:
         top = bottom = 0
     if not _are_flat_bars(deviation.T, left, right):
         left = right = 0
-    share = (height - top - bottom) * (width - left - right) / gray.size
-    if share == 1 or share < MIN_SHARE_WITHIN_GRAY_BARS:
+    margins = Margins(top, bottom, left, right)
+    inside = margins.crop(deviation)
+    if not any(margins) or inside.size < MIN_SHARE_WITHIN_FLAT_BARS * gray.size:
         return None
-    return Margins(top, bottom, left, right)
+    is_background = (inside <= FLAT_LEVELS).mean() > MAX_BACKGROUND_SHARE
+    return None if is_background else margins
 
 
 def _are_flat_bars(deviation: Gray, first: int, last: int) -> bool:
     """Return whether the `first` and the `last` rows are two flat bars, given each pixel's deviation from their level.
 
-    Dark content may hide the edge of one bar. The bars must then be equally thick, as they are around a centered image.
+    Content of that level may hide the edge of one bar. The bars must then be equally thick, as around a centered image.
     """
     if min(first, last) <= EDGE_LINES or max(first, last) > 2 * min(first, last):
         return False
     has_edges = []
-    for is_flat, thickness in ((deviation <= FLAT_LEVELS, first), (deviation[::-1] <= FLAT_LEVELS, last)):
-        bar = is_flat[: thickness - EDGE_LINES]
-        if bar.mean() < MIN_FLAT_SHARE:
+    for rows, thickness in ((deviation, first), (deviation[::-1], last)):
+        bar = rows[: thickness - EDGE_LINES]
+        if (bar <= FLAT_LEVELS).mean() < MIN_FLAT_SHARE:
             return False
-        has_edges.append(bar[-1].mean() - is_flat[thickness].mean() >= MIN_EDGE_SHARE)
+        edge_share = (bar[-1] <= RINGING_LEVELS).mean() - (rows[thickness] <= FLAT_LEVELS).mean()
+        has_edges.append(edge_share >= MIN_EDGE_SHARE)
     return all(has_edges) or (any(has_edges) and abs(first - last) <= EDGE_LINES)
 
 
@@ -222,17 +228,43 @@ def _measure_dark_end(lit_shares: npt.NDArray[np.float64]) -> tuple[int, bool]:
     return count, count > 0 and max(inner.mean(), inner[-1]) <= MAX_BAR_LIT_SHARE
 
 
-def _measure_sharpness(image: npt.NDArray[np.float32]) -> float:
+def _measure_sharpness(image: Floats) -> float:
     """Return the share of the gradient energy that a slight blur removes. A blurry image has little to lose.
 
     Unlike the variance of the Laplacian, this ratio does not depend on contrast or on the number of edges. For edges
-    with a Gaussian profile of width σ, it is 1 − σ / √(σ² + REBLUR_SIGMA²).
+    with a Gaussian profile of width σ, it is 1 − σ / √(σ² + REBLUR_SIGMA²). The result is a weighted median of the
+    tiles' ratios, because one line of sharp text has more energy than all the rest of a blurry frame.
     """
-    energy = _measure_gradient_energy(image)
-    remaining = _measure_gradient_energy(cv2.GaussianBlur(image, (0, 0), REBLUR_SIGMA))
-    return max(0.0, energy - remaining) / (energy + NOISE_ENERGY)
+    gradients = _compute_gradients(image)
+    # Over the whole image, g · blur(blur(g)) sums to the energy of blur(g). Unlike blur(g)², it is 0 wherever g is 0,
+    # so no energy moves to a blank tile beside an edge.
+    blurred_twice = _compute_gradients(cv2.GaussianBlur(image, (0, 0), math.sqrt(2) * REBLUR_SIGMA))
+    energy = _average_tiles(gradients[0] ** 2 + gradients[1] ** 2)
+    remaining = _average_tiles(gradients[0] * blurred_twice[0] + gradients[1] * blurred_twice[1])
+    has_energy = energy > 0
+    if not has_energy.any():
+        return 0.0
+    max_weight = max(float(np.quantile(energy, MAX_WEIGHT_QUANTILE)), MIN_DETAIL_ENERGY)
+    ratios = 1 - remaining[has_energy] / energy[has_energy]
+    ratio = _compute_weighted_median(ratios, np.minimum(energy[has_energy], max_weight))
+    mean_energy = float(energy.mean())
+    return min(max(ratio, 0.0), 1.0) * mean_energy / (mean_energy + NOISE_ENERGY)
 
 
-def _measure_gradient_energy(image: npt.NDArray[np.float32]) -> float:
-    gradients = (cv2.Sobel(image, cv2.CV_32F, dx, 1 - dx, scale=1 / 8) for dx in (0, 1))
-    return sum(cv2.norm(gradient, cv2.NORM_L2SQR) for gradient in gradients) / image.size
+def _compute_gradients(image: Floats) -> list[Floats]:
+    """Return the derivatives along both axes, in gray levels per pixel."""
+    return [cv2.Sobel(image, cv2.CV_32F, dx, 1 - dx, scale=1 / 8) for dx in (0, 1)]
+
+
+def _average_tiles(values: Floats) -> Floats:
+    """(H, W) → (tiles,)."""
+    rows, columns = (max(1, round(side / TILE_SIDE)) for side in values.shape)
+    means: Floats = cv2.resize(values, (columns, rows), interpolation=cv2.INTER_AREA)
+    return means.ravel()
+
+
+def _compute_weighted_median(values: Floats, weights: Floats) -> float:
+    """Interpolates between the values, so that a small change of the weights changes the result only a little."""
+    order = np.argsort(values)
+    ends = np.cumsum(weights[order])
+    return float(np.interp(ends[-1] / 2, ends - weights[order] / 2, values[order]))

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
-from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...settings import setting
@@ -74,11 +74,25 @@ class R2Plus1D(ClipModel):
     card = ModelCard(
         embedding="One clip: the pooled features before the classifier.",
         papers=(PAPER, IG65M_PAPER),
-        colours={
-            "bt601": "The authors' code reads videos with PyAV before version 17 ([torchvision](https://github.com/pytorch/"
-            "vision/blob/010984d4ad55/torchvision/io/video.py)) or with libswscale's defaults ([VMZ](https://github.com/"
-            "facebookresearch/VMZ/blob/4cc542d58c1c/ops/av_decoder.cc))",
-        },
+        bt601_decoder="The authors' code reads videos with PyAV before version 17 ([torchvision](https://github.com/"
+        "pytorch/vision/blob/010984d4ad55/torchvision/io/video.py)) or with libswscale's defaults ([VMZ](https://"
+        "github.com/facebookresearch/VMZ/blob/4cc542d58c1c/ops/av_decoder.cc))",
+        training=(
+            Training(
+                models="18 layers",
+                range="Kinetics' mean and std",
+                rate="15 fps",
+                source="[torchvision's metadata of the weights](https://pytorch.org/vision/stable/"
+                "models.html#video-classification)",
+            ),
+            Training(
+                models="34 layers",
+                range="Kinetics' mean and std",
+                rate="15 to 30 fps",
+                source="[VMZ](https://github.com/facebookresearch/VMZ)'s `kinetics_train.md`, and "
+                "[ig65m-pytorch](https://github.com/moabitcoin/ig65m-pytorch)",
+            ),
+        ),
     )
 
     @dataclass(frozen=True, kw_only=True)

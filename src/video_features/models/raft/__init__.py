@@ -19,7 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import MediaError
-from ...extraction import ImageTransform, ModelCard, Paper, StreamFields
+from ...extraction import ImageTransform, ModelCard, Paper, StreamFields, Training
 from ...messages import Hint, Message
 from ...settings import Bounds, setting
 from ...weights import Weights, sha256_prefix_from_url
@@ -40,7 +40,13 @@ CARD = ModelCard(
     embedding=f"{FLOW_DESCRIPTION} The model pads width and height to multiples of 8, and "
     "scales pixel values to [-1, 1].",
     papers=(PAPER,),
-    colours={"tagged": "The models were trained on pairs of image files"},
+    training=(
+        Training(
+            range="−1 to 1",
+            rate="consecutive frames",
+            source="[the authors' `raft.py`](https://github.com/princeton-vl/RAFT)",
+        ),
+    ),
 )
 PYTORCH = "https://download.pytorch.org/models/"
 URLS = {

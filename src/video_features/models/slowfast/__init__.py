@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import ImageTransform, ModelCard, Paper, Stream, StreamFields, as_clip
+from ...extraction import ImageTransform, ModelCard, Paper, Stream, StreamFields, Training, as_clip
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import repeat_last
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
@@ -48,12 +48,16 @@ PAPER = Paper(
 CARD = ModelCard(
     embedding="One clip: the last feature maps of the slow and the fast pathway, averaged over time and space.",
     papers=(PAPER,),
-    colours={
-        "bt601": "The [authors' code](https://github.com/facebookresearch/pytorchvideo/blob/f3142bb05cdb/pytorchvideo/"
-        "data/encoded_video_pyav.py) reads videos with PyAV before version 17",
-        "tagged": "The [code](https://github.com/linjieli222/HERO_Video_Feature_Extractor/blob/edcc012a655f/slowfast/"
-        "extract_feature/video_loader.py) that `preprocessing=hero` follows reads videos with the `ffmpeg` command",
-    },
+    bt601_decoder="The [authors' code](https://github.com/facebookresearch/pytorchvideo/blob/f3142bb05cdb/"
+    "pytorchvideo/data/encoded_video_pyav.py) reads videos with PyAV before version 17",
+    training=(
+        Training(
+            range="mean 0.45, std 0.225",
+            rate="30 fps, of which the model takes every second frame; `slow_r50` every eighth",
+            source="[PySlowFast's configs](https://github.com/facebookresearch/SlowFast/tree/287ec0076846/configs/"
+            "Kinetics) and their `defaults.py`",
+        ),
+    ),
 )
 DOWNLOAD_ROOT = "https://dl.fbaipublicfiles.com/"
 SLOW = "slow_r50"

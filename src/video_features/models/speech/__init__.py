@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ...errors import SettingsError, missing_extra_message
-from ...extraction import AudioWindow, ExtractorCore, ModelCard, Paper, Stream, StreamFields, Window
+from ...extraction import AudioWindow, ExtractorCore, ModelCard, Paper, Stream, StreamFields, Training, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
 from ...runtimes.base import Array, Session
@@ -64,6 +64,13 @@ CARD = ModelCard(
     papers=(hf_audio.WHISPER, SILERO),
     shapes_are_known=False,
     step_shape=(1,),
+    training=(
+        Training(
+            range="log-mel spectrogram of samples from −1 to 1",
+            rate="16 kHz",
+            source="the checkpoint's `preprocessor_config.json`",
+        ),
+    ),
 )
 OPENAI_PREFIX = "openai/whisper-"
 OPENAI_SIZE = re.compile(r"(?:whisper-)?((?:tiny|base|small|medium)(?:\.en)?|large(?:-v[23]|-v3-turbo)?)")
@@ -198,8 +205,9 @@ def _add_text_files(checkpoint: TransformersCheckpoint) -> TransformersCheckpoin
     """Fetch the tokenizer and the generation config, and return the checkpoint with both included in its digest."""
     architecture = checkpoint.inspect(get_architecture)
     if architecture != ARCHITECTURE:
+        example = SpeechSettings.model_name
         raise SettingsError(
-            f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {SpeechSettings.model_name}"
+            f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {example}"
         )
     folder = checkpoint.fetch_tokenizer()
     vocabulary = next(file for file in VOCABULARY_FILES if is_file(folder / file))

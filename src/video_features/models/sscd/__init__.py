@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...settings import FrameSettings, ResizeSettings
 from ...weights import Weights
 from ..base import FrameModel
@@ -42,7 +42,13 @@ class SSCD(FrameModel):
     card = ModelCard(
         embedding="One frame: a unit vector that changes little when the image is edited.",
         papers=(PAPER,),
-        colours={"tagged": "The model was trained on still images"},
+        training=(
+            Training(
+                range="ImageNet's mean and std",
+                rate="still images",
+                source="[the authors' README](https://github.com/facebookresearch/sscd-copy-detection)",
+            ),
+        ),
     )
 
     @dataclass(frozen=True, kw_only=True)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ...errors import SettingsError
-from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.layers.selection import ModelStructure
 from ...messages import Hint, Message
 from ...settings import ClipSettings, ResizeSettings, setting
@@ -66,12 +66,15 @@ class Synchformer(ClipModel):
     card = ModelCard(
         embedding="One clip of 16 frames: a vector for each pair of frames, in temporal order.",
         papers=(PAPER, MMAUDIO),
-        colours={
-            "tagged": "[MMAudio](https://github.com/hkchengrex/MMAudio/blob/974010a026c7/mmaudio/data/extraction/"
-            "vgg_sound.py) reads videos with torio",
-            "bt601": "The [authors of Synchformer](https://github.com/v-iashin/Synchformer/blob/b66668a1521d/dataset/"
-            "dataset_utils.py) read videos with PyAV before version 17",
-        },
+        bt601_decoder="The [authors of Synchformer](https://github.com/v-iashin/Synchformer/blob/b66668a1521d/dataset/"
+        "dataset_utils.py) read videos with PyAV before version 17",
+        training=(
+            Training(
+                range="−1 to 1",
+                rate="25 fps",
+                source="[Synchformer](https://github.com/v-iashin/Synchformer)'s `example.py`",
+            ),
+        ),
     )
 
     @dataclass(frozen=True, kw_only=True)

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, VideoFeaturesError
-from ...extraction import ModelCard, Paper, StreamFields, from_pil
+from ...extraction import ModelCard, Paper, StreamFields, Training, from_pil
 from ...messages import Message
 from ...model_info.feature_traits import get_traits
 from ...settings import setting, unknown_name_message
@@ -62,7 +62,13 @@ CARD = ModelCard(
         "vit_base_patch16_224.augreg2_in21k_ft_in1k",
         "vit_small_patch14_dinov2.lvd142m",
     ),
-    colours={"tagged": "The models were trained on still images"},
+    training=(
+        Training(
+            range="the mean and std of the weights' config",
+            rate="still images",
+            source="[timm](https://github.com/huggingface/pytorch-image-models)'s `pretrained_cfg`",
+        ),
+    ),
 )
 
 HUB_PREFIX = "hf-hub:"

@@ -24,7 +24,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import AudioWindow, ModelCard, Paper, Stream, Window
+from ...extraction import AudioWindow, ModelCard, Paper, Stream, Training, Window
 from ...extraction.layers.selection import OutputSelection
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Message
@@ -50,7 +50,18 @@ PAPER = Paper(
     year=2017,
     url="https://arxiv.org/abs/1609.09430",
 )
-CARD = ModelCard(embedding="0.96 s of audio: the output of the last layer, after its ReLU.", papers=(PAPER,))
+CARD = ModelCard(
+    embedding="0.96 s of audio: the output of the last layer, after its ReLU.",
+    papers=(PAPER,),
+    training=(
+        Training(
+            range="log-mel spectrogram of samples from −1 to 1",
+            rate="16 kHz",
+            source="[`vggish_input.py`](https://github.com/tensorflow/models/blob/245f66dd6304/research/audioset/"
+            "vggish/vggish_input.py)",
+        ),
+    ),
+)
 RELEASE = "https://github.com/harritaylor/torchvggish/releases/download/v0.1/"
 URLS = {"vggish": f"{RELEASE}vggish-10086976.pth", "pca": f"{RELEASE}vggish_pca_params-970ea276.pth"}
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ...errors import SettingsError
-from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.preprocessing.image_transform import with_sizes
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
@@ -45,10 +45,21 @@ PAPER = Paper(
 CARD = ModelCard(
     embedding="One clip of 16 frames: the layer-normalized mean of the encoder's tokens.",
     papers=(PAPER,),
-    colours={
-        "tagged": "The [authors' code](https://github.com/OpenGVLab/VideoMAEv2/blob/29eab1e8a588/dataset/loader.py) "
-        "reads videos with decord",
-    },
+    training=(
+        Training(
+            models="Kinetics",
+            range="ImageNet's mean and std",
+            rate="7.5 fps: every fourth frame",
+            source="[`datasets.py`](https://github.com/OpenGVLab/VideoMAEv2/blob/29eab1e8a588/dataset/datasets.py) "
+            "and `vit_g_k710_ft.sh`",
+        ),
+        Training(
+            models="`_ssv2`",
+            range="ImageNet's mean and std",
+            rate="4 fps: 16 frames of a video of about 4 s",
+            source="[`datasets.py`](https://github.com/OpenGVLab/VideoMAEv2/blob/29eab1e8a588/dataset/datasets.py)",
+        ),
+    ),
 )
 GIANT = "vit_giant_patch14_224"
 SSV2 = "_ssv2"  # suffix of the models fine-tuned on Something-Something V2

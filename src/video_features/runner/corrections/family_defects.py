@@ -6,8 +6,6 @@ import re
 from typing import Any
 
 from ...extraction import ExtractorCore
-from ...media.source import ReadOptions
-from ...media.video_reader import VideoReader
 from ...outputs.legacy_revisions import (
     PYTORCH_I3D_REVISION,
     TENCROP_TAIL_REVISION,
@@ -17,9 +15,6 @@ from ...outputs.legacy_revisions import (
 )
 from ...outputs.provenance import Provenance
 from ...results import Features
-from ...results.quality_measures import QUALITY
-from ...runtimes.memory_budget import get_memory_budget
-from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
 # The Swin V2 models for 192 pixels have no other weights, so their tag may be omitted. A Hub name may have a revision.
@@ -142,21 +137,3 @@ def dropped_last_frames(probe: VideoProbe, features: Features) -> bool:
         if end is not None and source.segment is not None:
             end = min(end, source.segment.end or end)
     return end is None or bool(end - features.end_seconds[-1] > 0.5 / features.fps)
-
-
-def measures_quality(extractor: ExtractorCore) -> bool:
-    return extractor.feature == QUALITY and extractor.tracked is None
-
-
-def has_gray_bars(probe: VideoProbe, features: Features) -> bool:
-    """Return whether the frame of the middle time step has gray bars. Bars rarely change, and decoding is slow."""
-    from ...models.quality.gray_frames import shows_gray_bars, to_small_gray  # imports OpenCV
-
-    if is_remote(probe.task.video.path) or not len(features):
-        return False
-    settings = probe.extractor.settings
-    source = probe.task.open(probe.source_fps)
-    options, box, max_bytes = ReadOptions.from_settings(settings), settings.shared.box, get_memory_budget().limit
-    with VideoReader(source, options, segment=source.segment, columns={}, max_bytes=max_bytes, box=box) as video:
-        (frame,) = video.get_frames_played_at([features.start_seconds[len(features) // 2]])
-    return shows_gray_bars(to_small_gray(frame))

@@ -30,13 +30,11 @@ from .family_defects import (
     had_other_task,
     had_reference_padding,
     had_unaligned_warp,
-    has_gray_bars,
     has_predictions,
     has_pytorch_i3d_checkpoint,
     is_swin_22k,
     is_videoprism_with_texts,
     may_follow_i3d_checkpoint,
-    measures_quality,
     takes_task_from_checkpoint,
     uses_padded_tencrop,
 )
@@ -144,7 +142,6 @@ CORRECTIONS = (
     Correction(
         11, "it read pages that share a palette as black", lambda extractor: True, lost_shared_palette, TIFF_SUFFIXES
     ),
-    Correction(12, "it did not detect gray bars", measures_quality, has_gray_bars),
     Correction(
         13, Message("{container_crop} shifted or ruined the colors"), applies_container_crop, cropped_off_chroma_grid
     ),
