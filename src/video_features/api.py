@@ -43,7 +43,7 @@ from .models.base import ModelFamily
 from .models.custom.arguments import open_models
 from .models.custom.base import CustomFeature, FeatureRef
 from .models.custom.model_file import is_model_file
-from .models.extractor import Extractor, create_extractor, get_core
+from .models.extractor import Extractor, load_and_wrap, load_core
 from .models.loading import with_absolute_paths
 from .models.lookup import is_input_path, list_names
 from .models.registry import list_models
@@ -158,7 +158,7 @@ def extract(
     anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
-    tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    tail: Literal["drop", "pad", "cycle", "all"] | None = DEFAULT,
     segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = DEFAULT,
@@ -361,7 +361,7 @@ def load(
     anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
-    tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    tail: Literal["drop", "pad", "cycle", "all"] | None = DEFAULT,
     segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = DEFAULT,
@@ -498,7 +498,7 @@ def load(
     given_setting_names = [
         name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES
     ]
-    loaded = create_extractor(extractor, request.run, request.get_feature(extractor.name), given_setting_names)
+    loaded = load_and_wrap(extractor, request.run, request.get_feature(extractor.name), given_setting_names)
     defer_conversions(loaded)  # any conversion to OpenVINO runs in the background
     return loaded
 
@@ -522,7 +522,7 @@ def plan(
     anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
-    tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    tail: Literal["drop", "pad", "cycle", "all"] | None = DEFAULT,
     segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = DEFAULT,
@@ -684,7 +684,7 @@ def embed_text(
     (extractor,) = request.build_extractors()
     # If the caller passed a loaded extractor, use it. The extractor built above only validated the arguments.
     if isinstance(feature, Extractor):
-        extractor = get_core(feature)
+        extractor = load_core(feature)
         if extractor.settings.shared.pool == "tokens":
             raise SettingsError(
                 f"{extractor.name} was loaded for the tokens of frames, and so has no text encoder",
