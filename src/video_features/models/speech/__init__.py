@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ...errors import SettingsError, missing_extra_message
-from ...extraction import AudioWindow, ExtractorCore, ModelCard, Paper, Stream, StreamFields, Window
+from ...extraction import AudioWindow, ExtractorCore, ModelCard, Paper, Stream, StreamFields, Training, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
 from ...runtimes.base import Array, Session
@@ -64,6 +64,13 @@ CARD = ModelCard(
     papers=(hf_audio.WHISPER, SILERO),
     shapes_are_known=False,
     step_shape=(1,),
+    training=(
+        Training(
+            range="log-mel spectrogram of samples from −1 to 1",
+            rate="16 kHz",
+            source="the checkpoint's `preprocessor_config.json`",
+        ),
+    ),
 )
 OPENAI_PREFIX = "openai/whisper-"
 OPENAI_SIZE = re.compile(r"(?:whisper-)?((?:tiny|base|small|medium)(?:\.en)?|large(?:-v[23]|-v3-turbo)?)")
@@ -75,7 +82,7 @@ WORDS_PER_SECOND = Fraction(5, 2)  # in a typical talk
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings, without=(*list_settings(Group.LAYERS, Group.STEPS), "normalize", "tail")):
+class SpeechSettings(AudioSettings, without=(*list_settings(Group.LAYERS, Group.STEPS), "normalize", "tail")):
     model_name: str = setting(
         "openai/whisper-small",
         "Whisper checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder.",
@@ -126,19 +133,16 @@ class SpeechStreamFields(StreamFields):
     transcriber: Transcriber
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class Speech(TransformersModel, AudioModel):
     name = "speech"
     card = CARD
     weights = CHECKPOINTS
-    Settings = Settings
-    settings: _Settings
+    Settings = SpeechSettings
+    settings: SpeechSettings
     dimension = 1
     stream_class = SpeechStream
 
-    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+    def __init__(self, settings: SpeechSettings, *, predict: bool = False) -> None:
         self.vad_weights = _locate_vad_weights()  # a missing extra is reported before any download
         super().__init__(settings, predict=predict)
 
@@ -150,7 +154,7 @@ class Speech(TransformersModel, AudioModel):
         weights = super().published_weights(model_name)
         return replace(weights, companions=(*weights.companions, GENERATION_CONFIG)) if weights.repository else weights
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: SpeechSettings) -> SpeechSettings:
         """Set up the transcriber from the checkpoint. Return the settings with `language` converted to its code."""
         self.checkpoint = checkpoint = _add_text_files(self.checkpoint)
         name = checkpoint.display_name
@@ -201,8 +205,9 @@ def _add_text_files(checkpoint: TransformersCheckpoint) -> TransformersCheckpoin
     """Fetch the tokenizer and the generation config, and return the checkpoint with both included in its digest."""
     architecture = checkpoint.inspect(get_architecture)
     if architecture != ARCHITECTURE:
+        example = SpeechSettings.model_name
         raise SettingsError(
-            f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {Settings.model_name}"
+            f"{checkpoint.name} is a {architecture}, and speech needs a {ARCHITECTURE}, such as {example}"
         )
     folder = checkpoint.fetch_tokenizer()
     vocabulary = next(file for file in VOCABULARY_FILES if is_file(folder / file))

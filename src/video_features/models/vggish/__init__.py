@@ -24,7 +24,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import AudioWindow, ModelCard, Paper, Stream, Window
+from ...extraction import AudioWindow, ModelCard, Paper, Stream, Training, Window
 from ...extraction.layers.selection import OutputSelection
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Message
@@ -50,7 +50,18 @@ PAPER = Paper(
     year=2017,
     url="https://arxiv.org/abs/1609.09430",
 )
-CARD = ModelCard(embedding="0.96 s of audio: the output of the last layer, after its ReLU.", papers=(PAPER,))
+CARD = ModelCard(
+    embedding="0.96 s of audio: the output of the last layer, after its ReLU.",
+    papers=(PAPER,),
+    training=(
+        Training(
+            range="log-mel spectrogram of samples from −1 to 1",
+            rate="16 kHz",
+            source="[`vggish_input.py`](https://github.com/tensorflow/models/blob/245f66dd6304/research/audioset/"
+            "vggish/vggish_input.py)",
+        ),
+    ),
+)
 RELEASE = "https://github.com/harritaylor/torchvggish/releases/download/v0.1/"
 URLS = {"vggish": f"{RELEASE}vggish-10086976.pth", "pca": f"{RELEASE}vggish_pca_params-970ea276.pth"}
 
@@ -63,7 +74,7 @@ LOG_OFFSET = 0.01
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings):
+class VGGishSettings(AudioSettings):
     is_small = True
     cpu_batch_size = 8  # its dense layers have 270 MB
     in_16_bits: ClassVar[bool] = True
@@ -102,9 +113,6 @@ class Settings(AudioSettings):
     )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class VGGish(AudioModel):
     name = "vggish"
     card = CARD
@@ -120,10 +128,10 @@ class VGGish(AudioModel):
         for name, url in URLS.items()
     }
     selects_model = False
-    settings: Settings
-    Settings = Settings
+    settings: VGGishSettings
+    Settings = VGGishSettings
 
-    def __init__(self, settings: _Settings, *, predict: bool = False) -> None:
+    def __init__(self, settings: VGGishSettings, *, predict: bool = False) -> None:
         if settings.before_relu == AUTO:
             settings = replace(settings, before_relu=settings.post_process)
         super().__init__(settings, predict=predict)
