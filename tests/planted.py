@@ -426,8 +426,8 @@ FAULTS = [
     Fault(
         "outputs with other settings count as done",
         "runner/resume/conflicts.py",
-        "if old.get(key) != new.get(key)]",
-        "if False]",
+        "if old == new:  # a user's model",
+        "if True:  # a user's model",
         "outputs/test_file_sink.py",
     ),
     Fault(
@@ -582,8 +582,8 @@ FAULTS = [
     Fault(
         "embeddings of different model_kwargs are mixed",
         "outputs/comparability.py",
-        "get_group(name) in (Group.WEIGHTS, Group.LAYERS)",
-        "get_group(name) is Group.LAYERS",
+        '_NEUTRAL_SETTINGS = ("segments",',
+        '_NEUTRAL_SETTINGS = ("model_kwargs", "segments",',
         "analysis/test_incomplete_folders.py",
     ),
     Fault(

@@ -194,14 +194,17 @@ def test_only_folders_of_frames_without_features_are_counted(installed_families,
     assert_warnings(classify("out", "data").warnings, "no saved features for 1 labeled video")
 
 
-def test_copies_in_different_folds_and_failures_with_a_pattern(installed_families):
+def test_copies_share_a_fold_and_failures_with_a_pattern(installed_families):
     for number, name in enumerate(["a_1", "a_2", "b_3", "b_4"]):
         write_video(Path(f"{name}.mp4"), [np.full((48, 64, 3), 60 * number, np.uint8)] * 3)
     shutil.copy("a_1.mp4", "a_1 (copy).mp4")
     Path("c_5.mp4").write_bytes(b"not a video")
     extract_colour(sorted(Path().glob("*.mp4")))
     missing = "1 labeled video", "no features for 1 video", "embeddings: 'c'"
-    assert_warnings(classify("out", path_pattern="{label}_*").warnings, *missing, "2 videos have an identical file")
+    result = classify("out", path_pattern="{label}_*")
+    assert_warnings(result.warnings, *missing)
+    folds = {Path(path).stem: fold for path, fold in result.folds.items()}
+    assert folds["a_1"] == folds["a_1 (copy)"] != folds["a_2"]
     assert_warnings(classify("out", path_pattern="{label}_{take}[ .]*", group="take").warnings, *missing)
     merged = classify("out", path_pattern="{label}_{take}[ .]*", group="take", folds=4)  # a class has three samples
     assert_warnings(merged.warnings, *missing, "the 4 groups into")

@@ -10,7 +10,7 @@ import torch
 
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
-from support.running import check_line
+from support.running import check_line, extract_refused
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import extract
 from video_features.results.selectors import matches_selector, name_models
@@ -44,13 +44,12 @@ def test_run_says_how_to_change_a_setting_that_a_warning_suggests() -> None:
     assert "done: " in check_line("extract colour alpha.mov --background white --overwrite")
 
 
-def test_summary_of_a_retrained_module_names_the_weights_and_the_remedy() -> None:
+def test_error_about_a_retrained_module_names_the_weights_and_the_remedy() -> None:
     module = torch.nn.Sequential(torch.nn.Conv2d(3, 4, 3), torch.nn.AdaptiveAvgPool2d(1), torch.nn.Flatten())
     extract("v/a.mp4", module, fps=1, output="out").run()
     torch.nn.init.ones_(module.get_parameter("0.weight"))
-    _, cause, remedy, *_ = repr(extract("v/a.mp4", module, fps=1, output="out").run()).splitlines()
-    assert "was extracted with other weights (changed: 0.weight)" in cause
-    assert remedy.strip() == "choose another output folder, or set overwrite=True to replace the outputs"
+    error = extract_refused("v/a.mp4", module, fps=1)
+    assert "was extracted with other weights (changed: 0.weight); choose another output folder, or set overw" in error
     assert extract("v/a.mp4", module, fps=1, output="out", overwrite=True).run().done == 1
 
 

@@ -65,10 +65,10 @@ def add_copies(count: int) -> None:
 @pytest.mark.parametrize("option", ["", "--quiet"])
 def test_repeated_failure_is_counted(show: Show, option: str) -> None:
     add_copies(7)
-    check_line("extract colour v -o out --fps 2")
+    check_line("extract colour v -o out --box 0,0,2,2")
     lines = show(f"extract colour v no.mp4 -o out {option}")
     *printed, counted = [line for line in lines if "other settings" in line]
-    assert len(printed) == 3 and all("is not set); set --fps 2 to resume, or choose" in line for line in printed)
+    assert len(printed) == 3 and all("is not set); set --box 0,0,2,2 to resume, or choose" in line for line in printed)
     assert counted.startswith("failed: colour: 7 more: " if option else "      10 failed: ")
     assert "failed: colour: no.mp4: no such file" in lines
 
@@ -76,8 +76,8 @@ def test_repeated_failure_is_counted(show: Show, option: str) -> None:
 @pytest.mark.parametrize("option", ["", "--log-json", "--quiet --verbose"])
 def test_logs_keep_each_failure(option: str) -> None:
     add_copies(7)
-    check_line("extract colour v -o out --fps 2")
-    assert check_line(f"extract colour v -o out {option}", 1).count("set --fps 2 to resume") >= 10
+    check_line("extract colour v -o out --box 0,0,2,2")
+    assert check_line(f"extract colour v -o out {option}", 1).count("set --box 0,0,2,2 to resume") >= 10
 
 
 def test_repeated_failure_of_cut_is_counted(show: Show) -> None:

@@ -12,7 +12,7 @@ import pytest
 import video_features
 from support.media.media_files import gray_frames, write_video
 from support.outputs.viewer_run import write_features
-from support.running import run_line
+from support.running import extract_refused, run_line
 from video_features import SettingsError, Video, extract, load
 from video_features.cli.runs.extract import USUAL_OPTIONS
 
@@ -75,8 +75,7 @@ def test_sections_config_files_and_main_py_keep_the_spelling_too(name: str) -> N
 def test_a_conflict_with_saved_outputs_keeps_the_spelling_too(name: str) -> None:
     extract("a.mp4", "colour", output="out").run(progress=False)
     keywords: dict[str, Any] = {name: 5}
-    (refused,) = extract("a.mp4", "colour", output="out", **keywords)
-    assert f"({name} was not set and is 5)" in refused.reason
+    assert f"({name} was not set and is 5)" in extract_refused("a.mp4", "colour", **keywords)
 
 
 @pytest.mark.parametrize("function", ["load_features", "open_index"])

@@ -31,6 +31,7 @@ from doc_examples import (
 )
 from PIL import Image
 
+import video_features
 from support.media.media_files import gray_frames, write_video
 from support.running import check_line
 from video_features.cli.runs.config import CLI_DEFAULTS
@@ -136,7 +137,7 @@ def test_planted_conflict_fails(
     example: str, workdir: Path, fake_models: None, caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]
 ) -> None:
     page = f"```sh\nvideo-features extract clip a.mp4 --fps 1 -o index\n```\n\n{example}\n"
-    with pytest.raises(AssertionError, match=r"fps[ =]2") as failure:
+    with pytest.raises((AssertionError, video_features.OutputError), match=r"fps( |=| was 1 and is )2") as failure:
         run_page(page, workdir)
     assert "other settings" in str(failure.value) + caplog.text + capsys.readouterr().err
 

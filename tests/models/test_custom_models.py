@@ -32,7 +32,7 @@ from support.models.custom_project import (
     save,
 )
 from support.running import run_cli
-from video_features import SettingsError, extract, load, load_features, plan, status
+from video_features import OutputError, SettingsError, extract, load, load_features, plan, status
 from video_features.cli import reference
 
 __all__ = ["project"]
@@ -53,7 +53,8 @@ def test_file_is_extracted_and_resumed_until_it_is_edited():
     Path("color.py").rename("moved.py")
     assert save(Path("moved.py"), every="1s").status == "skipped"
     Path("moved.py").write_text(COLOR.replace("Avg", "Max"))
-    assert "other code" in save("moved.py", every="1s").reason
+    with pytest.raises(OutputError, match="other code"):
+        save("moved.py", every="1s")
 
 
 def test_class_is_chosen_by_name():
@@ -94,7 +95,8 @@ def test_editing_an_imported_module_changes_the_model():
     with pytest.raises(SettingsError, match="restart Python"):
         save("color.py")
     del sys.modules["color_net"], sys.modules["color_net.pool"]
-    assert "other code" in save("color.py").reason
+    with pytest.raises(OutputError, match="other code"):
+        save("color.py")
 
 
 @pytest.mark.parametrize("forged", [pytest.param(False, marks=pytest.mark.slow), True])
@@ -161,7 +163,8 @@ def test_class_of_a_notebook_is_identified_by_its_code():
     assert_close(save(color).features.embeddings, MEANS)
     assert save(color).status == "skipped"
     assert save(run_cell("\n\n" + COLOR)["Color"]).status == "skipped"
-    assert "other code" in save(run_cell(COLOR.replace("Avg", "Max"))["Color"]).reason
+    with pytest.raises(OutputError, match="other code"):
+        save(run_cell(COLOR.replace("Avg", "Max"))["Color"])
 
 
 @pytest.mark.slow
@@ -231,8 +234,10 @@ def test_outputs_are_tied_to_weights_structure_and_transform():
 
     save(make_module(), transform=rotate(90))
     assert save(make_module().eval(), transform=rotate(90)).status == "skipped"
-    assert "other code" in save(make_module(), transform=rotate(180)).reason
-    assert "other code" in save(make_module().append(nn.ReLU()), transform=rotate(90)).reason
+    with pytest.raises(OutputError, match="other code"):
+        save(make_module(), transform=rotate(180))
+    with pytest.raises(OutputError, match="other code"):
+        save(make_module().append(nn.ReLU()), transform=rotate(90))
     trained = make_module()
     trained[1].running_mean += 1
     assert "other weights" in save(trained, transform=rotate(90)).reason
@@ -329,4 +334,5 @@ def test_exported_module_is_tied_to_its_graph():
         save(export(nn.Tanh()), transform=resize).features.embeddings, make_module().eval()(PIXELS / 255).tanh()
     )
     assert save(export(nn.Tanh()), transform=resize).status == "skipped"
-    assert "other code" in save(export(nn.ReLU()), transform=resize).reason
+    with pytest.raises(OutputError, match="other code"):
+        save(export(nn.ReLU()), transform=resize)

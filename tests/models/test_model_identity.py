@@ -17,7 +17,7 @@ from torch import nn
 
 from support.media.media_files import write_audio
 from support.mocks.file_calls import fail_to_read
-from support.running import run_cli
+from support.running import extract_refused, run_cli
 from support.warning_lists import get_warnings
 from video_features import (
     OutputError,
@@ -100,9 +100,7 @@ def run(model, videos="a", **settings):
 
 
 def get_conflict(model, video="a", **settings):
-    (outcome,) = extract(video, model, **SETTINGS, **settings)
-    assert outcome.status == "failed"
-    return outcome.reason
+    return extract_refused(list(video), model, **SETTINGS, **settings)
 
 
 def load_provenance(video):
@@ -123,12 +121,12 @@ def test_assume_unchanged_keeps_outputs_in_this_run_and_in_later_runs(format):
 
     assert run(write_toy("6 // (2 - frames)"), "ab", format=format) == ["done", "failed"]
     toy = write_toy("6 // max(2 - frames, 1)")
-    assert run(toy, "ab", format=format) == ["failed", "done"]
-    assert "(changed: toy.py); set assume_unchanged=True" in get_conflict(toy, format=format)
-    assert get_actions(assume_unchanged=True) == ["skip", "skip"]
-    assert get_actions() == ["fail", "skip"]
+    assert "(changed: toy.py); set assume_unchanged=True" in get_conflict(toy, "ab", format=format)
+    assert get_actions(assume_unchanged=True) == ["skip", "extract"]
+    with pytest.raises(OutputError, match="assume_unchanged=True"):
+        get_actions()
 
-    assert run(toy, "ab", format=format, assume_unchanged=True) == ["skipped", "skipped"]
+    assert run(toy, "ab", format=format, assume_unchanged=True) == ["skipped", "done"]
     assert get_actions() == ["skip", "skip"]
     assert run(toy, "abc", format=format) == ["skipped", "skipped", "done"]
     (report,) = status("out")
@@ -137,7 +135,7 @@ def test_assume_unchanged_keeps_outputs_in_this_run_and_in_later_runs(format):
     assert a != b == c
     assert count_models("abc") == 1
 
-    assert run(write_toy("6"), "abc", format=format) == ["failed"] * 3
+    assert "other code" in get_conflict(write_toy("6"), "abc", format=format)
     assert run(toy, "a", format=format, assume_unchanged=True) == ["skipped"]
     assert run(toy, "abc", format=format) == ["skipped"] * 3
 
@@ -151,10 +149,9 @@ def test_assume_unchanged_from_a_config_file_reaches_workers():
     assert not any("assume_unchanged:" in path.read_text() for path in Path("out/configs").iterdir())
 
 
-def test_adding_a_video_after_an_edit_offers_assume_unchanged(caplog):
+def test_adding_a_video_after_an_edit_offers_assume_unchanged():
     run(write_toy())
-    run(write_toy("+frames"), "b")
-    assert "assume_unchanged=True" in caplog.text
+    assert "assume_unchanged=True" in get_conflict(write_toy("+frames"), "b")
 
 
 def test_assume_unchanged_covers_neither_weights_nor_settings():
@@ -326,7 +323,7 @@ def test_outputs_of_a_stale_helper_do_not_pass_for_the_new_code(has_bytecode_cac
     assert run(cell["Toy"]) == ["done"]
     assert "toy_helper.py has changed since it was imported" in caplog.text
     importlib.reload(cell["toy_helper"])
-    assert run(cell["Toy"]) == ["failed"]
+    assert "other code" in get_conflict(cell["Toy"])
 
 
 def test_importlib_finds_a_module_beside_the_file():
@@ -362,7 +359,7 @@ def test_read_ahead_is_no_change(create, body):
     assert not status("out")[0].conflicting
     assert run(create(body=body), "abc") == ["skipped", "skipped", "done"]
     assert count_models("abc") == 1
-    assert run(create("-frames", body=ahead)) == ["failed"]
+    assert "other code" in get_conflict(create("-frames", body=ahead))
 
 
 @pytest.mark.sample(quick=2)
@@ -374,7 +371,7 @@ def test_read_ahead_counts_if_the_model_reads_it(create, use, monkeypatch):
     top = "import toy_helper" if "toy_helper" in use else ""
     assert run(create(f"int({use})", top, "read_ahead = False")) == ["done"]
     assert run(create(f"int({use})", top, "read_ahead = False")) == ["skipped"]
-    assert run(create(f"int({use})", top, "read_ahead = True")) == ["failed"]
+    assert "other code" in get_conflict(create(f"int({use})", top, "read_ahead = True"))
 
 
 def test_held_extractor_counts_by_its_settings_and_weights(caplog):
@@ -398,7 +395,7 @@ def test_held_features_survive_an_upgrade(monkeypatch):
     monkeypatch.setitem(get_library_versions(), "av", "99")
     monkeypatch.setitem(get_library_versions(), "video_features", "99")
     assert run(define_toy("len(held)", top=top.format("b"))) == ["skipped"]
-    assert run(define_toy("len(held)", top=top.format("c"))) == ["failed"]
+    assert "other code" in get_conflict(define_toy("len(held)", top=top.format("c")))
 
 
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
@@ -415,7 +412,7 @@ def test_padding_of_a_structured_array_is_no_data():
     top = "nodes = np.frombuffer(bytes({}), np.dtype('u1,u2', align=True))"  # the second byte is padding
     run(define_toy("len(nodes)", top=top.format([1, 0, 2, 2])))
     assert run(define_toy("len(nodes)", top=top.format([1, 9, 2, 2]))) == ["skipped"]
-    assert run(define_toy("len(nodes)", top=top.format([1, 0, 9, 2]))) == ["failed"]
+    assert "other code" in get_conflict(define_toy("len(nodes)", top=top.format([1, 0, 9, 2])))
 
 
 @pytest.mark.parametrize("is_inherited", [False, True])
@@ -541,7 +538,7 @@ def test_class_of_an_older_release_is_adopted_once():
     assert run(define_toy(), "ab") == ["skipped", "done"]
     assert count_models("ab") == 1
     assert "changed: compute" in get_conflict(define_toy("-frames"), "b")
-    assert run(define_toy("-frames")) == ["failed"]
+    assert "other code" in get_conflict(define_toy("-frames"))
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from support.media.archives import write_archive
 from support.media.media_files import tones, write_audio, write_video
 from support.media.numbered_frames import cut_before, numbered, read_index
 from support.platforms import require
-from support.running import extract_all
+from support.running import extract_all, extract_refused
 from video_features.cli.main import cli
 from video_features.models.base import VideoModel
 from video_features.outputs.formats import list_short_format_names
@@ -152,8 +152,9 @@ def test_rows_with_other_cells_need_their_own_ids():
 def test_edit_of_the_file_is_a_change():
     extract_all("v/a.mp4", "count.py")
     Path("count.py").write_text(FILE.replace("60", "70"))
-    assert next(iter(vf.plan("v/a.mp4", "count.py", output="out"))).actions == {"count": "fail"}
-    assert statuses(extract_all("v/a.mp4", "count.py")) == ["failed"]
+    with pytest.raises(vf.OutputError, match="other code"):
+        list(vf.plan("v/a.mp4", "count.py", output="out"))
+    assert "other code" in extract_refused("v/a.mp4", "count.py")
     assert extract_all("v/a.mp4", "count.py", overwrite=True)[0].features["count"].tolist() == [[10, 7]]
 
 
@@ -176,12 +177,10 @@ def test_checkpoint_and_own_settings_identify_the_outputs():
 
     Path("scale.txt").write_text("3")
     assert extract_all("v/a.mp4", Scaled, steps=1)[0].features["scaled"].tolist() == [31]
-    assert statuses(extract_all("v/a.mp4", Scaled, steps=1) + extract_all("v/a.mp4", Scaled, steps=2)) == [
-        "skipped",
-        "failed",
-    ]
+    assert statuses(extract_all("v/a.mp4", Scaled, steps=1)) == ["skipped"]
+    assert "set steps=1 to resume" in extract_refused("v/a.mp4", Scaled, steps=2)
     Path("scale.txt").write_text("40")
-    assert "other weights" in extract_all("v/a.mp4", Scaled, steps=1)[0].reason
+    assert "other weights" in extract_refused("v/a.mp4", Scaled, steps=1)
 
 
 def test_exception_fails_one_video_and_shows_its_line():

@@ -24,6 +24,7 @@ from video_features.outputs.former_defaults import AddedSetting
 from video_features.outputs.metadata_format import get_former_defaults, upgrade_metadata
 from video_features.outputs.provenance import Provenance
 from video_features.settings import setting
+from video_features.settings.shared import Group
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
@@ -187,7 +188,6 @@ def test_continued_folder_holds_one_kind(
     assert [outcome.status for outcome in extract_trouble([frames, other_frames], output)] == ["skipped", "done"]
     identifiers = read_identifiers(output)
     assert identifiers["frames"] == expected["frames"]
-    assert identifiers["other"][1] == read_expected(1, format)["frames"][1]  # one fingerprint in all versions
     assert len(stack_features(output).embeddings) == 5
     assert [(state.done, state.conflicting) for state in status(output)] == [(2, {})]
     assert set(get_warnings(caplog)) <= {"these weights are one"}  # the plug-in's own
@@ -199,15 +199,14 @@ def test_changed_default_conflicts_with_old_outputs(
 ) -> None:
     @dataclass(frozen=True, kw_only=True)
     class Settings(Trouble.Settings):
-        colours: str = setting("tagged", "The color matrix.")
+        pad_to_square: bool = setting(True, "Whether to pad.", group=Group.PIXELS)
 
     monkeypatch.setattr(Trouble, "Settings", Settings)
     output = copy_golden(version, "numpy", tmp_path)
-    (outcome,) = extract_trouble([frames], output)
-    assert outcome.status == "failed" and "was bt601 and is tagged" in outcome.reason
-    assert 'set colors="bt601" to resume' in outcome.reason
-    assert Provenance.from_json(load_features(output).record).restore_settings(Settings)["colours"] == "bt601"
-    assert [outcome.status for outcome in extract_trouble([frames], output, colours="bt601")] == ["skipped"]
+    with pytest.raises(OutputError, match=r"was False and is True.*set pad_to_square=False to resume"):
+        extract_trouble([frames], output)
+    assert Provenance.from_json(load_features(output).record).restore_settings(Settings)["pad_to_square"] is False
+    assert [outcome.status for outcome in extract_trouble([frames], output, pad_to_square=False)] == ["skipped"]
 
 
 @pytest.mark.usefixtures("added_setting")

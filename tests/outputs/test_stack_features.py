@@ -237,17 +237,13 @@ def test_errors_use_well_known_names():
         {"weights": {"net": {"sha256": "other"}}},
         {"settings": {"normalize": True}},
         {"settings": {"layer": 3}},
+        {"settings": {"extraction_fps": 2}},
         {"settings": {"before_relu": True}},
     ],
 )
 def test_other_weights_or_outputs_are_refused(record):
-    with pytest.raises(OutputError, match=r"cannot stack net: .* for a, but .* for b"):
+    with pytest.raises(OutputError, match=r"cannot stack net: [ab] and [ab] differ in their"):
         stack_features([make_features([[0.0]], "a"), make_features([[0.0]], "b", **record)])
-
-
-def test_other_sampling_is_reported(caplog):
-    stack_features(make_features([[0.0]], str(fps), settings={"extraction_fps": fps}) for fps in (1, 2, 3))
-    assert get_warnings(caplog) == ["stacking features with different settings: extraction_fps is 1 for 1, but 2 for 2"]
 
 
 def test_axes_are_kept_and_must_agree():

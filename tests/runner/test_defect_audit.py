@@ -1,4 +1,4 @@
-"""Outputs of commit 4e76200 are kept, with a one-time warning for each file that it decoded incorrectly."""
+"""Outputs of commit 4e76200 count as done, unless it has decoded their file incorrectly."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import json
 import shutil
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import PIL.Image
 import pytest
@@ -14,7 +15,9 @@ import pytest
 from plugins import colour, loudness
 from support.media.media_files import gray_frames, write_video
 from support.outputs.legacy_readings import FOLDER
+from support.running import extract_refused
 from video_features import extract, load_features
+from video_features.inputs.tasks import Task
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 DEFECTS = {"rest.mp4": "3 embeddings instead of 62", "valid bits.wav": "it trusted an inaccurate audio header"}
@@ -58,21 +61,13 @@ def test_unaffected_legacy_outputs_get_no_warning(tmp_path: Path) -> None:
     assert [(outcome.status, outcome.warnings) for outcome in again] == [("skipped", ())] * 2
 
 
-def test_defective_legacy_outputs_are_kept_and_reported_once(folder: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_defective_legacy_outputs_are_conflicts(folder: Path) -> None:
     root, settings = folder / "out", {"device": "cpu", "output": folder / "out"}
-    first = rerun(folder, **settings)
-    assert {status for status, _ in first.values()} == {"skipped"}
-    assert {name for name, (_, warnings) in first.items() if warnings} == DEFECTS.keys()
-    logged = {Path(line["location"]).name: line for line in map(json.loads, (root / "outcomes.jsonl").open())}
-    for name, reason in DEFECTS.items():
-        (text,) = first[name][1]
-        assert f"read this file incorrectly ({reason}" in text and "overwrite=True" in text
-        assert logged[name]["warnings"] == [text]
-        assert caplog.text.count(f"{name}: {text}") == 1
-
-    caplog.clear()
-    assert {warnings for _, warnings in rerun(folder, **settings).values()} == {()}
-    assert not caplog.text
+    for name, feature, options in (("rest.mp4", "colour", {"fps": 1}), ("valid bits.wav", "loudness", {})):
+        error = extract_refused(folder / name, feature, root, **options)
+        assert f"read this file incorrectly ({DEFECTS[name]}" in error and "overwrite=True" in error
+        with mock.patch.object(Task, "open", side_effect=AssertionError("the video was checked before")):
+            assert extract_refused(folder / name, feature, root, **options) == error
 
     for recomputed in (DEFECTS.keys(), set[str]()):
         outcomes = rerun(folder, **settings, overwrite=True)

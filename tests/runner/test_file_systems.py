@@ -230,7 +230,7 @@ def test_order_of_runs_survives_a_copy():
     write("v/a.avi", "v/b.avi")
     extract_colour(extraction_total=1)
     (first,) = Path("out/.video_features/runs").glob("*.json")
-    extract_colour("v/a.avi", extraction_total=2, overwrite=True)
+    extract_colour(extraction_total=2, overwrite=True, shard="1/2")
     os.utime(first, (2e9, 2e9))
     assert [report.settings["extraction_total"] for report in status("out")] == [2, 1]
 

@@ -1,4 +1,4 @@
-"""Outputs that a correction changes are reported once, and are the only ones that `overwrite` recomputes."""
+"""Outputs that a correction changes are conflicts, and are the only ones that `overwrite` recomputes."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from plugins import colour
 from support.media.media_files import write_video
 from support.models.random_checkpoints import save_tokenizer
 from support.models.tiny_hf_video import checkpoint
-from support.running import extract_all
+from support.running import extract_all, extract_refused
 from support.warning_lists import assert_warnings
-from video_features import compare
+from video_features import compare, status
 from video_features.extraction import ImageTransform, WithHead
 from video_features.extraction.sampling import change_filter
 from video_features.inputs.tables.precut import PrecutDetector, Verdict
@@ -66,8 +66,8 @@ def extract_beside(videos: list[Path], feature: str, **settings: Any) -> list[An
     return extract_all(videos, feature, videos[0].parent / "out", runtime="torch", **settings)
 
 
-def backdate(root: Path, *, computed_by: int = 1, skipped_by: int = 1) -> None:
-    """Make the outputs look as if older revisions had computed and then skipped them. The first has no number."""
+def backdate(root: Path, *, computed_by: int = 1) -> None:
+    """Make the outputs look as if an older revision had computed them. The first has no number."""
     for sidecar in root.glob("*/**/*.json"):
         if sidecar.is_relative_to(root / ".video_features"):
             continue
@@ -76,20 +76,18 @@ def backdate(root: Path, *, computed_by: int = 1, skipped_by: int = 1) -> None:
         if computed_by > 1:
             metadata["versions"]["video_features_revision"] = str(computed_by)
         sidecar.write_text(json.dumps(metadata))
-    skipped = '"range_rule": 2, "status": "skipped"'
-    if skipped_by > 1:
-        skipped += f', "revision": {skipped_by}'
-    log = root / "outcomes.jsonl"
-    log.write_text(log.read_text().replace('"status": "done"', skipped))
 
 
 def check_outdated(videos: list[Path], expected: list[bool], feature: str, revision: int = 1, **settings: Any) -> None:
     """Backdate the outputs to a revision, and run again."""
-    backdate(videos[0].parent / "out", computed_by=revision, skipped_by=revision)
-    assert ["outdated" in str(outcome.warnings) for outcome in extract_beside(videos, feature, **settings)] == expected
-    assert {(outcome.status, outcome.warnings) for outcome in extract_beside(videos, feature, **settings)} == {
-        ("skipped", ())
-    }
+    backdate(videos[0].parent / "out", computed_by=revision)
+    root = videos[0].parent / "out"
+    if any(expected):
+        assert "outdated" in extract_refused(videos, feature, root, runtime="torch", **settings)
+    else:
+        assert {outcome.status for outcome in extract_beside(videos, feature, **settings)} == {"skipped"}
+    (report,) = status(root)
+    assert (report.conflicting.total(), report.done) == (sum(expected), len(videos) - sum(expected))
     for recomputed in (expected, [False, False]):
         outcomes = extract_beside(videos, feature, overwrite=True, **settings)
         assert [outcome.status == "done" for outcome in outcomes] == recomputed
@@ -132,11 +130,8 @@ def test_tencrop_without_its_last_clip(tmp_path: Path, monkeypatch: pytest.Monke
     videos = [write_video(tmp_path / f"{count}.mp4", np.zeros((count, 48, 64, 3), np.uint8)) for count in (16, 17)]
     settings = {"recipe": "ucfcrime-i3d-tencrop", "weights": __file__}
     extract_beside(videos, "i3d_resnet50", tail="drop", **settings)
-    backdate(tmp_path / "out", computed_by=3, skipped_by=3)
-    for expected in ([False, True], [False, False]):
-        outcomes = extract_beside(videos, "i3d_resnet50", **settings)
-        assert [outcome.status for outcome in outcomes] == ["skipped", "skipped"]
-        assert ["outdated" in str(outcome.warnings) for outcome in outcomes] == expected
+    backdate(tmp_path / "out", computed_by=3)
+    assert "'17' has a defect: outdated" in extract_refused(videos, "i3d_resnet50", tmp_path / "out", **settings)
     assert [
         len(outcome.features) for outcome in extract_beside(videos, "i3d_resnet50", overwrite=True, **settings)
     ] == [1, 2]
@@ -173,7 +168,7 @@ def test_predictions_of_the_middle_frame(
 def test_later_revision_does_not_repeat_a_report(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
     extract_beside(videos, "wide")
-    backdate(videos[0].parent / "out", computed_by=1, skipped_by=2)
+    backdate(videos[0].parent / "out", computed_by=1)
     assert {(outcome.status, outcome.warnings) for outcome in extract_beside(videos, "wide")} == {("skipped", ())}
 
 

@@ -1,4 +1,4 @@
-"""What a run reports once: ignored color tags, columns and prompts, kept outputs, and mixed settings."""
+"""What a run reports once: ignored color tags, columns and prompts, and kept outputs."""
 
 from __future__ import annotations
 
@@ -6,9 +6,7 @@ import pickle
 import shutil
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
-import numpy as np
 import pytest
 from click.testing import CliRunner
 
@@ -20,7 +18,6 @@ from video_features import extract, load, plan, read_list
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
 from video_features.models.clip import Clip
-from video_features.outputs.readers.layouts import sidecar_outputs
 from video_features.settings import FrameSettings, setting
 
 
@@ -137,42 +134,6 @@ def test_overwrite_that_replaces_nothing(caplog: pytest.LogCaptureFixture, video
     assert extract(videos, "pixels", output="out", overwrite=True).run().done == 3
 
 
-@pytest.mark.sample(quick=1)
-@pytest.mark.parametrize("format", ["numpy", "parquet"])
-@pytest.mark.parametrize("is_array", [False, True])
-def test_video_with_other_settings(
-    format: str, is_array: bool, caplog: pytest.LogCaptureFixture, videos: list[str]
-) -> None:
-    added: Any = videos[:2]
-    settings: dict[str, Any] = {"format": format}
-    if is_array:
-        added = {"b": np.zeros((4, 4, 4, 3), np.uint8), "c": np.ones((4, 4, 4, 3), np.uint8)}
-        settings["source_fps"] = 25
-    assert collect_warnings(caplog, "a.mp4", frame_step=2, format=format) == []
-    (warning,) = collect_warnings(caplog, added, **settings)
-    assert "mixes the pixels features in out: the output 'a' was extracted with other settings" in warning
-    assert "frame_step was 2 and" in warning
-    assert collect_warnings(caplog, added, **settings) == []  # adds nothing
-    assert collect_warnings(caplog, added, frame_step=2, overwrite=True, **settings) == []  # as the hint says
-    assert collect_warnings(caplog, "d.mp4", frame_step=2, format=format) == []
-
-
-def test_command_warns_before_it_mixes_settings(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    collect_warnings(caplog, "a.mp4", frame_step=2)
-    for options in (["--dry-run"], []):
-        result = CliRunner().invoke(cli, ["extract", "pixels", *videos, "-o", "out", *options])
-        assert result.exit_code == 0
-    assert caplog.text.count("adding b.mp4 mixes") == caplog.text.count("mixes") == 2
-
-
-def test_overwrite_of_some_videos(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    collect_warnings(caplog, videos, frame_step=2)
-    (warning,) = collect_warnings(caplog, videos[:2], overwrite=True)
-    assert "this run has mixed the pixels features in out: the output 'd' was extracted with" in warning
-    assert collect_warnings(caplog, "a.mp4") == []  # it has the settings of most outputs
-    assert collect_warnings(caplog, videos, overwrite=True) == []  # as the hint says
-
-
 def test_overwrite_ignores_the_copy_under_a_former_name(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
     collect_warnings(caplog, "a.mp4", frame_step=2)
     Path("a.mp4").rename("z.mp4")
@@ -201,11 +162,3 @@ def test_ordinary_additions(
         Path(f"{name}.csv").write_text(f"path,start_seconds,end_seconds\n{name}.mp4,0,0.1\n")
     collect_warnings(caplog, "a.mp4", **first)
     assert collect_warnings(caplog, "b.mp4", **second) == []
-
-
-def test_added_array_reads_few_other_outputs(caplog: pytest.LogCaptureFixture) -> None:
-    arrays = {f"v{index}": np.full((2, 4, 4, 3), index, np.uint8) for index in range(30)}
-    collect_warnings(caplog, arrays, source_fps=25, frame_step=2)
-    with mock.patch.object(sidecar_outputs, "_parse_sidecar", wraps=sidecar_outputs._parse_sidecar) as parse:
-        assert len(collect_warnings(caplog, {"new": arrays["v0"]}, source_fps=25)) == 1
-    assert parse.call_count < 15

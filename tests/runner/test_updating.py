@@ -26,7 +26,7 @@ from plugins import channel, colour
 from support.media.media_files import gray_frames, write_video
 from support.mocks.file_calls import fail_to_read, make_read_only
 from support.platforms import is_case_sensitive, portable
-from support.running import extract_colour
+from support.running import extract_colour, extract_refused
 from support.stress import changing_archive
 from support.stress.changing_archive import check_users_outputs, encode, to_content
 from video_features import (
@@ -1049,7 +1049,7 @@ def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
     extract_colour(fps=25)
     before = look()
     refused = command("extract colour v -o out --fps 12.5 --device cpu")
-    assert "v/a.avi: was extracted with other settings (--fps was 25 and is 12.5); " in portable(refused.output)
+    assert "'a' was extracted with other settings (--fps was 25 and is 12.5); " in refused.output
     assert look() == before and before[0][0][:2] == (2, 1)
 
 
@@ -1057,7 +1057,7 @@ def test_renamed_video_is_refused_for_other_settings_too() -> None:
     write(v__a=1)
     extract_colour()
     Path("v/a.avi").rename("v/b.avi")
-    assert "fps was not set and is 5" in extract_colour(fps=5)[0].reason
+    assert "fps was not set and is 5" in extract_refused("v", "colour", fps=5)
     assert summarize(extract_colour()) == [("done", "moved")]
 
 
@@ -1173,8 +1173,8 @@ def test_segments_of_a_renamed_video_hide_no_output() -> None:
     extract_colour()
     Path("v/a.avi").rename("v/b.avi")
     Path("parts.csv").write_text("path,start_seconds,end_seconds\nb,0,0.01\n")
-    extract_colour(segments="parts.csv")
-    assert sorted(map(len, iter_features("out"))) == [1, 2]
+    assert "segments was not set" in extract_refused("v", "colour", segments="parts.csv")
+    assert list(map(len, iter_features("out"))) == [2]
 
 
 def test_repair_of_a_renamed_video_keeps_its_former_path() -> None:

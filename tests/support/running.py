@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from support.mocks.terminal import Terminal
-from video_features import Features, Outcome, extract, plan
+from video_features import Features, Outcome, OutputError, extract, plan
 from video_features.cli.main import cli
 
 
@@ -55,6 +55,13 @@ def extract_all(videos: Any, feature: Any, output: Any = "out", **settings: Any)
     """Run an extraction to its end, by default on the CPU."""
     settings.setdefault("device", "cpu")
     return list(extract(videos, feature, output=output, **settings))
+
+
+def extract_refused(videos: Any, feature: Any, output: Any = "out", **settings: Any) -> str:
+    """Return the error with which an extraction stops, because its output folder has other values."""
+    with pytest.raises(OutputError, match="holds other values than this run gives") as caught:
+        extract_all(videos, feature, output, **settings)
+    return str(caught.value)
 
 
 def extract_colour(videos: Any = "v", output: Any = "out", **settings: Any) -> list[Outcome]:

@@ -15,6 +15,7 @@ not open any video.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ..errors import OutputError
@@ -22,6 +23,7 @@ from ..model_info.trained_inputs import AUTO_STEP, get_effective_settings
 from ..results.selectors import name_model
 from ..results.vectors import SHOTS, SPEECH
 from ..settings.player_defaults import AS_STORED_VALUES
+from ..settings.reference_config import MODEL_INPUTS
 from ..settings.shared import Group, get_group
 from .code_versions import find_differences
 from .provenance import Provenance
@@ -139,7 +141,7 @@ def list_examples(outputs: Sequence[SavedOutput]) -> list[Example]:
 
 def find_common_provenance(examples: Sequence[Example], *, in_one_folder: bool = True) -> Provenance | Mixture:
     """Return the settings that give the values of all examples, or else two examples of different kinds."""
-    known = [example for example in examples if example.provenance.is_known] or list(examples)
+    known = _fill_in_unknown(examples) if in_one_folder else list(examples)
     # Prefer the newer outputs. Their run has checked the legacy ones, which may also lack checkpoints.
     known.sort(key=lambda example: (example.provenance.predates_corrections, -len(example.provenance.weights)))
     # One `frame_step` may give the frames of another, but not the reverse, so try each.
@@ -153,6 +155,18 @@ def find_common_provenance(examples: Sequence[Example], *, in_one_folder: bool =
             return candidate.provenance
         mixtures.append(mixture)
     return mixtures[0]
+
+
+def _fill_in_unknown(examples: Sequence[Example]) -> list[Example]:
+    """Give arrays without metadata the settings of the folder's other outputs, but the reference tool's range."""
+    known = [example for example in examples if example.provenance.is_known]
+    if not known:
+        return list(examples)
+    provenance = known[0].provenance
+    inputs = {name: value for name, value in MODEL_INPUTS.get(provenance.feature, {}).items() if name != "frame_step"}
+    assumed = replace(provenance, settings=provenance.settings | inputs) if provenance.code is None else provenance
+    unknown = [example for example in examples if not example.provenance.is_known]
+    return [*known, *(known[0]._replace(name=example.name, provenance=assumed) for example in unknown)]
 
 
 def _find_mixture(first: Example, others: Iterable[Example], *, in_one_folder: bool) -> Mixture | None:

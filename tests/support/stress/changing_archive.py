@@ -499,7 +499,10 @@ def check_users_outputs(folder: Path, seed: int) -> None:
         settings = {name: rng.random() < 0.6 for name in ("prune", "overwrite")}
         settings |= {"frame_step": rng.choice([1, 2]), "format": archive.format}
         archive.history.append(str(settings))
-        list(extract(archive.videos, "colour", device="cpu", output=archive.outputs, recursive=True, **settings))
+        try:
+            list(extract(archive.videos, "colour", device="cpu", output=archive.outputs, recursive=True, **settings))
+        except OutputError as error:
+            assert "frame_step was" in str(error) and not settings["overwrite"], (seed, archive.history)
         assert read_files(archive.outputs / copies) == read_files(backup) != {}, (seed, archive.history)
         index = open_index(archive.outputs)
         names = {output.name for output in (*index.outputs, *index.former_outputs)}

@@ -147,6 +147,11 @@ def applies_container_crop(extractor: ExtractorCore) -> bool:
     return ReadOptions.from_settings(extractor.settings).container_crop
 
 
+def was_cropped(metadata: Mapping[str, Any]) -> bool:
+    """Return whether an output has `container_crop`. One without it counts as done if its video declares no crop."""
+    return bool(metadata.get("settings", {}).get("container_crop"))
+
+
 def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
     """Return whether the container's crop starts between two color samples."""
     # These modules import FFmpeg.
@@ -164,14 +169,14 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
         if margins is None:
             return False
         frame = decode_first_frame(track.container, track.stream)
-    is_interlaced = bool(frame.interlaced_frame) and not options.deinterlace
+    is_interlaced = bool(frame.interlaced_frame) and options.deinterlace is not True
     return not is_on_chroma_grid(frame.format, margins.left, margins.top, is_interlaced=is_interlaced)
 
 
 def could_seek(extractor: ExtractorCore) -> bool:
     """Return whether older releases seeked in the video for this extractor."""
     takes_audio = extractor.audio is not None or extractor.audio_rate is not None
-    return not takes_audio and not ReadOptions.from_settings(extractor.settings).deinterlace
+    return not takes_audio and ReadOptions.from_settings(extractor.settings).deinterlace is not True
 
 
 def may_skip_first_keyframe(metadata: Mapping[str, Any]) -> bool:

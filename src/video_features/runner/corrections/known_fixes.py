@@ -22,6 +22,7 @@ from .decoding_defects import (
     may_be_raw_stream,
     may_skip_first_keyframe,
     skipped_first_keyframe,
+    was_cropped,
 )
 from .family_defects import (
     dropped_last_frames,
@@ -143,7 +144,11 @@ CORRECTIONS = (
         11, "it read pages that share a palette as black", lambda extractor: True, lost_shared_palette, TIFF_SUFFIXES
     ),
     Correction(
-        13, Message("{container_crop} shifted or ruined the colors"), applies_container_crop, cropped_off_chroma_grid
+        13,
+        Message("{container_crop} shifted or ruined the colors"),
+        applies_container_crop,
+        cropped_off_chroma_grid,
+        concerns=was_cropped,
     ),
 )
 

@@ -465,6 +465,8 @@ def _describe_change(key: str, old: Any, new: Any) -> str:
         return OTHER_WEIGHTS
     if setting == "configuration":
         return "another configuration of the model, or other code"
+    if setting == "as_stored":
+        return Message("{} was {}", Setting(key), "on and is off" if old else "off and is on")
     if re.fullmatch("file [0-9a-f]{16}", str(old)):  # see `TrackedModel.file_settings`
         return Message("{} had a file with other content", Setting(key))
     old_text, new_text = _describe_value(old), _describe_value(new)

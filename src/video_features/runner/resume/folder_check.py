@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, replace
@@ -130,7 +131,8 @@ class FolderCheck:
             ignored=() if self._run.show_pred else ("pred_texts",),  # prompts do not affect the embeddings
         )
         model = _ModelFolder(extractor, settings)
-        has_local_videos = self._inputs is not None and not all(is_remote(video.path) for video in self._inputs.videos)
+        videos = () if self._inputs is None else self._inputs.videos
+        has_local_videos = any(not video.is_in_memory and not is_remote(video.path) for video in videos)
         if has_local_videos or self._known.is_listed:
             outputs = _select_outputs(self._known.list_outputs().listing.outputs, provenance)
         else:
@@ -155,16 +157,18 @@ class FolderCheck:
 
     def _list_unsettled(self, model: _ModelFolder) -> list[SavedOutput]:
         """Return the outputs with metadata that may differ from the run, and that would still be used after it."""
-        settled_videos, positions = set[tuple[str, str]](), []
-        for position, output in enumerate(model.outputs):
-            if self._is_settled(output, model):
-                settled_videos.add((output.entry.path, output.entry.segment_key))
-            elif output.entry.kind_text:
-                positions.append(position)
-        current = OutputIndex(self._root, model.outputs).listing.iter_current_outputs(positions)
-        # Readers use one output per video, so one in another format or layout does no harm.
-        outputs = [output for output in current if (output.entry.path, output.entry.segment_key) not in settled_videos]
-        return [output for output in outputs if not self._is_replaced(output)]
+        if all(self._is_settled(output, model) for output in model.outputs if output.entry.kind_text):
+            return []
+        positions = [position for position, output in enumerate(model.outputs) if output.entry.kind_text]
+        by_video = defaultdict[tuple[str, str], list[SavedOutput]](list)
+        for output in OutputIndex(self._root, model.outputs).listing.iter_current_outputs(positions):
+            by_video[output.entry.path, output.entry.segment_key].append(output)
+        unsettled = []
+        for outputs in by_video.values():
+            # Readers use one output per video, so a further one, such as a backup, does no harm.
+            if not any(self._is_settled(output, model) or self._is_replaced(output) for output in outputs):
+                unsettled += outputs
+        return unsettled
 
     def _is_replaced(self, output: SavedOutput) -> bool:
         if self._inputs is None:
@@ -264,6 +268,8 @@ class FolderCheck:
 
     def _explain(self, conflicts: Sequence[_Conflict], models: Sequence[_ModelFolder]) -> OutputError:
         model, output, reason, is_defect = conflicts[0]
+        if not is_defect and output.entry.kind_text and output.provenance.predates_corrections:
+            reason = Message("is from an older release, and {}", reason)
         if isinstance(model.saved_kind, Mixture):  # no options would match all outputs
             cause = Message("{}, and the folder already has several kinds of value", to_message(reason).cause)
             message = to_message(cause, hints=[either("choose another output folder", ALL_VIDEOS_HINT)])

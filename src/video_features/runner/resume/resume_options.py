@@ -110,12 +110,10 @@ def suggest_resuming(all_options: Sequence[ResumeOptions], others: Collection[Fe
     to_set: list[Setting] = []
     for options in all_options:
         for setting in options.to_set:
-            suits_all = all(
-                setting in one.to_set for one in all_options if hasattr(one.requested.settings, setting.name)
-            )
-            is_unopposed = not any(hasattr(other, setting.name) for other in others)
+            unchanged = [one.requested.settings for one in all_options if setting not in one.to_set]
+            suits_all = all(getattr(one, setting.name, setting.value) == setting.value for one in (*unchanged, *others))
             has_own_option = "." in options.requested.given.get(setting.name, "")
-            prefix = "" if suits_all and is_unopposed and not has_own_option else options.requested.prefix
+            prefix = "" if suits_all and not has_own_option else options.requested.prefix
             to_set.append(Setting(prefix + setting.name, setting.value))
     to_remove = [setting for options in all_options for setting in options.to_remove]
     steps = []

@@ -1,0 +1,310 @@
+"""A model's folder holds one kind of value: a run that would add another stops, and readers refuse a mixture."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import numpy as np
+import pytest
+
+from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
+from support.mocks.chat_server import serving_chats
+from support.models import transparent_models
+from support.running import check_line, extract_all, extract_refused
+from support.warning_lists import get_warnings
+from video_features import (
+    OutputError,
+    classify,
+    convert,
+    find_duplicates,
+    iter_features,
+    load_features,
+    plan,
+    search,
+    stack_features,
+    status,
+)
+from video_features.errors import ServerError
+from video_features.media import decoding_differences
+from video_features.outputs.comparability import Example, Mixture, find_common_provenance
+from video_features.outputs.provenance import Provenance
+from video_features.outputs.readers.layouts import sidecar_outputs
+
+pytestmark = needs_ffmpeg
+OLD_DEFAULTS: dict[str, Any] = {"as_stored": True, "colors": "bt601"}
+RUN = "extract pixels v -o out --runtime torch"
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    transparent_models.register(monkeypatch)
+    monkeypatch.chdir(tmp_path)
+    Path("v").mkdir()
+
+
+@pytest.fixture
+def checks() -> Iterator[mock.Mock]:
+    """Counts how often an old video is decoded to compare settings."""
+    compare = decoding_differences.decodes_differently
+    with mock.patch.object(decoding_differences, "decodes_differently", wraps=compare) as spy:
+        yield spy
+
+
+def write(name: str, *, is_tagged: bool = False, color: str = "0x20c040") -> None:
+    """Write four frames. BT.709 and BT.601 give them other colors, so only a tagged video is touched."""
+    tag = ["-colorspace", "bt709"] if is_tagged else []
+    source = ["-f", "lavfi", "-i", f"color={color}:s=4x4:r=4:d=1"]
+    ffmpeg(*source, "-c:v", "libx264", "-pix_fmt", "yuv420p", *tag, "-metadata", f"title={name}", f"v/{name}.mp4")
+
+
+def run(videos: Any = "v", output: str = "out", **settings: Any) -> dict[str, str]:
+    outcomes = extract_all(videos, "pixels", output, runtime="torch", **settings)
+    return {Path(outcome.location).stem: outcome.status for outcome in outcomes}
+
+
+def refuse(videos: Any = "v", **settings: Any) -> str:
+    return extract_refused(videos, "pixels", runtime="torch", **settings)
+
+
+def run_as_old_release(**settings: Any) -> None:
+    """Extract with the former defaults, and save the metadata without `as_stored`, as 0.15 did."""
+    run(**OLD_DEFAULTS, **settings)
+    for path in Path("out").rglob("*.json"):
+        document = json.loads(path.read_text())
+        for provenance in document.get("made_by", [document]):
+            del provenance["format_version"], provenance["settings"]["as_stored"]
+        path.write_text(json.dumps(document))
+
+
+def read_files() -> dict[Path, bytes]:
+    """Return the files of the output folder, except for its caches."""
+    files = (path for path in Path("out").rglob("*") if path.is_file())
+    return {path: path.read_bytes() for path in files if not re.search("catalog|verdicts", str(path))}
+
+
+def follow_hint(output: str) -> str:
+    """Return the options that an error says to set."""
+    match = re.search(r"; set (.*?) to resume", output)
+    assert match, output
+    return match[1].replace(" and ", " ")
+
+
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_refused_run_writes_nothing(format: str) -> None:
+    write("b")
+    run(fps=2, format=format)
+    write("a")
+    before = read_files()
+    for videos in ("v", "v/a.mp4"):
+        error = refuse(videos, fps=4, format=format)
+        assert "fps was 2 and is 4" in error and "set fps=2 to resume" in error and "overwrite=True" in error
+    assert read_files() == before
+    assert run(fps=2, format=format) == {"a": "done", "b": "skipped"}
+
+
+def test_dry_run_stops_with_the_error_of_the_run() -> None:
+    write("a")
+    run(normalize=True)
+    write("b")
+    with pytest.raises(OutputError) as caught:
+        list(plan("v/b.mp4", "pixels", output="out"))
+    assert str(caught.value) == refuse("v/b.mp4")
+
+
+def test_overwrite_must_cover_all_outputs_that_differ() -> None:
+    write("a")
+    write("b")
+    run(frame_step=2)
+    assert "'b' was extracted with other settings" in refuse("v/a.mp4", overwrite=True)
+    assert run(overwrite=True, shard="1/2") == {"a": "done"}  # another job has the other video
+    assert "several kinds of value" in refuse()
+    assert run(overwrite=True) == {"a": "skipped", "b": "done"}
+
+
+def test_untouched_old_outputs_stay_done_and_are_checked_once(
+    checks: mock.Mock, caplog: pytest.LogCaptureFixture
+) -> None:
+    write("a")
+    write("b")
+    run_as_old_release()
+    write("c", is_tagged=True)
+    assert run() == {"a": "skipped", "b": "skipped", "c": "done"}
+    assert set(run().values()) == {"skipped"}
+    Path("v/a.mp4").unlink()  # it was checked while it existed
+    write("d")
+    assert run("v/d.mp4") == {"d": "done"}
+    (report,) = status("out")
+    assert (report.done, report.conflicting.total(), checks.call_count) == (4, 0, 2)
+    assert len(list(iter_features("out"))) == len(set(stack_features("out").names)) == 4
+    assert [warning for warning in get_warnings(caplog) if "not found" not in warning] == []
+
+
+def test_touched_old_output_stops_the_run_and_the_hint_continues_it(checks: mock.Mock) -> None:
+    write("a")
+    write("b", is_tagged=True)
+    run_as_old_release()
+    write("c", is_tagged=True)
+    before = read_files()
+    error = check_line(RUN, exit_code=1)
+    assert error.count("Error") == 1 and "'b' is from an older release" in error and "--overwrite" in error
+    assert check_line(RUN, exit_code=1) == error and checks.call_count == 2
+    assert read_files() == before
+    assert follow_hint(error) == "--as-stored --colors bt601"
+    check_line(f"{RUN} {follow_hint(error)}")
+    assert np.array_equal(load_features("out", video="c").embeddings, load_features("out", video="b").embeddings)
+
+
+def test_overwrite_computes_only_the_touched_outputs() -> None:
+    write("a")
+    write("b", is_tagged=True)
+    run_as_old_release()
+    assert run(overwrite=True) == {"a": "skipped", "b": "done"}
+    run(output="new")
+    assert np.array_equal(stack_features("out").embeddings, stack_features("new").embeddings)
+    assert "remove as_stored and colors to resume" in refuse(**OLD_DEFAULTS)
+
+
+def test_hint_restores_a_single_correction() -> None:
+    write("a", is_tagged=True)
+    run_as_old_release(tone_map="mobius", fps=2)
+    write("b")
+    options = follow_hint(check_line(RUN, exit_code=1))
+    assert options == "--fps 2 --as-stored --colors bt601 --tone-map mobius"
+    check_line(f"{RUN} {options}")
+
+
+def test_old_output_of_a_gone_video_counts_as_touched() -> None:
+    write("a")
+    run_as_old_release()
+    Path("v/a.mp4").unlink()
+    write("b")
+    for overwrite in (False, True):
+        error = refuse(overwrite=overwrite)
+        assert "cannot be opened" in error and "prune=True" in error
+    assert run(prune=True) == {"b": "done"}
+    assert [features.name for features in iter_features("out")] == ["b"]
+
+
+def test_old_output_of_a_moved_video_is_checked() -> None:
+    write("a")
+    run_as_old_release()
+    write("b")
+    Path("v").rename("w")
+    assert run("w") == {"a": "skipped", "b": "done"}
+
+
+def test_old_videos_in_a_compressed_archive_are_checked(checks: mock.Mock) -> None:
+    write("a")
+    write("b")
+    archive = shutil.make_archive("clips", "gztar", "v")
+    run_as_old_release(videos=archive)
+    write("c", color="red")
+    assert run("v/c.mp4") == {"c": "done"} and checks.call_count == 2
+
+
+def test_added_array_reads_few_other_outputs() -> None:
+    arrays = {f"v{index}": np.full((2, 4, 4, 3), index, np.uint8) for index in range(30)}
+    run(arrays, source_fps=25)
+    with mock.patch.object(sidecar_outputs, "_parse_sidecar", wraps=sidecar_outputs._parse_sidecar) as parse:
+        assert run({"new": arrays["v0"]}, source_fps=25) == {"new": "done"}
+    assert parse.call_count < 15
+
+
+def test_changed_served_model_stops_the_run_until_overwrite() -> None:
+    def caption(**settings: Any) -> list[str]:
+        return [outcome.status for outcome in extract_all("v", "caption", server=server.address, **settings)]
+
+    def list_models() -> list[str]:
+        return [features.record["served_model"] for features in iter_features("out")]
+
+    with serving_chats(edit=lambda completion: completion.update(model="vision-may")) as server:
+        write("a")
+        caption()
+        write("b", color="red")
+        server.edit = lambda completion: completion.update(model="vision-november")
+        with pytest.raises(ServerError, match=r"from vision-may to vision-november.*overwrite=True"):
+            caption()
+        assert list_models() == ["vision-may"]
+        assert caption(overwrite=True) == ["done", "done"]
+        assert list_models() == ["vision-november"] * 2
+
+
+@pytest.mark.parametrize("settings", [{"fps": 2}, {"normalize": True}, {"mean": 0}], ids=["rate", "scale", "range"])
+def test_readers_refuse_a_mixture(settings: dict[str, Any]) -> None:
+    write("a")
+    write("b", color="red")
+    run("v/a.mp4", "both/one")
+    run("v/b.mp4", "both/two", **settings)
+    Path("labels.csv").write_text("path,label\nv/a.mp4,green\nv/b.mp4,red\n")
+    readers = [
+        lambda: stack_features("both"),
+        lambda: classify("both", "labels.csv"),
+        lambda: search("both", like="v/a.mp4"),
+        lambda: find_duplicates("both"),
+        lambda: find_duplicates("both/one", against="both/two"),
+        lambda: convert("both/two", "numpy", "both/one"),
+    ]
+    for read in readers:
+        with pytest.raises(OutputError, match=f"differ in their \\w*{next(iter(settings))}"):
+            read()
+
+
+def test_saved_classifier_labels_a_continued_folder(caplog: pytest.LogCaptureFixture) -> None:
+    colors = {f"{color}{number}": color for color in ("red", "blue") for number in range(2)}
+    for name, color in colors.items():
+        write(name, color=color)
+    run_as_old_release()
+    Path("labels.csv").write_text("path,label\n" + "".join(f"v/{name}.mp4,{color}\n" for name, color in colors.items()))
+    classify("out", "labels.csv", save_classifier="colors.safetensors")
+    write("new", color="blue", is_tagged=True)
+    run()
+    caplog.clear()
+    for result in (classify("out", classifier="colors.safetensors"), classify("out", "labels.csv")):
+        assert {Path(row.path).stem: row.columns["label"] for row in result.predictions}["new"] == "blue"
+    assert get_warnings(caplog) == []
+
+
+@pytest.mark.parametrize(("old_fps", "is_mixed"), [(25, False), (30, False), (60, True)])
+def test_trained_rate_of_i3d_touches_only_fast_videos(old_fps: float, is_mixed: bool) -> None:
+    old = Example("old", Provenance("i3d", {"stack_size": 64, "frame_step": None}, {}, {}), old_fps)
+    new = Example("new", Provenance("i3d", {"stack_size": 64, "frame_step": "auto"}, {}, {}), 60)
+    for examples in ([old, new], [new, old]):
+        common = find_common_provenance(examples)
+        assert isinstance(common, Mixture) if is_mixed else common == new.provenance
+
+
+def test_reference_arrays_count_as_old_outputs() -> None:
+    def extract(videos: Any = "v", **settings: Any) -> list[str]:
+        return [outcome.status for outcome in extract_all(videos, "timm", **lite, **settings)]
+
+    lite: dict[str, Any] = {"model": "tf_efficientnet_lite0", "runtime": "torch"}
+    write("a")
+    write("b", is_tagged=True)
+    extract(**OLD_DEFAULTS)
+    for path in [*Path("out/timm").rglob("*.json"), *Path("out/timm").rglob("*_end_timestamps_ms.npy")]:
+        path.unlink()
+    write("c", is_tagged=True)
+    error = extract_refused("v", "timm", **lite)
+    assert "'b' has no metadata" in error and 'set as_stored=True and colors="bt601" to resume' in error
+    assert "only if their video is an input" in extract_refused("v/c.mp4", "timm", **lite)
+    for path in Path("out/timm").rglob("b_*"):
+        path.unlink()
+    assert extract() == ["skipped", "done", "done"]
+    write("d", color="red")
+    assert extract("v/d.mp4") == ["done"]
+
+
+def test_search_has_no_hit_in_a_replaced_video(caplog: pytest.LogCaptureFixture) -> None:
+    for name, color in (("a", "red"), ("b", "red"), ("c", "blue")):
+        write(name, color=color)
+    run()
+    write("b", color="white")
+    for per in (None, "video"):
+        assert [Path(hit.path).stem for hit in search("out", like="v/a.mp4", per=per, top=2)] == ["a", "c"]
+    assert "b.mp4: changed since extraction, and so not searched" in caplog.text
