@@ -133,13 +133,13 @@ FAULTS = [
     Fault(
         "colors are converted with the wrong matrix",
         "media/rendering/frame_converter.py",
-        "matrix = Colorspace.ITU601",
-        "matrix = Colorspace.ITU709",
+        "reformatter, Colorspace.ITU601,",
+        "reformatter, Colorspace.ITU709,",
         "media/test_video.py",
     ),
     Fault(
         "rotation is ignored",
-        "media/rendering/frame_converter.py",
+        "media/rendering/side_data.py",
         "is_transposed = abs(b) > abs(a)",
         "is_transposed = abs(b) < 0",
         "media/test_video.py",

@@ -30,7 +30,6 @@ from .analysis.search.text_embeddings import (
 from .analysis.table.table import table
 from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
-from .extraction.color_notice import ColorNotice
 from .inputs.open_video import open_video
 from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import iter_list, read_list
@@ -62,7 +61,7 @@ from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
 from .runner.lazy_run import Run, RunSummary
 from .runner.loaded_extractors import LoadedExtractor, add_run_settings, name_extractors
-from .runner.notices import has_default_colors, warn_about_stride_gaps, warn_about_unused_prompts
+from .runner.notices import warn_about_stride_gaps, warn_about_unused_prompts
 from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
@@ -493,8 +492,6 @@ def load(
     (extractor,) = replace(request, features=features).build_extractors()
     warn_about_unused_prompts(request)
     warn_about_stride_gaps(request, [extractor])
-    if has_default_colors(request, extractor.name):
-        extractor = extractor.changed(color_notice=ColorNotice())  # warns if a video's color tags are ignored
     given_setting_names = [
         name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES
     ]

@@ -295,14 +295,14 @@ def add_dolby_vision_record(path: Path, profile: int, compatibility: int) -> Non
 
 
 @pytest.mark.parametrize(("profile", "compatibility", "suffix"), [(5, 0, "mp4"), (5, 0, "mkv"), (8, 4, "mp4")])
-def test_dolby_vision_without_a_base_layer_warns(
-    profile: int, compatibility: int, suffix: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_dolby_vision_without_a_base_layer_is_refused(profile: int, compatibility: int, suffix: str) -> None:
     add_dolby_vision_record(write_video(Path("a.mp4"), gray_frames(8, 64, 64), codec="libx265"), profile, compatibility)
     if suffix == "mkv":
         ffmpeg("-i a.mp4 -c copy a.mkv")
-    list(extract(f"a.{suffix}", "colour", device="cpu"))
-    assert ("Dolby Vision profile" in caplog.text) == (profile == 5)
+    (outcome,) = extract(f"a.{suffix}", "colour", device="cpu")
+    assert (outcome.status == "failed" and "Dolby Vision profile" in outcome.reason) == (profile == 5)
+    (stored,) = extract(f"a.{suffix}", "colour", device="cpu", as_stored=True)
+    assert stored.status == "done"
 
 
 def test_only_a_missing_file_gets_a_suggestion() -> None:

@@ -58,7 +58,7 @@ def declare_crop(path: Path, left: int, top: int, height: int = 48) -> None:
 def test_each_pixel_keeps_its_color_sample() -> None:
     luma, chroma = np.full((4, 8), 100), [[10, 20, 30, 40, 50, 60, 70, 80]] * 2  # U and V have 2 lines of 4 samples
     frame = VideoFrame.from_ndarray(np.uint8([*luma, *chroma]), format="yuv420p")
-    y, u, v = Cropper(Margins(1, 1, 3, 0), "a.mp4").crop(frame).to_ndarray()
+    y, u, v = Cropper("a.mp4").crop(frame, Margins(1, 1, 3, 0)).to_ndarray()
     assert u.tolist() == v.tolist() == [[10, 20, 20, 30], [50, 60, 60, 70], [50, 60, 60, 70]]
     assert (y == 100).all()
 
@@ -66,7 +66,7 @@ def test_each_pixel_keeps_its_color_sample() -> None:
 @pytest.mark.parametrize("format", [*YUV_FORMATS, "bayer_rggb8"])
 @pytest.mark.parametrize(("left", "top"), [(1, 0), (0, 1), (2, 2), (3, 3)])
 def test_crop_and_box_keep_the_color(format: str, left: int, top: int) -> None:
-    cropped = Cropper(Margins(left, top, 4, 4), "a.mp4").crop(create_orange(format))
+    cropped = Cropper("a.mp4").crop(create_orange(format), Margins(left, top, 4, 4))
     assert_color(cropped.to_ndarray(format="rgb24"), ORANGE)
     boxed = format_for_clip(create_orange(format), box=Box(left, top, 32, 24))
     assert_color(boxed.to_ndarray(format="rgb24"), ORANGE)

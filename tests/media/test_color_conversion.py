@@ -14,7 +14,7 @@ import pytest
 
 from support.media.ffmpeg_cli import needs_ffmpeg
 from support.platforms import RGB_ROUNDING
-from video_features import SettingsError, extract, load
+from video_features import SettingsError, load
 from video_features.media import ReadOptions, iter_samples, open_source
 
 # {name: (ITU-T H.273 code in the file, the matrix that FFmpeg then uses)}
@@ -104,13 +104,7 @@ def test_default_matrix_is_bt601(tmp_path: Path) -> None:
         assert np.abs(np.subtract(read(tagged, **options), expected, dtype=int)).max() <= RGB_ROUNDING + 1, options
 
 
-def test_colours_setting_is_saved_only_when_not_default(tmp_path: Path, installed_families: None) -> None:
-    path = write(tmp_path / "a.mp4")
-    settings: dict[str, Any] = {"output": tmp_path / "out", "device": "cpu"}
-    assert [done.status for done in extract(path, "colour", **settings)] == ["done"]
-    assert [done.status for done in extract(path, "colour", colors="bt601", **settings)] == ["skipped"]
-    (other,) = extract(path, "colour", colors="tagged", **settings)
-    assert other.status == "failed" and "colors was bt601 and is tagged" in other.reason
+def test_unknown_colors_are_refused(installed_families: None) -> None:
     with pytest.raises(SettingsError, match="colors"):
         load("colour", colors="bt709")
 

@@ -1,7 +1,8 @@
-"""Downmixing to mono as `channels` specifies, and the warning about phase cancellation."""
+"""Downmixing to mono as `channels` specifies: layouts, ambisonics and channels that cancel out."""
 
 from __future__ import annotations
 
+import struct
 import subprocess
 import wave
 from fractions import Fraction
@@ -13,13 +14,12 @@ import numpy as np
 import numpy.typing as npt
 import pytest
 
-from support.media.ffmpeg_cli import needs_ffmpeg
+from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import tones
-from video_features import SettingsError
+from video_features import SettingsError, open_video
 from video_features.extraction.sampling.audio_sampler import create_downmixer
 from video_features.media import AudioChunk, iter_samples, open_source
 from video_features.media.audio.downmix import Downmixer
-from video_features.media.audio.resampling import MonoResampler
 from video_features.media.source import SourceWarnings
 from video_features.models import vggish
 from video_features.settings import AudioSettings
@@ -66,6 +66,7 @@ def test_downmix_matches_ffmpeg(tmp_path: Path, layout: str) -> None:
     command = ["ffmpeg", "-v", "error", "-i", str(path), "-ac", "1", "-f", "s16le", "-"]
     expected = np.frombuffer(subprocess.run(command, capture_output=True, check=True).stdout, "<i2") / 32768
     assert np.abs(mixed(path, "downmix") - expected).max() < 1 / 32768
+    assert np.abs(read_audio(path) - expected).max() < 1 / 32768
 
 
 @pytest.mark.parametrize(("channels", "expected"), [("left", 0), ("right", 1), ("loudest", 2)])
@@ -92,40 +93,97 @@ def audio_chunk(samples: npt.NDArray[Any], second: int = 0, warnings: SourceWarn
 
 WAVE = tones(4, RATE)
 NOISE = np.random.default_rng(1).normal(0, 300, (4 * RATE, 2))
-LATER = np.where(np.arange(4 * RATE)[:, None] < 2 * RATE, 1, -1)
+SECONDS = np.arange(4 * RATE)[:, None] / RATE
+
+
+def write_stereo(path: Path, left: npt.NDArray[Any], right: npt.NDArray[Any]) -> Path:
+    with wave.open(str(path), "wb") as file:
+        file.setparams((2, 2, RATE, 0, "NONE", ""))
+        file.writeframes(np.concatenate([left, right], axis=1).astype("<i2").tobytes())
+    return path
+
+
+def read_audio(path: Path, **settings: Any) -> npt.NDArray[np.float32]:
+    with open_video(path, **settings) as video:
+        return video.get_audio(RATE)
 
 
 @pytest.mark.parametrize(
-    ("right", "start"),
+    ("right", "cancels"),
     [
-        (-WAVE, 0),  # inverted
-        (-0.8 * WAVE, 0),  # and quieter
-        (-WAVE + NOISE[:, :1], 0),  # and with noise
-        (-WAVE + 2000, 0),  # and with an offset
-        (LATER * WAVE, 2),  # only from 2 s on
-        (WAVE, None),
-        (0 * WAVE, None),  # one channel is silent
-        (0.3 * WAVE, None),
-        (WAVE[::-1], None),  # unrelated
-        (-0.3 * WAVE, None),  # most is left
+        (-WAVE, True),  # inverted
+        (-0.8 * WAVE, True),  # and quieter
+        (-WAVE + NOISE[:, :1], True),  # and with noise
+        (-WAVE + 2000, True),  # and with an offset
+        (WAVE, False),
+        (0 * WAVE, False),  # one channel is silent
+        (0.3 * WAVE, False),
+        (WAVE[::-1], False),  # unrelated
+        (-0.3 * WAVE, False),  # most is left
+        (np.where(abs(SECONDS - 2) < 0.2, -WAVE, WAVE), False),  # for a moment, as in music
     ],
 )
-def test_phase_cancellation_is_reported(right: npt.NDArray[Any], start: int | None) -> None:
-    warnings, both = SourceWarnings("a.wav"), np.concatenate([WAVE, right], axis=1)
-    for channels in ("mean", "left"):
-        resampler = MonoResampler(RATE, Downmixer(None, channels))
-        for second in range(4):
-            resampler.push(audio_chunk(both[second * RATE :][:RATE], second, warnings))
-        resampler.finish()
-        if channels == "mean" and start is not None:
-            (text,) = warnings.texts()
-            assert text.startswith(f"from {start}.00 s on, the channels cancel each other out")
-        else:
-            assert len(warnings.texts()) == (start is not None)
+def test_one_channel_is_used_if_the_channels_cancel_out(right: npt.NDArray[Any], cancels: bool, tmp_path: Path) -> None:
+    path = write_stereo(tmp_path / "a.wav", WAVE, right)
+    mean = (WAVE[:, 0] / 32768 + right[:, 0].astype(np.int16) / 32768) / 2
+    np.testing.assert_array_equal(read_audio(path), WAVE[:, 0] / 32768 if cancels else mean)
+    np.testing.assert_array_equal(read_audio(path, as_stored=True), mean)
+
+
+def test_cancellation_in_a_part_of_the_audio(tmp_path: Path) -> None:
+    path = write_stereo(tmp_path / "a.wav", WAVE, np.where(SECONDS < 2, WAVE // 2, -WAVE))
+    before, after = slice(0, round(1.7 * RATE)), slice(round(2.3 * RATE), None)
+    np.testing.assert_allclose(read_audio(path)[before], 0.75 * WAVE[before, 0] / 32768, atol=1e-4)
+    np.testing.assert_array_equal(read_audio(path)[after], WAVE[after, 0] / 32768)
+    np.testing.assert_array_equal(read_audio(path, start_seconds=3), WAVE[3 * RATE :, 0] / 32768)
+
+
+def test_short_words_between_noise_do_not_cancel_out(tmp_path: Path) -> None:
+    words = np.where(SECONDS % 1 < 0.2, WAVE, 0)
+    path = write_stereo(tmp_path / "a.wav", words + NOISE[:, :1], -words + NOISE[:, 1:])
+    assert read_audio(path).std() == pytest.approx(words.std() / 32768, rel=0.05)
+
+
+def test_live_audio_does_not_cancel_out() -> None:
+    chunk = audio_chunk(np.concatenate([WAVE, -WAVE], axis=1))
+    np.testing.assert_array_equal(Downmixer(None, "auto").mix(chunk), WAVE[:, 0] / 32768)
+
+
+def declare_ambisonics(path: Path) -> None:
+    """Append the box SA3D to the sample entry of an MP4 file whose index is at its end."""
+    data = bytearray(path.read_bytes())
+    box = struct.pack(">I4sBBIBBI4I", 36, b"SA3D", 0, 0, 1, 0, 0, 4, 0, 1, 2, 3)
+    at = data.rindex(b"moov")
+    for name in (b"moov", b"trak", b"mdia", b"minf", b"stbl", b"stsd", b"mp4a"):
+        at = data.index(name, at)
+        (size,) = struct.unpack_from(">I", data, at - 4)
+        struct.pack_into(">I", data, at - 4, size + len(box))
+    data[at - 4 + size : at - 4 + size] = box
+    path.write_bytes(data)
+
+
+@needs_ffmpeg
+@pytest.mark.parametrize("name", ["a.mp4", "a.opus", "a.amb"])
+def test_ambisonic_audio_gives_its_omnidirectional_channel(name: str, tmp_path: Path) -> None:
+    """A source on the right has the opposite sign in the second channel, Y."""
+    tone = 0.3 * np.sin(2 * np.pi * 440 * SECONDS)
+    source, path = wav(tmp_path / "a.wav", tone * [1, -1, 0, 0], "4.0"), tmp_path / name
+    if name == "a.mp4":
+        ffmpeg("-i", source, "-b:a 256k", path)
+        declare_ambisonics(path)
+    elif name == "a.opus":
+        channels = "aevalsrc=0.3*sin(2*PI*440*t)|-0.3*sin(2*PI*440*t)|0|0:d=4:c=ambisonic 1"
+        command = ["ffmpeg", "-v", "error", "-f", "lavfi", "-i", channels, "-mapping_family", "2", path]
+        subprocess.run(command, check=True)
+    else:
+        plain, b_format = bytes.fromhex("00001000800000aa00389b71"), bytes.fromhex("2107d3118644c8c1ca000000")
+        path.write_bytes(source.read_bytes().replace(plain, b_format))
+    assert read_audio(path).std() == pytest.approx(tone.std(), rel=0.05)
+    assert read_audio(path, as_stored=True).std() < 0.1 * tone.std()
 
 
 def test_unknown_channels_setting_is_rejected() -> None:
-    with pytest.raises(SettingsError, match="unknown channels 'middle': available: mean, left, right, loudest"):
+    with pytest.raises(SettingsError, match="unknown channels 'middle': available: auto, mean, left, right, loudest"):
         AudioSettings(channels="middle")
 
 

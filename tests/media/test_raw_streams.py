@@ -10,10 +10,10 @@ import av
 import numpy as np
 import pytest
 
-from support.media.ffmpeg_cli import needs_ffmpeg
+from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.running import check_line, extract_all
-from video_features import MediaError, open_video, plan
+from video_features import MediaError, SegmentRow, cut, open_video, plan
 
 FRAMES = list(gray_frames(30, 64, 64)) * 5
 
@@ -38,9 +38,39 @@ def write_without_rate(name, frames):
 
 @pytest.mark.parametrize(("source_fps", "fps"), [(30, 30), (None, 25)])
 def test_every_frame_lasts_equally_long(source_fps, fps):
-    with open_video(write_without_rate("a.hevc", FRAMES), source_fps=source_fps) as video:
+    with open_video(write_without_rate("a.hevc", FRAMES), source_fps=source_fps, as_stored=True) as video:
         assert video.frame_seconds == pytest.approx(np.arange(150) / fps)
         assert video.end_seconds == pytest.approx(150 / fps)
+
+
+AV1 = "-c:v libaom-av1 -usage realtime -cpu-used 8"
+WITHOUT_RATE = {
+    "a.obu": f"{AV1} -f obu",
+    "a.dnxhr": "-c:v dnxhd -profile:v dnxhr_lb -pix_fmt yuv422p -f dnxhd",
+    "a.mjpeg": "-f mjpeg",
+}
+
+
+@needs_ffmpeg
+@pytest.mark.parametrize("name", WITHOUT_RATE)
+def test_stream_without_a_rate_needs_source_fps(name):
+    ffmpeg("-f lavfi -i testsrc2=s=256x120:r=50:d=1.6", WITHOUT_RATE[name], name)
+    assert "set --source-fps" in check_line(f"extract quality {name} -o out", 1)
+    (clip,) = cut([SegmentRow(name, 0, 1)], output="clips")
+    assert clip.status == "failed" and "source_fps" in clip.reason
+    with open_video(name, source_fps=50) as video:
+        assert video.frame_seconds == pytest.approx(np.arange(80) / 50)
+        assert (video.end_seconds, video.fps) == pytest.approx((1.6, 50))
+    statuses = [extract_all([name], "quality", source_fps=fps)[0].status for fps in (50, 50)]
+    assert statuses == ["done", "skipped"]
+    assert "--source-fps" in check_line(f"extract quality {name} --source-fps 30 -o out", 1)
+
+
+@needs_ffmpeg
+def test_av1_stream_keeps_its_declared_rate():
+    ffmpeg("-f lavfi -i testsrc2=s=64x48:r=50:d=1.6", AV1, "-aom-params timing-info=constant -f obu a.obu")
+    with open_video("a.obu", source_fps=10) as video:
+        assert (video.end_seconds, video.fps) == pytest.approx((1.6, 50))
 
 
 @pytest.mark.parametrize(("name", "codec"), [("a.h264", "libx264"), ("a.m2v", "mpeg2video")])
@@ -71,17 +101,17 @@ def test_only_collapsed_outputs_of_older_releases_are_named(name):
 
 def test_collapsed_output_is_named_among_unchanged_videos():
     videos = [write_video(Path("a.mp4"), FRAMES), write_without_rate("b.mp4", FRAMES)]
-    extract_all(videos, "quality")
+    extract_all(videos, "quality", as_stored=True)
     mark_as_older()
-    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality")] == [0, 1]
+    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", as_stored=True)] == [0, 1]
 
 
 def test_segments_before_the_collapse_resume():
     videos = [write_without_rate("a.hevc", FRAMES)]
     Path("t.csv").write_text("path,start_seconds,end_seconds\na.hevc,0,1\n")
-    extract_all(videos, "quality", segments="t.csv")
+    extract_all(videos, "quality", segments="t.csv", source_fps=25)
     mark_as_older()
-    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", segments="t.csv")] == [0]
+    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", segments="t.csv", source_fps=25)] == [0]
 
 
 def test_rate_measured_from_collapsed_times_is_not_suggested():

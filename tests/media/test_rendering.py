@@ -1,4 +1,4 @@
-"""HDR, few bits in 16-bit samples, transparency and the container's crop: a warning by default, and a setting each."""
+"""HDR, few bits in 16-bit samples, transparency and the container's crop."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from support.media.clean_aperture import with_clean_aperture
 from support.media.corpus import turned
 from support.media.ffmpeg_cli import ffmpeg
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import MediaError, SettingsError, extract, load, plan
+from video_features import SettingsError, extract, load, open_video, plan
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.settings import FrameSettings
 
@@ -39,6 +39,11 @@ needs_avif = pytest.mark.skipif("avif" not in features.get_supported(), reason="
 def read(path: Path, **options: Any) -> Array:
     with open_source(path, fps=25) as source:
         return np.stack([frame.rgb for frame in iter_samples(source, source.frame_track(ReadOptions(**options)))])
+
+
+def read_by_default(path: Path, **settings: Any) -> Array:
+    with open_video(path, source_fps=25, **settings) as video:
+        return np.stack(list(video))
 
 
 def warnings_of(path: Path, **settings: Any) -> str:
@@ -102,17 +107,15 @@ def test_tone_mapping_matches_ffmpeg(
     assert difference(read(path), expected).mean() > 15
 
 
-def test_hdr_warns_once_and_the_setting_is_recorded(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_hdr_is_tone_mapped_by_default(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path = write_hdr(tmp_path / "a.mp4", "arib-std-b67", "libx264", frames=100)
-    (default,) = extract(path, "colour", fps=1)
-    assert len(caplog.messages) == 1 and "HDR (HLG)" in default.warnings[0] and "tone_map=" in default.warnings[0]
-    (mapped,) = extract(path, "colour", fps=1, tone_map="mobius")
-    assert len(caplog.messages) == 1 and default.features is not None and mapped.features is not None
-    assert mapped.features.record["settings"] == {**default.features.record["settings"], "tone_map": "mobius"}
+    (mapped,) = extract(path, "colour", fps=1)
+    assert mapped.features is not None and mapped.features.record["settings"]["tone_map"] == "mobius"
     expected = tone_mapped_by_ffmpeg(path, "mobius").reshape(-1, 3).mean(axis=0)
     np.testing.assert_allclose(mapped.features.values["colour"][:, :3], [expected] * 4, atol=1.5)
-    list(plan(path, "colour"))
-    assert caplog.messages[1:] == caplog.messages[:1]
+    stored = np.frombuffer(ffmpeg("-i", path, "-frames:v 1 -f rawvideo -pix_fmt rgb24 -"), np.uint8)
+    assert difference(read_by_default(path, as_stored=True), stored.reshape(SCENE.shape)).mean() < 1.5
+    assert get_warnings(caplog) == []
 
 
 def test_tone_mapping_with_rotation_and_other_settings(tmp_path: Path) -> None:
@@ -130,8 +133,7 @@ def test_hdr_png_in_a_folder(tmp_path: Path) -> None:
     expected = tone_mapped_by_ffmpeg(folder / "1.png", "mobius", tags).reshape(SCENE.shape)
     data, chunk = (folder / "1.png").read_bytes(), b"cICP" + bytes([9, 16, 0, 1])
     (folder / "1.png").write_bytes(data[:33] + struct.pack(">I8sI", 4, chunk, zlib.crc32(chunk)) + data[33:])
-    assert "HDR (PQ)" in warnings_of(folder)
-    assert difference(read(folder, tone_map="mobius"), expected).mean() < 1.5
+    assert difference(read_by_default(folder), expected).mean() < 1.5
 
 
 # Bit depth
@@ -344,11 +346,17 @@ def over_navy(rgb: Array, alpha: Array = ALPHA) -> Array:
     return np.asarray(rgb * opacity + np.array(NAVY) * (1 - opacity))
 
 
+def over_gray(rgba: Array) -> Array:
+    image = Image.fromarray(rgba)
+    return np.asarray(Image.alpha_composite(Image.new("RGBA", image.size, "gray"), image))[..., :3]
+
+
 @pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("name", TRANSPARENT)
 def test_background_fills_transparent_video(tmp_path: Path, name: str) -> None:
     path = encode(tmp_path / name, np.stack([RGBA] * 2), "rgba", TRANSPARENT[name])
-    assert "background=" in warnings_of(path) and not warnings_of(path, background="navy")
+    assert not warnings_of(path) and not warnings_of(path, as_stored=True)
+    assert difference(read_by_default(path), over_gray(RGBA)).mean() < 3
     assert difference(read(path, background="#000080"), over_navy(SCENE)).mean() < 3
     assert difference(read(path), SCENE).mean() < 4
 
@@ -363,7 +371,7 @@ def test_background_fills_transparent_images(tmp_path: Path, name: str) -> None:
         image.save(path, save_all=True, append_images=[Image.fromarray(RGBA ^ np.uint8([1, 0, 0, 0]))], lossless=True)
     else:
         (image.quantize() if name == "palette.png" else image).save(path, quality=95)
-    assert "background=" in warnings_of(path)
+    assert difference(read_by_default(path), over_gray(np.asarray(image))).mean() < 6
     for source in [path] if name == "animated.webp" else [path, tmp_path]:
         assert difference(read(source, background="navy"), over_navy(SCENE, alpha)).mean() < 6
 
@@ -382,11 +390,23 @@ def test_webm_alpha_at_a_low_rate(tmp_path: Path) -> None:
 
 
 @needs_avif
-def test_background_refuses_animated_avif(tmp_path: Path) -> None:
-    Image.fromarray(RGBA).save(tmp_path / "a.avif", save_all=True, append_images=[Image.fromarray(RGBA[::-1])])
-    assert "background=" in warnings_of(tmp_path / "a.avif")
-    with pytest.raises(MediaError, match="background does not support animated AVIF"):
-        read(tmp_path / "a.avif", background="white")
+def test_animated_avif_has_an_alpha_for_each_frame(tmp_path: Path) -> None:
+    first, second = map(Image.fromarray, (RGBA, RGBA[:, ::-1]))
+    first.save(tmp_path / "a.avif", save_all=True, append_images=[second], duration=100, quality=95)
+    expected = np.stack([over_gray(RGBA), over_gray(RGBA[:, ::-1])])
+    assert difference(read_by_default(tmp_path / "a.avif"), expected).mean() < 3
+
+
+@pytest.mark.parametrize(("name", "arguments"), [("a.mkv", "-c:v ffv1"), ("a.png", "-frames:v 1"), ("folder", ".png")])
+def test_alpha_that_a_screen_recorder_left_at_zero_is_ignored(tmp_path: Path, name: str, arguments: str) -> None:
+    frames = np.stack([np.dstack([SCENE, 0 * ALPHA])] * 2)
+    assert difference(read_by_default(encode(tmp_path / name, frames, "rgba", arguments)), SCENE).max() == 0
+
+
+def test_fade_in_begins_with_the_background(tmp_path: Path) -> None:
+    frames = np.stack([np.dstack([SCENE, np.full_like(ALPHA, alpha)]) for alpha in (0, 0, 128, 255)])
+    path = encode(tmp_path / "a.mkv", frames, "rgba", "-c:v ffv1")
+    assert difference(read_by_default(path), np.stack([over_gray(frame) for frame in frames])).max() <= 1
 
 
 # The container's crop
@@ -412,10 +432,10 @@ def write_cropped(path: Path, frames: int = 2) -> Array:
 @pytest.mark.parametrize("name", ["a.mp4", "a.mov", "a.mkv"])
 def test_container_crop(tmp_path: Path, name: str) -> None:
     whole = write_cropped(path := tmp_path / name, frames=75)
-    assert "to 48×32" in warnings_of(path) and not warnings_of(path, container_crop=True)
-    assert np.array_equal(read(path), whole)
-    assert np.array_equal(read(path, container_crop=True), whole[:, 2:34, 4:52])
-    values = load("colour", container_crop=True, fps=1).extract(path).values["colour"]
+    assert not warnings_of(path) and not warnings_of(path, as_stored=True)
+    assert np.array_equal(read_by_default(path, as_stored=True), whole)
+    assert np.array_equal(read_by_default(path), whole[:, 2:34, 4:52])
+    values = load("colour", fps=1).extract(path).values["colour"]
     np.testing.assert_allclose(values, [[*whole[0, 2:34, 4:52].mean(axis=(0, 1)), 32, 48]] * 3, atol=0.01)
 
 
@@ -438,7 +458,7 @@ def test_empty_or_invalid_crop_is_ignored(tmp_path: Path, width: tuple[int, int]
 
 def test_heic_padding_and_alpha(tmp_path: Path) -> None:
     pillow_heif.from_pillow(Image.fromarray(RGBA[:31, :41])).save(path := tmp_path / "a.heic", quality=95)
-    assert "to 41×31" in warnings_of(path) and "background=" in warnings_of(path)
+    assert difference(read_by_default(path), over_gray(RGBA[:31, :41])).mean() < 3
     assert difference(read(path, container_crop=True, background="navy"), over_navy(SCENE)[:31, :41]).mean() < 3
 
 
@@ -471,4 +491,4 @@ def test_plugin_may_have_its_own_setting_of_the_same_name() -> None:
     class Settings(FrameSettings):
         background: str = "subtract"
 
-    assert ReadOptions.from_settings(Settings()) == ReadOptions()
+    assert ReadOptions.from_settings(Settings()) == ReadOptions.from_settings(FrameSettings())

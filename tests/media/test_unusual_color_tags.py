@@ -12,7 +12,7 @@ import numpy.typing as npt
 import pytest
 
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
-from video_features import SegmentRow, cut, load, open_video
+from video_features import MediaError, SegmentRow, cut, load, open_video
 from video_features.media import ReadOptions, iter_samples, open_source
 
 # As numbered in ITU-T H.273.
@@ -63,7 +63,7 @@ def test_frames_match_the_ffmpeg_command(tag: str, value: int, tmp_path: Path) -
     filters = f"setparams=color_trc=unknown:color_primaries=unknown,scale=in_color_matrix={matrix}"
     raw = ffmpeg("-i", path, "-vf", filters, "-f", "rawvideo", "-pix_fmt", "rgb24", "-")
     expected = np.frombuffer(raw, np.uint8).reshape(PIXELS.shape).astype(int)
-    with open_video(path) as video:
+    with open_video(path, as_stored=True) as video:
         assert np.abs(video.get_frames_at([0, 1, 2]) - expected).max() <= 2
 
 
@@ -85,10 +85,23 @@ def test_resized_clip_keeps_the_tag(tag: str, value: int, tmp_path: Path) -> Non
         assert getattr(next(result.decode(video=0)), tag) == getattr(next(source.decode(video=0)), tag)
 
 
-@pytest.mark.parametrize("colors", ["bt601", "tagged"])
+@needs_ffmpeg
+def test_unsupported_matrix_is_refused(tmp_path: Path) -> None:
+    path = write(tmp_path / "a.mp4", *TAGS["ycgco"])
+    with pytest.raises(MediaError, match="color matrix is not supported") as raised, open_video(path) as video:
+        next(iter(video))
+    _, arguments = str(raised.value).split("`")[1].split(" IN ")
+    ffmpeg("-i", path, arguments.removesuffix("OUT.mp4"), tmp_path / "b.mp4")
+    with open_video(tmp_path / "b.mp4") as video:
+        assert len(list(video)) == 3
+
+
+@pytest.mark.parametrize("settings", [{"colors": "bt601"}, {"as_stored": True}], ids=str)
 @pytest.mark.parametrize("name", TAGS)
-def test_unsupported_matrix_is_reported(name: str, colors: str, tmp_path: Path, installed_families: None) -> None:
+def test_unsupported_matrix_is_reported(
+    name: str, settings: dict[str, Any], tmp_path: Path, installed_families: None
+) -> None:
     path = write(tmp_path / "a.mp4", *TAGS[name])
-    warnings = load("colour", colors=colors, device="cpu").extract(path).warnings
+    warnings = load("colour", device="cpu", **settings).extract(path).warnings
     expected = [True] if name in ("ycgco", "ictcp") else []
     assert [f"the {name} color matrix" in warning.lower() for warning in warnings] == expected

@@ -261,7 +261,7 @@ def test_an_array() -> None:
 def test_unused_frames_are_not_converted(bikes: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     converted: list[int] = []
     with open_source(bikes) as source:
-        frames = source.video._converter  # type: ignore[attr-defined]
+        frames = source.video.converter  # type: ignore[attr-defined]
         convert = frames._convert
 
         def counted(frame: av.VideoFrame, *given: Any, **named: Any) -> Any:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pickle
 import shutil
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,6 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.models import transparent_models
 from support.warning_lists import get_warnings
@@ -43,36 +41,6 @@ def inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     transparent_models.register(monkeypatch, Prompted, OwnPrompts)
     monkeypatch.chdir(tmp_path)
     write_video(Path("a.mp4"), gray_frames(4, 4, 4))
-
-
-@pytest.mark.sample(quick=1, ci=1)
-@needs_ffmpeg
-@pytest.mark.parametrize(
-    ("tag", "settings", "count"),
-    [
-        ("bt709", {}, 1),
-        ("bt709", {"colors": "bt601"}, 0),
-        ("bt709", {"pixels": {"colors": "bt601"}}, 0),
-        ("bt709", {"colors": "tagged"}, 0),
-        ("smpte170m", {}, 0),  # this is BT.601
-    ],
-)
-def test_ignored_color_tag(tag: str, settings: dict[str, Any], count: int, caplog: pytest.LogCaptureFixture) -> None:
-    ffmpeg("-i", "a.mp4", "-colorspace", tag, "b.mp4", "-colorspace", tag, "c.mkv")
-    for _ in range(2):  # the second run skips all videos
-        assert not extract(["a.mp4", "b.mp4", "c.mkv"], "pixels", output="out", **settings).run().failed
-    assert caplog.text.count("is tagged") == caplog.text.count("b.mp4 is tagged BT.709") == count
-
-    for method in ("extract", "iter_extract"):
-        for is_pickled in (False, True):
-            caplog.clear()
-            extractor = load("pixels", **settings)
-            if is_pickled:
-                extractor = pickle.loads(pickle.dumps(extractor))
-            for path in ("a.mp4", "b.mp4", "c.mkv"):
-                pieces = [extractor.extract(path)] if method == "extract" else extractor.iter_extract(path)
-                assert not any(piece.warnings for piece in pieces)
-            assert caplog.text.count("is tagged") == caplog.text.count("b.mp4 is tagged BT.709") == count
 
 
 @pytest.mark.parametrize(

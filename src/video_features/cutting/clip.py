@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Literal
 
@@ -12,7 +12,7 @@ from .._utils.hints import make_plain, render
 from ..errors import SettingsError, short_repr
 from ..media import Identity
 from ..media.rendering.box import Box
-from ..media.source import PLAYBACK_READ_OPTIONS, ReadOptions
+from ..media.source import ReadOptions
 from ..media.timeline.segments import Segment
 from ..media.video_spec import Video
 from ..messages import Message, Setting, join_messages
@@ -210,15 +210,19 @@ class CutSettings:
 
     @property
     def read_options(self) -> ReadOptions:
-        return replace(
-            PLAYBACK_READ_OPTIONS,
+        """Unlike a player, `cut` keeps the pixel shape, the fields and both stereo views, if it keeps whole frames."""
+        return ReadOptions(
             audio_stream=None if self.audio_stream is None else str(self.audio_stream),
             video_stream=None if self.video_stream is None else str(self.video_stream),
+            one_view=self.box is not None or self.size is not None,
             deinterlace=self.deinterlace,
             background=self.background,
-            tone_map=self.tone_map or PLAYBACK_READ_OPTIONS.tone_map,
+            reports_lost_alpha=True,
+            tone_map=self.tone_map or "mobius",
             # The color matrix matters only with a background, because frames are otherwise not converted to RGB.
             colours="bt601" if self.background is None else "tagged",
+            container_crop=True,
+            salvage=True,
         )
 
     @property

@@ -17,9 +17,10 @@ from ..media import Frame, FrameTrack, MediaSource
 from ..media.containers.container import get_time_base
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..media.encoding.audio_encoder import AudioCodec, AudioEncoder, choose_audio_codec
-from ..media.encoding.remuxing import get_pixel_aspect
 from ..media.encoding.video_encoder import FrameFormatter, VideoEncoder, open_output
-from ..media.rendering.container_crop import choose_crop
+from ..media.rendering.alpha import may_have_alpha
+from ..media.rendering.container_crop import find_container_crop
+from ..media.rendering.render_plan import get_pixel_aspect
 from ..media.seeking.range_readers import AudioReader
 from ..media.timeline.frame_ranges import ROUNDING_SECONDS, SLIDE_SECONDS
 from ..media.timeline.segments import Segment
@@ -113,9 +114,9 @@ class VideoClipEncoder:
         cropped_lines = 0  # lines cropped at the top; an odd number swaps the fields of an interlaced frame
         is_transparent = _has_alpha(first)
         if isinstance(track, VideoFileTrack):
-            pixel_aspect = get_pixel_aspect(track)
-            margins = choose_crop(track.container, track.stream, apply=True) if is_interlaced(first) else None
-            cropped_lines = 0 if margins is None else margins.top
+            pixel_aspect = get_pixel_aspect(track.stream)
+            if is_interlaced(first):
+                cropped_lines = find_container_crop(track.container, track.stream).top
             is_transparent |= track.container.is_heif  # HEIF stores alpha as a separate stream
         box = self._settings.region
         if box is not None:
@@ -291,7 +292,4 @@ def is_interlaced(frame: Frame) -> bool:
 
 def _has_alpha(frame: Frame) -> bool:
     decoded = frame.decoded()
-    if decoded is None:
-        return False
-    format = decoded.pixels.format
-    return format.has_palette or any(component.is_alpha for component in format.components)
+    return decoded is not None and may_have_alpha(decoded.pixels.format.name)

@@ -17,6 +17,7 @@ from ..media import FrameTrack, MediaSource, open_source
 from ..media.audio.audio_track import AudioFileTrack
 from ..media.containers.container import MATROSKA
 from ..media.containers.media_file import MediaFile
+from ..media.containers.stream_selection import select_video_stream
 from ..media.encoding.audio_encoder import choose_audio_codec
 from ..media.encoding.remuxing import REENCODE_HINT, has_container_aspect
 from ..media.formats.playlists import SNIFF_BYTES
@@ -24,6 +25,7 @@ from ..media.rendering.alpha import has_webm_alpha
 from ..media.seeking.range_readers import AudioReader, FrameReader
 from ..media.source import iter_samples
 from ..media.sources.remote_files import MAX_COPY_BYTES, open_remote
+from ..media.video.video_metadata import require_frame_rate
 from ..media.video.video_track import VideoFileTrack
 from ..messages import Hint
 from ..storage.paths.locations import is_remote
@@ -136,8 +138,9 @@ class SourceCutter:
     def _select_video(self, source: MediaSource) -> FrameTrack:
         options = self._settings.read_options
         if self._settings.copy and isinstance(source, MediaFile) and source.container.format == MATROSKA:
-            # Setting a background silences the warning about lost transparency. A stream copy keeps WebM's alpha.
-            options = replace(options, background="black")
+            options = replace(options, reports_lost_alpha=False)  # a stream copy keeps WebM's alpha
+        if isinstance(source, MediaFile):
+            require_frame_rate(source.container, select_video_stream(source.container, options.video_stream))
         return source.frame_track(options)
 
     def _cut(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:

@@ -42,7 +42,6 @@ from ..settings.sampling_choices import list_unused_settings
 from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, choose_cached_source, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
-from .color_notice import ColorNotice
 from .filler_notice import FillerNotice, warn_if_mostly_filler
 from .inference.batching import Batcher
 from .inference.fast_mode import FastChoices
@@ -134,7 +133,6 @@ class ExtractorCore:
     tracked: TrackedModel | None = field(default=None, repr=False)
     # Warns about ignored color tags. `load` sets this field if `has_default_colors` is true. In a run, `RunNotices`
     # warns instead.
-    color_notice: ColorNotice | None = field(default=None, repr=False)
     # Warns if the settings fill the inputs with repeated frames or silence. Set by `watch_for_filler`.
     filler_notice: FillerNotice | None = field(default=None, repr=False)
     hosts: dict[str, ModelHost] = field(default_factory=dict, init=False, repr=False)
@@ -385,8 +383,6 @@ class ExtractorCore:
         self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
     ) -> FeaturePipeline:
         sampler = self.sampler(source)
-        if self.color_notice is not None:  # only tracks of video files have a color matrix
-            self.color_notice.add(source.location, getattr(sampler.track, "ignored_matrix", ""))
         fps = getattr(sampler.track, "fps", None)  # audio has none
         streams = self.streams if fps is None else [stream.for_frame_rate(fps) for stream in self.streams]
         return FeaturePipeline(

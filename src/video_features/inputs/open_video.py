@@ -50,13 +50,13 @@ def open_video(
         memory_limit: The largest array that one call may return, such as "4GB". By default, a quarter of the
             machine's memory.
         salvage: Whether to read a damaged or truncated file as far as FFmpeg can, however much is lost.
-        **settings: Other settings of decoding, such as `video_stream`, `box`, `tone_map` and `channels`.
+        **settings: Other settings of decoding, such as `as_stored`, `video_stream`, `box` and `channels`.
 
     Raises:
         MediaError: The source cannot be opened.
         SettingsError: A setting or the time range is invalid.
     """
-    unknown = settings.keys() - {"box", "channels", *(field.name for field in fields(ReadOptions))}
+    unknown = settings.keys() - {"box", *(field.name for field in fields(ReadOptions))}
     if unknown:
         raise TypeError(f"open_video() got an unexpected keyword argument {min(unknown)!r}")
     decoding = parse_settings(
@@ -70,7 +70,6 @@ def open_video(
         segment=opened.segment,
         columns=dict(video.columns or {}),
         max_bytes=run.memory_limit or default_memory_limit(processes=1),
-        channels=decoding.channels,
         box=decoding.box,
         opened_from=video.source,
     )

@@ -24,7 +24,7 @@ from ..errors import (
 )
 from ..media import Identity, MediaSource, ReadOptions, identify, open_source
 from ..media.archives.packed_video import PackedVideo
-from ..media.file_kinds import RAW_H26X_SUFFIXES
+from ..media.file_kinds import RAW_STREAM_SUFFIXES
 from ..media.identification.fingerprint import Fingerprint
 from ..media.identification.identity import get_stem
 from ..media.sources.image_folders import is_series_path
@@ -151,7 +151,7 @@ class Task:
     def source_metadata(self, source_fps: float | None) -> SourceMetadata:
         assert self.identity is not None
         metadata = SourceMetadata.from_identity(self.identity, self.video.segment, source_fps)
-        if source_fps is not None and self.identity.location.lower().endswith(RAW_H26X_SUFFIXES):
+        if source_fps is not None and self.identity.location.lower().endswith(RAW_STREAM_SUFFIXES):
             # Only the stream's header shows whether `source_fps` applies, and so whether saved outputs must match it.
             with log_and_ignore((MediaError, OSError), log, "Cannot check source_fps"), self.open(source_fps) as source:
                 track = source.frame_track(ReadOptions())

@@ -1,14 +1,35 @@
-"""Finds out whether other decoding settings would give a model other frames or other audio from a source."""
+"""Finds out whether other decoding settings would give a model other frames or other audio from a source.
+
+Pixels prove little: a video may begin with black or opaque frames. So this compares the steps that would render a
+video's keyframes, where its tags, size and interlacing can change. Only transparency is compared frame by frame.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from contextlib import closing
+import zlib
+from collections.abc import Collection, Iterator
+from typing import TYPE_CHECKING, cast
 
 import numpy as np
 
 from ..errors import MediaError, NotApplicableError
-from .source import MediaSource, ReadOptions, iter_samples
+from .audio.audio_track import AudioFileTrack
+from .audio.downmix import Downmixer
+from .containers.container import iter_packets
+from .containers.ffmpeg_calls import FFMPEG_ERRORS
+from .containers.file_track import AnyFileTrack, decode_track
+from .containers.scan_cache import ScanCache
+from .formats.stills import Stills
+from .source import AudioChunk, MediaSource, ReadOptions, SourceWarnings, iter_samples
+from .video.video_track import VideoFileTrack
+
+if TYPE_CHECKING:
+    from av.video.frame import VideoFrame
+
+MIN_KEYFRAME_DISTANCE = 10  # in packets; in an intra-only codec, every frame is a keyframe
+
+# By track, and then by the compared options. The segments of one video share its verdicts.
+_verdicts = ScanCache[dict[object, bool]](max_hours=1024)
 
 
 def decodes_differently(
@@ -16,21 +37,113 @@ def decodes_differently(
 ) -> bool:
     """Return whether two sets of options give different frames or mono audio. If in doubt, return True.
 
+    The options may differ in `as_stored`, `colours` and the corrections. A source that one set refuses differs.
+
     Args:
         media_types: What the model takes: "video", "audio" or both.
     """
-    try:
-        if "video" in media_types:
-            frames = []
-            for options in (first, second):
-                with closing(iter_samples(source, source.frame_track(options))) as samples:
-                    frames.append(next(samples).rgb)
-            if not np.array_equal(*frames):
+    for media_type, differs in (("video", _video_differs), ("audio", _audio_differs)):
+        try:
+            if media_type in media_types and differs(source, first, second):
                 return True
-        if "audio" in media_types and first.channels != second.channels:
-            return (source.sound_track(first).describe().channels or 0) > 2
-    except NotApplicableError:
-        return False
-    except MediaError:
-        return True
+        except NotApplicableError:  # the source lacks this media type
+            continue
+        except (MediaError, *FFMPEG_ERRORS):
+            return True
     return False
+
+
+def _video_differs(source: MediaSource, first: ReadOptions, second: ReadOptions) -> bool:
+    one, other = source.frame_track(first), source.frame_track(second)
+    if one is other:
+        return False
+    if not isinstance(one, VideoFileTrack) or not isinstance(other, VideoFileTrack):
+        depends_on_options = first.bit_depth != second.bit_depth or cast(Stills, source).may_have_alpha_or_hdr()
+        return depends_on_options and _pixels_differ(source, first, second)
+    verdicts = _verdicts.get(one) or {}
+    if second not in verdicts:
+        verdicts[second] = _rendering_differs(source, one, other)
+        _verdicts.put(one, verdicts)
+    return verdicts[second]
+
+
+def _rendering_differs(source: MediaSource, one: VideoFileTrack, other: VideoFileTrack) -> bool:
+    if one.stream.index != other.stream.index or one.options.bit_depth != other.options.bit_depth:
+        return True
+    has_alpha = False
+    with one.reopen(_ignore_warnings(one)) as left, other.reopen(_ignore_warnings(other)) as right:
+        for decoded in _decode_keyframes(left):
+            plan = left.converter.planner.plan(decoded)
+            if plan != right.converter.planner.plan(decoded):
+                return True
+            if plan.maps_tones and one.options.tone_map != other.options.tone_map:
+                return True
+            has_alpha = has_alpha or left.converter.may_composite(decoded) or right.converter.may_composite(decoded)
+            if not one.container.is_local and not one.container.has_discontinuous_clock:
+                break  # a download of all keyframes pays only for a broadcast
+    if not has_alpha or one.options.background == other.options.background:
+        return False
+    return _pixels_differ(source, one.options, other.options)
+
+
+def _decode_keyframes(track: VideoFileTrack) -> Iterator[VideoFrame]:
+    """Yield the keyframes of an unread track. Raises MediaError if none can be decoded."""
+    decoder = track.stream.codec_context
+    decoder.thread_count = 1
+    packets = (packet for packet in iter_packets(track.container.handle, track.stream) if packet.size)
+    next_index = 0
+    has_frames = False
+    is_decoding = True  # from a keyframe to the first frame. Fields and edit lists take several packets
+    for index, packet in enumerate(packets):
+        is_decoding = is_decoding or (packet.is_keyframe and index >= next_index)
+        if not is_decoding:
+            continue
+        try:
+            frames = decoder.decode(packet)
+        except FFMPEG_ERRORS:  # damage is the same for all options
+            continue
+        if frames:
+            yield frames[0]
+            decoder.flush_buffers()
+            has_frames, is_decoding = True, False
+            next_index = index + MIN_KEYFRAME_DISTANCE
+    last_frames = decoder.decode(None)
+    yield from last_frames
+    if not has_frames and not last_frames:
+        raise MediaError(f"{track.container.location}: no frame in the video stream could be decoded")
+
+
+def _pixels_differ(source: MediaSource, first: ReadOptions, second: ReadOptions) -> bool:
+    """Compare all frames. The two passes run one after the other, because they may share a file position."""
+    return _hash_frames(source, first) != _hash_frames(source, second)
+
+
+def _hash_frames(source: MediaSource, options: ReadOptions) -> list[int]:
+    return [zlib.crc32(frame.rgb.tobytes()) for frame in iter_samples(source, source.frame_track(options))]
+
+
+def _audio_differs(source: MediaSource, first: ReadOptions, second: ReadOptions) -> bool:
+    if first.channels == second.channels:
+        return False
+    track = source.sound_track(first)
+    assert isinstance(track, AudioFileTrack)
+    if track.channels == 1 and not track.container.has_discontinuous_clock:  # a broadcast may switch to 5.1
+        return False
+    verdicts = _verdicts.get(track) or {}
+    key = first.channels, second.channels
+    if key not in verdicts:
+        verdicts[key] = _mixes_differ(track, Downmixer(track, first.channels), Downmixer(track, second.channels))
+        _verdicts.put(track, verdicts)
+    return verdicts[key]
+
+
+def _mixes_differ(track: AudioFileTrack, one: Downmixer, other: Downmixer) -> bool:
+    with track.reopen(_ignore_warnings(track)) as reopened:
+        chunks = (chunk for chunk in decode_track(reopened) if isinstance(chunk, AudioChunk))
+        return any(not np.array_equal(one.mix(chunk), other.mix(chunk)) for chunk in chunks)
+
+
+def _ignore_warnings(track: AnyFileTrack) -> SourceWarnings:
+    warnings = SourceWarnings(track.container.location)
+    warnings.is_quiet = True
+    return warnings

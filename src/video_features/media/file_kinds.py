@@ -35,6 +35,8 @@ COMMON_VIDEO_SUFFIXES = (
     *(".ogv", ".ts", ".webm", ".wmv"),
 )
 RAW_H26X_SUFFIXES = (".264", ".265", ".h264", ".h265", ".hevc")  # H.264 and HEVC without a container
+# Streams without a container, which need not declare a frame rate.
+RAW_STREAM_SUFFIXES = (*RAW_H26X_SUFFIXES, ".266", ".av1", ".dnxhd", ".dnxhr", ".evc", ".h266", ".obu", ".vc1", ".vvc")
 HEADERLESS_SUFFIXES = (".cif", ".qcif", ".rgb", ".yuv")  # uncompressed frames of an unknown size
 VIDEO_SUFFIXES = (
     *COMMON_VIDEO_SUFFIXES,

@@ -95,11 +95,13 @@ class Frame:
         loss: Set if the frames after this one cannot be decoded. This frame still lasts until the next decoded frame.
         precedes_error: Whether the decoder has failed right after this frame.
         is_decoded_again: Whether a pass with a single thread has taken over from the pass that yielded this frame.
+        is_deinterlaced: Whether the pixels depend on the frames before and after this one.
     """
 
     loss: Loss | None = None
     precedes_error = False
     is_decoded_again = False
+    is_deinterlaced = False
 
     def __init__(
         self,
@@ -162,9 +164,11 @@ class AudioChunk:
         layout: FFmpeg's channel layout, such as "5.1". Empty if unknown.
         warnings: The source's warnings, for problems that appear only during downmixing.
         piece_ends: In a long chunk, the sample indices at which short chunks would have ended.
+        omnidirectional_channel: The index of the channel W, if the audio is ambisonic.
     """
 
     piece_ends: Sequence[int] = ()
+    omnidirectional_channel: int | None = None
 
     def __init__(
         self,
@@ -307,7 +311,8 @@ class ReadOptions:
     Attributes:
         video_stream: Stream index or language, such as "eng". By default, the stream that ffmpeg would select.
         audio_stream: The audio stream, selected like `video_stream`.
-        as_stored: Keep both views of a stereo video, and warn instead of refusing if a rate or a color is unknown.
+        as_stored: Warn instead of refusing if the frame rate is unknown, or the colors cannot be converted.
+        one_view: Keep only the left view of a stereo video.
         channels: How to mix the audio to mono.
         square_pixels: Resize frames to their display aspect ratio. "auto" leaves nearly square pixels alone.
         deinterlace: Deinterlace all frames or, with "auto", those that are flagged as interlaced.
@@ -318,7 +323,8 @@ class ReadOptions:
         gpu: Index of the NVIDIA GPU that decodes the video where possible. By default, the CPU decodes.
         tone_map: HDR → SDR curve, "mobius" or "hable". By default, HDR is read as SDR.
         bit_depth: Number of bits in use in 16-bit samples. By default, all.
-        background: Color behind transparent pixels, or "auto". By default, alpha is ignored.
+        background: Color behind transparent pixels, or "auto" for middle gray. By default, alpha is ignored.
+        reports_lost_alpha: Warn if transparency is ignored.
         container_crop: Apply the crop that the container declares.
         salvage: Read a file despite large losses or truncation.
     """
@@ -326,6 +332,7 @@ class ReadOptions:
     video_stream: str | None = None
     audio_stream: str | None = None
     as_stored: bool = True
+    one_view: bool = False
     channels: str = "mean"
     square_pixels: bool | Literal["auto"] = False
     deinterlace: bool | Literal["auto"] = False
@@ -337,6 +344,7 @@ class ReadOptions:
     tone_map: str | None = None
     bit_depth: int | None = None
     background: str | None = None
+    reports_lost_alpha: bool = False
     container_crop: bool = False
     salvage: bool = False
 
@@ -348,12 +356,22 @@ class ReadOptions:
         values["shorter_side"] = getattr(settings, "shorter_side", None)
         values["through_jpeg"] = getattr(settings, "through_jpeg", False)
         values["salvage"] = salvage
+        values["one_view"] = not values["as_stored"]
         return cls(**values, gpu=gpu)
 
 
 DEFAULT_READ_OPTIONS = ReadOptions()
-# For frames that are shown to the user, such as thumbnails. A video player tone-maps, crops and skips damage too.
-PLAYBACK_READ_OPTIONS = ReadOptions(tone_map="mobius", container_crop=True, salvage=True)
+# For frames that are displayed to the user, such as thumbnails. Like a video player, it refuses nothing.
+PLAYBACK_READ_OPTIONS = ReadOptions(
+    one_view=True,
+    square_pixels=True,
+    deinterlace="auto",
+    colours="tagged",
+    tone_map="mobius",
+    background="auto",
+    container_crop=True,
+    salvage=True,
+)
 
 # (start, end) in seconds → whether any frame displayed in that range is needed.
 FramePredicate = Callable[[Fraction, Fraction], bool]

@@ -35,6 +35,7 @@ from .seeking.frame_locator import FrameLocator, FrameMismatchError
 from .source import RGB, MediaSource, ReadOptions, Track
 from .sources.source_handle import SourceHandle
 from .timeline.segments import Segment, format_seconds
+from .video.video_track import VideoFileTrack
 
 FLOAT_ERROR_SECONDS = 1e-6  # 3 * (1 / 25) may fall just short of the start of frame 3
 # Matroska rounds frame times to milliseconds, so times that differ by less than 1 ms may refer to the same frame.
@@ -66,7 +67,6 @@ class VideoReader:
         segment: Segment | None,
         columns: Mapping[str, Any],
         max_bytes: int,
-        channels: str = "mean",
         box: Sequence[int] | None = None,
         opened_from: Source | None = None,
         on_sample: Callable[[Track, Any], object] = _ignore_sample,
@@ -77,7 +77,6 @@ class VideoReader:
         self._options = options
         self._segment = segment or Segment()
         self._max_bytes = max_bytes
-        self._channels = channels
         self._box = None if box is None else Box(*box)
         self._on_sample = on_sample
         self._file_properties = {"path": source.identity.address, "name": source.identity.name}
@@ -214,7 +213,7 @@ class VideoReader:
         track = self._source.sound_track(self._options)
         assert isinstance(track, AudioFileTrack)
         self._check_audio_memory(track, rate * SAMPLE_BYTES * (1 if mono else track.channels))
-        mixer = Downmixer(track, self._channels, in_16_bits=False) if mono else None
+        mixer = Downmixer(track, self._options.channels, in_16_bits=False) if mono else None
         samples = read_audio_range(track, self._segment, rate, mixer, partial(self._on_sample, track))
         return np.ascontiguousarray(samples.T)
 
@@ -347,11 +346,11 @@ class VideoReader:
             self.__dict__.pop(cached, None)
 
     def _count_declared_frame_bytes(self) -> int:
-        """Return the size of an RGB frame according to the header. For images and cropped frames, return 0."""
-        stream = getattr(self._source.frame_track(self._options), "stream", None)
-        if stream is None or self._options.container_crop or self._box is not None:
+        """Return the least size of an RGB frame according to the header. For images and cropped frames, return 0."""
+        track = self._source.frame_track(self._options)
+        if not isinstance(track, VideoFileTrack) or self._box is not None:
             return 0
-        return int(3 * stream.codec_context.width * stream.codec_context.height)
+        return 3 * track.converter.planner.count_min_pixels()
 
     def _check_memory(self, what: str, num_bytes: int) -> None:
         if num_bytes > self._max_bytes:

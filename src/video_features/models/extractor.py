@@ -10,7 +10,6 @@ from pathlib import PurePath
 from typing import Any
 
 from .._utils.process import is_user_worker
-from ..extraction.color_notice import ColorNotice
 from ..extraction.extractor import ExtractorCore
 from ..media import Source
 from ..media.identification.identity import Frames
@@ -38,7 +37,6 @@ class LoadArguments:
             dictionaries, because a settings class that is created at run time cannot be pickled.
         fingerprint: A hash of the settings, checkpoints and segment table when `load` was called. Workers cache
             extractors by their arguments, so replacing one of these files makes a worker build a new extractor.
-        reports_colors: Whether the extractor may log a notice about how it converts a video's colors (`ColorNotice`).
         given_settings: The names of the settings that the caller or the recipe has chosen.
     """
 
@@ -48,7 +46,6 @@ class LoadArguments:
     device: str | None
     show_pred: bool
     fingerprint: str
-    reports_colors: bool
     recipe: str | None
     given_settings: tuple[str, ...]
     column_map: str | None
@@ -185,7 +182,6 @@ def load_and_wrap(core: ExtractorCore, run: RunSettings, feature: FeatureRef, gi
         device=run.device,
         show_pred=run.show_pred,
         fingerprint=core.provenance().get_fingerprint(),
-        reports_colors=core.color_notice is not None,
         recipe=None if run.recipe is None else to_absolute_recipe(run.recipe),
         given_settings=tuple(sorted(given)),
         column_map=str(run.column_map) if run.column_map else None,
@@ -230,8 +226,7 @@ def _rebuild(arguments: LoadArguments) -> ExtractorCore:
         given=arguments.given_settings,
         device=arguments.device,
     )
-    color_notice = ColorNotice() if arguments.reports_colors else None
-    extractor = extractors[0].changed(name=arguments.name, color_notice=color_notice)
+    extractor = extractors[0].changed(name=arguments.name)
     watch_for_filler([extractor], arguments.recipe)
     return extractor
 

@@ -10,11 +10,9 @@ from .._utils.hints import can_follow
 from .._utils.logs import PACKAGE
 from ..errors import escape_unprintable, pluralize
 from ..extraction import ExtractorCore
-from ..extraction.color_notice import ColorNotice
 from ..extraction.filler_notice import is_mostly_padding
 from ..extraction.truncation_notice import describe_truncation
 from ..messages import Hint, Message, Setting, either, to_message
-from ..model_info.feature_traits import get_traits
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import get_model_folder
 from ..outputs.readers.index import describe_paths
@@ -23,7 +21,6 @@ from ..runtimes.devices import Device
 from ..settings import FeatureSettings
 from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_setting_names
-from ..settings.recipes import list_recipes
 from ..settings.reference_config import limit_i3d_step
 from ..settings.sampling_choices import list_unused_settings
 from ..storage.paths.locations import display_location, join_location
@@ -53,8 +50,6 @@ class RunNotices:
         self._provenance = context.provenance
         self._has_benchmark = has_benchmark
         self._tails = DroppedTails()
-        self._colors = ColorNotice()
-        self._with_default_colors = {name for name in request.features if has_default_colors(request, name)}
         self._mixed_settings = MixedSettingsNotice(context)
         self._reencoded = ReencodedOutputsNotice(context)
         self._unverified = UnverifiedOutputsNotice(context, request.recipe)
@@ -97,8 +92,6 @@ class RunNotices:
                 self._displaced_namesakes.add(action.displaced_path)
             else:
                 self._displaced_originals.add(action.displaced_path)
-        if outcome.extractor_name in self._with_default_colors:
-            self._colors.add(outcome.location, outcome.ignored_color_matrix, is_saved=bool(outcome.files))
         if outcome.status == "skipped":
             self._num_kept += 1
             if outcome.extractor_name in self._without_checkpoint:
@@ -182,13 +175,6 @@ def _warn_about_untracked_files(name: str) -> None:
     )
     hint = "for a new output folder, declare a checkpoint, a config file or a folder as `weights = Weights(path=…)`"
     log.warning(Message("{}", cause, hints=[hint]))
-
-
-def has_default_colors(request: Request, name: str) -> bool:
-    """Return True for an embedding model, unless the user has set `colors` or chosen a built-in recipe."""
-    is_given = not request.given_settings.isdisjoint(["colours", f"{name}.colours"])
-    is_benchmark = request.run.recipe in list_recipes()
-    return not is_given and not is_benchmark and not get_traits(request.get_feature_name(name)).is_measurement
 
 
 def warn_about_stride_gaps(request: Request, extractors: Iterable[ExtractorCore]) -> None:

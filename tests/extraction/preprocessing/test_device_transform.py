@@ -32,6 +32,7 @@ from video_features.extraction.preprocessing import device_transform, resizing
 from video_features.extraction.preprocessing.device_transform import DeviceTransform, matches_cpu
 from video_features.media import Frame, iter_frames, open_source
 from video_features.media.rendering.frame_converter import get_yuv_planes
+from video_features.media.rendering.render_plan import RenderPlan
 from video_features.media.source import LazyFrame
 from video_features.models import i3d, i3d_resnet50, r21d, raft, s3d, slowfast, synchformer, videomae_v2
 from video_features.runtimes import pytorch
@@ -167,7 +168,7 @@ class TrafficCounter(TorchDispatchMode):
 
 @pytest.mark.skipif(not IS_X86, reason="elsewhere, FFmpeg converts the colors")
 def test_traffic_of_a_1080p_frame_for_clip() -> None:
-    planes = get_yuv_planes(av.VideoFrame(1920, 1080, "yuv420p"), None)
+    planes = get_yuv_planes(av.VideoFrame(1920, 1080, "yuv420p"), RenderPlan())
     frame = Frame(Fraction(0), Fraction(1), LazyFrame(pytest.fail, lambda: planes))
     transform = DeviceTransform(ImageTransform(resize=(224,), interpolation="bicubic", crop=(224, 224)), CPU)
     transform([frame])  # uploads the constants

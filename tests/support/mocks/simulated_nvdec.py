@@ -42,6 +42,4 @@ class FakeGpuContext:
 @pytest.fixture(autouse=True)
 def side_data_of_fake_frames(monkeypatch: pytest.MonkeyPatch) -> None:
     """PyAV's class takes only its own frames, which real GPU frames are."""
-    monkeypatch.setattr(
-        "video_features.media.rendering.frame_converter.SideDataContainer", lambda frame: frame.side_data
-    )
+    monkeypatch.setattr("video_features.media.rendering.side_data.SideDataContainer", lambda frame: frame.side_data)

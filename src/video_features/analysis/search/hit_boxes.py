@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 
 import numpy as np
@@ -11,7 +11,7 @@ import numpy.typing as npt
 from PIL import Image, ImageDraw
 
 from ...errors import MediaError
-from ...media import iter_samples, open_source
+from ...media import MediaSource, iter_samples, open_source
 from ...media.source import ReadOptions
 from ...outputs.provenance import OutputMetadata
 from ...outputs.segments import SegmentRow
@@ -39,25 +39,29 @@ def measure_frame(location: str, metadata: OutputMetadata) -> tuple[Pair, Pair]:
     settings = metadata.provenance.settings
     with open_source(location, fps=1) as source:
         source.warnings.is_quiet = True  # the extraction has reported them
-        track = source.frame_track(ReadOptions(square_pixels=settings.get("square_pixels") is True))
+        one_view = settings.get("as_stored") is False
+        square_pixels = settings.get("square_pixels")
+        options = ReadOptions(
+            one_view=one_view,
+            square_pixels="auto" if square_pixels == "auto" else square_pixels is True,
+            container_crop=settings.get("container_crop") is True,
+        )
+        track = source.frame_track(options)
         if settings.get("video_stream") is not None and track.describe().stream != metadata.source.stream:
             raise MediaError(f"{display_location(location)}: the model has read another video stream")
-        if _has_container_crop(track):
-            raise MediaError(
-                f"{display_location(location)}: the container declares a crop, which only some players apply"
-            )
-        height, width, _ = next(iter_samples(source, track)).rgb.shape
+        height, width = _measure_first_frame(source, options)
+        as_displayed = replace(options, one_view=True, container_crop=True)
+        if options != as_displayed and _measure_first_frame(source, as_displayed) != (height, width):
+            raise MediaError(f"{display_location(location)}: the model has read parts of the frames that players hide")
     region = settings.get("box")
     is_region = isinstance(region, list | tuple) and len(region) == 4  # a model's own setting may have this name
     origin = region[:2] if region and is_region else (0, 0)
     return np.array(origin, float), np.array([width, height], float)
 
 
-def _has_container_crop(track: object) -> bool:
-    from ...media.rendering.container_crop import choose_crop  # most searches need no PyAV
-    from ...media.video.video_track import VideoFileTrack
-
-    return isinstance(track, VideoFileTrack) and choose_crop(track.container, track.stream, apply=True) is not None
+def _measure_first_frame(source: MediaSource, options: ReadOptions) -> tuple[int, int]:
+    height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
+    return height, width
 
 
 @dataclass(frozen=True)

@@ -167,7 +167,6 @@ class VideoExtractor(ExtractorCore):
             segment=segment,
             columns=columns,
             max_bytes=self._max_bytes,
-            channels=shared.channels,
             box=shared.box,
             on_sample=on_sample,
             on_file_property=columns.note_file_property,

@@ -1,7 +1,8 @@
-"""Handles FFmpeg's custom channel layouts, and measures the weight of each channel in FFmpeg's downmix."""
+"""Handles FFmpeg's custom channel layouts, and finds the weight of each channel in a mono mix."""
 
 from __future__ import annotations
 
+import math
 from functools import cache
 from typing import cast
 
@@ -11,6 +12,8 @@ from av.audio.frame import AudioFrame
 from av.container import InputContainer
 from av.error import FFmpegError
 from av.filter import Graph
+
+from ..source import AudioChunk
 
 PROBE_SAMPLE_RATE = 48_000  # Hz; the weights do not depend on it
 PROBE_LEVEL = 1 << 30  # of the int32 impulses that measure the weights; half of full scale
@@ -39,6 +42,30 @@ def detach_custom_layouts(container: InputContainer) -> dict[int, str]:
             is_name_complete = layout.name.endswith(")")  # PyAV truncates long names
             names[stream.index] = layout.name if is_name_complete else count_only_layout
     return names
+
+
+def mix_channels(waveform: npt.NDArray[np.float32], weights: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
+    """Return the weighted sum of the channels: (n, channels) → (n,)."""
+    mixed: npt.NDArray[np.float32] = waveform[:, 0] * weights[0]
+    for channel in range(1, len(weights)):  # much faster than np.sum over such a short axis
+        mixed += waveform[:, channel] * weights[channel]
+    return mixed
+
+
+def choose_mono_weights(chunk: AudioChunk, count: int) -> npt.NDArray[np.float32]:
+    """Return the weights (count,) with which a player mixes a chunk's channels for one speaker."""
+    mean = np.full(count, 1 / count, np.float32)
+    if count <= 2:
+        return mean
+    if chunk.omnidirectional_channel is None:
+        weights = measure_downmix_weights(chunk.layout or f"{count} channels", count)
+        return mean if weights is None else weights
+    weights = np.zeros(count, np.float32)
+    weights[chunk.omnidirectional_channel] = 1
+    has_stereo_pair = count - math.isqrt(count) ** 2 == 2  # after the sound field, as for a narrator
+    if has_stereo_pair:
+        weights[-2:] = 0.5
+    return weights
 
 
 @cache

@@ -1,38 +1,31 @@
-"""Downmixes audio to mono by FFmpeg's channel layouts, and detects channels that cancel each other out."""
+"""Downmixes audio to mono, as the `channels` setting specifies."""
 
 from __future__ import annotations
 
 from fractions import Fraction
-from itertools import pairwise
+from functools import cached_property
 
 import numpy as np
 import numpy.typing as npt
 from av.audio.layout import AudioLayout
 
-from ...messages import Hint
-from ..source import INT16_FULL_SCALE, AudioChunk, AudioTrack, SourceWarnings
+from ..source import INT16_FULL_SCALE, AudioChunk, AudioTrack
 from .audio_track import AudioFileTrack
-from .channel_layouts import measure_downmix_weights
+from .channel_layouts import choose_mono_weights, measure_downmix_weights, mix_channels
+from .phase_cancellation import TimeRange, find_cancelled_ranges, measure_pieces
 
 MonoSamples = npt.NDArray[np.float32]
 
-AUDIBLE_POWER = 1e-6  # −60 dB of full scale
-# If the mix has less than this fraction of the power expected of uncorrelated channels, the channels are out of phase.
-MIN_MIX_POWER_RATIO = 0.25
-POWER_STRIDE = 7  # the power is estimated from every seventh sample
-MIN_CANCELLATION_SECONDS = Fraction(1, 2)  # shorter cancellation also occurs in normal music
-
 
 class Downmixer:
-    """Mixes audio to mono as the `channels` setting specifies.
+    """Mixes audio to mono.
 
-    `track` is needed only for "loudest". With `in_16_bits`, samples are first rounded and clipped to 16 bits.
+    "loudest" and "auto" look ahead in `track`. With `in_16_bits`, samples are first rounded and clipped to 16 bits.
     """
 
     def __init__(self, track: AudioTrack | None = None, channels: str = "mean", *, in_16_bits: bool = False) -> None:
         self.settings = channels, in_16_bits
         self._track = track
-        self._cancellation = _PhaseCancellationDetector()
 
     def mix(self, chunk: AudioChunk) -> MonoSamples:
         """Mix a chunk to mono: (n, channels) → (n,)."""
@@ -43,33 +36,28 @@ class Downmixer:
             return waveform[:, 0]
         if mode in ("left", "right", "loudest"):
             return np.ascontiguousarray(waveform[:, self._select_channel(chunk, count)])
-        weights = self._weights(chunk, count)
-        mixed = waveform[:, 0] * weights[0]
-        for channel in range(1, count):  # much faster than np.sum over such a short axis
-            mixed += waveform[:, channel] * weights[channel]
         if mode == "mean":
-            mixed /= np.float32(count)
-        # Warn if the channels are out of phase, and so cancel each other out.
-        self._cancellation.add(chunk, waveform, mixed, weights / weights.sum())
+            return mix_channels(waveform, np.ones(count, np.float32)) / np.float32(count)
+        if mode == "downmix":
+            return mix_channels(waveform, _get_ffmpeg_weights(chunk, count))
+        weights = choose_mono_weights(chunk, count)
+        mixed = mix_channels(waveform, weights)
+        for piece in measure_pieces(chunk, waveform, weights):
+            if piece.cancels and self._is_lasting_cancellation(*piece.locate(chunk)):
+                mixed[piece.samples] = waveform[piece.samples, piece.first_loud_channel]
         return mixed
 
-    def finish(self) -> None:
-        self._cancellation.finish()
+    def _is_lasting_cancellation(self, start: Fraction, end: Fraction) -> bool:
+        if self._cancelled_ranges is None:
+            return True
+        return any(since < end and start < until for since, until in self._cancelled_ranges)
 
-    def _weights(self, chunk: AudioChunk, count: int) -> MonoSamples:
-        """Return each channel's weight in FFmpeg's downmix.
-
-        For the "mean" setting, all weights are 1, and `mix` divides the sum by the number of channels.
-        """
-        mode, _ = self.settings
-        ones = np.ones(count, np.float32)
-        if mode == "mean":
-            return ones
-        layout = chunk.layout or f"{count} channels"
-        weights = measure_downmix_weights(layout, count)
-        if weights is None and chunk.warnings is not None:
-            chunk.warnings.add(f"FFmpeg cannot mix {layout} to mono; using the mean of the channels")
-        return ones / np.float32(count) if weights is None else weights
+    @cached_property
+    def _cancelled_ranges(self) -> list[TimeRange] | None:
+        """None if the track cannot be read ahead. Ordinary audio never gets here, and so is decoded only once."""
+        if not isinstance(self._track, AudioFileTrack) or self._track.container.is_live:
+            return None
+        return find_cancelled_ranges(self._track)
 
     def _select_channel(self, chunk: AudioChunk, count: int) -> int:
         """Return the index of the left, the right or the loudest of `count` channels."""
@@ -82,55 +70,11 @@ class Downmixer:
         return int(np.argmax(chunk.waveform.var(axis=0) if powers is None else powers))
 
 
-class _PhaseCancellationDetector:
-    """Warns once if the channels cancel each other out in the mono mix for at least half a second."""
-
-    def __init__(self) -> None:
-        self._start_seconds: Fraction | None = None  # where the current cancellation began
-        self._duration = Fraction(0)
-        self._warnings: SourceWarnings | None = None
-        self._has_normal_audio = False  # True after any audible piece without cancellation
-        self._has_warned = False
-
-    def add(
-        self, chunk: AudioChunk, waveform: MonoSamples, mixed: MonoSamples, weights: npt.NDArray[np.floating]
-    ) -> None:
-        """Inspect an audio chunk, and warn once the channels have canceled each other out in the mix for too long.
-
-        `waveform` is (n, channels), `mixed` is its mono mix (n,), and `weights` are the mixing weights (channels,).
-        A long chunk is inspected piece by piece, because its normal audio would hide a short cancellation.
-        """
-        self._warnings = chunk.warnings
-        for start, stop in pairwise([0, *chunk.piece_ends, len(mixed)]):
-            if self._has_warned or start == stop:
-                return
-            sampled = slice(start, stop, POWER_STRIDE)
-            signals = np.array([*waveform[sampled].T, mixed[sampled]])  # contiguous rows are much faster
-            *powers, mix_power = signals.var(axis=1).tolist()
-            if max(powers) < AUDIBLE_POWER:  # silence says nothing about cancellation
-                continue
-            uncorrelated_mix_power = np.square(weights).dot(powers)
-            if mix_power > MIN_MIX_POWER_RATIO * uncorrelated_mix_power:
-                self._start_seconds = None
-                self._duration = Fraction(0)
-                self._has_normal_audio = True
-                continue
-            if self._start_seconds is None:
-                self._start_seconds = chunk.seconds + Fraction(start, chunk.rate)
-            self._duration += Fraction(stop - start, chunk.rate)
-            if self._duration >= MIN_CANCELLATION_SECONDS:
-                self._warn()
-
-    def finish(self) -> None:
-        """Warn about a cancellation of less than half a second, too, if the track has no other audible audio."""
-        if not (self._has_warned or self._has_normal_audio):
-            self._warn()
-
-    def _warn(self) -> None:
-        if self._start_seconds is not None and self._warnings is not None:
-            self._has_warned = True
-            self._warnings.add(
-                f"from {float(self._start_seconds):.2f} s on, the channels cancel each other out, as if one were "
-                "inverted, so the mix is nearly silent",
-                hints=[Hint("use {channels}", channels="left")],
-            )
+def _get_ffmpeg_weights(chunk: AudioChunk, count: int) -> MonoSamples:
+    layout = chunk.layout or f"{count} channels"
+    weights = measure_downmix_weights(layout, count)
+    if weights is not None:
+        return weights
+    if chunk.warnings is not None:
+        chunk.warnings.add(f"FFmpeg cannot mix {layout} to mono; using the mean of the channels")
+    return np.ones(count, np.float32) / np.float32(count)

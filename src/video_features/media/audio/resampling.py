@@ -42,7 +42,6 @@ class MonoResampler:
     def finish(self) -> MonoSamples:
         """Return the samples that remain after the last chunk."""
         if not self._is_finished:
-            self.mixer.finish()
             self._samples = _join(self._resampler.flush())
             self._is_finished = True
         return self._samples

@@ -28,7 +28,7 @@ from ..source import (
 )
 from ..timeline.segments import Segment
 from ..timeline.timestamps import FrameTimes
-from ..video.video_track import DeinterlacedTrack, VideoFileTrack
+from ..video.video_track import VideoFileTrack
 from .container import AvInput, Container
 from .file_track import AnyFileTrack, FileTrack, TrackSamples, decode_track, decode_tracks
 from .stream_selection import select_audio_stream, select_video_stream
@@ -94,8 +94,7 @@ class MediaFile:
         stream = self._video_streams[selector]
         key = stream.index, conversion
         if key not in self._video_tracks:
-            track_class = DeinterlacedTrack if options.deinterlace is True else VideoFileTrack
-            self._video_tracks[key] = track_class(self.container, stream, conversion)
+            self._video_tracks[key] = VideoFileTrack(self.container, stream, conversion)
         return self._video_tracks[key]
 
     def sound_track(self, options: ReadOptions) -> AudioFileTrack:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ...errors import MediaError
 from ..open_source import open_source
-from ..source import PLAYBACK_READ_OPTIONS
+from ..source import DEFAULT_READ_OPTIONS
 from ..timeline.timecodes import Timecode
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ def probe_range(location: str) -> MediaRange:
         owners: list[Stream | InputContainer] = [*handle.streams.video, handle, *handle.streams]
         timecode = _find_timecode(owners)
         try:
-            track = source.frame_track(PLAYBACK_READ_OPTIONS)
+            track = source.frame_track(DEFAULT_READ_OPTIONS)
         except MediaError:  # an audio file
             return MediaRange(timecode)
         seconds = None if track.end_seconds is None else float(track.end_seconds)

@@ -22,6 +22,7 @@ from av.video.reformatter import ColorRange
 from ..rendering.box import Box
 from ..rendering.chroma_grid import ChromaUpsampler, is_on_chroma_grid
 from ..rendering.frame_filters import CENTERED_CHROMA
+from ..rendering.render_plan import choose_pixel_aspect, stretch_width
 from ..rendering.scaler_tags import YUV_MATRICES, FrameTags, create_hiding_filter
 from ..source import DecodedFrame, Frame
 
@@ -134,7 +135,7 @@ class FrameFormatter:
         pixel_aspect: The width of a stored pixel divided by its height, before rotation.
         has_shifted_fields: A crop has removed an odd number of lines at the top, so the declared field order is wrong.
         is_blended: Use the RGB frames, in which transparent pixels are blended with a background.
-        box: The region to keep of each rotated frame, before `size` applies.
+        box: The region to keep of each displayed frame, as for `extract`, before `size` applies.
         maps_tones: Use the tone-mapped RGB frames in place of HDR frames, and tag them as BT.709.
 
     Attributes:
@@ -158,12 +159,15 @@ class FrameFormatter:
     ) -> None:
         """Choose the size, pixel format and interlacing of all converted frames from the `first` frame."""
         self._is_blended = is_blended
-        self._box = box
         self._maps_tones = maps_tones
         decoded = self._get_decoded(first)
+        self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
+        self._box = None
+        if box is not None:
+            corrected = choose_pixel_aspect(pixel_aspect, square_pixels="auto")
+            self._box = _to_stored_pixels(box, decoded, 1 / corrected if first.is_transposed else corrected)
         self.source_size = self._measure(decoded)
         self.is_hdr = decoded.is_hdr
-        self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
         self._keeps_size = size is None
         self._crops = isinstance(size, tuple)
         self.has_added_bars = False
@@ -248,9 +252,7 @@ class FrameFormatter:
 
     def _measure(self, decoded: DecodedFrame) -> Size:
         """Return the size of a frame after rotation and `box`. Raises MediaError if the box does not fit."""
-        width, height = decoded.pixels.width, decoded.pixels.height
-        if decoded.is_transposed:
-            width, height = height, width
+        width, height = _get_rotated_size(decoded)
         if self._box is None:
             return width, height
         self._box.check_fits(width, height)
@@ -309,6 +311,21 @@ class FrameFormatter:
             return f"{min(width, self.size[0])}:{min(height, self.size[1])}:0:0:exact=1"
         shape = Fraction(*self.size) * self.pixel_aspect / self._source_aspect  # in the source's pixels
         return f"{min(width, _round_to_even(height * shape))}:{min(height, _round_to_even(width / shape))}"
+
+
+def _get_rotated_size(decoded: DecodedFrame) -> Size:
+    width, height = decoded.pixels.width, decoded.pixels.height
+    return (height, width) if decoded.is_transposed else (width, height)
+
+
+def _to_stored_pixels(box: Box, decoded: DecodedFrame, aspect: Fraction) -> Box:
+    """Convert a box from square pixels to those of the rotated frame. Raises MediaError if it does not fit."""
+    width, height = _get_rotated_size(decoded)
+    displayed_width = stretch_width(width, aspect)
+    box.check_fits(displayed_width, height)
+    left = min(width - 1, round(box.x * width / displayed_width))
+    right = round((box.x + box.width) * width / displayed_width)
+    return box._replace(x=left, width=max(1, right - left))
 
 
 def _is_bottom_field_first(frame: VideoFrame) -> bool:

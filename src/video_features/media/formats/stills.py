@@ -32,7 +32,7 @@ from ..checks.placeholders import describe_pointer_file
 from ..identification.identity import Identity
 from ..parsers.tiff_pages import is_multipage_tiff
 from ..rendering.narrow_band import MAX_NARROW_LEVELS, FfmpegInput
-from ..rendering.renderer import ColorTags, Renderer
+from ..rendering.renderer import HDR_TRANSFERS, ColorTags, Renderer
 from ..source import (
     DEFAULT_READ_OPTIONS,
     RGB,
@@ -134,7 +134,12 @@ class Stills:
                 f"{self.location}: {self.kind} cannot be deinterlaced", hints=[Hint("remove {deinterlace}")]
             )
         # Keep only the options that affect how images are rendered.
-        options = ReadOptions(tone_map=options.tone_map, bit_depth=options.bit_depth, background=options.background)
+        options = ReadOptions(
+            tone_map=options.tone_map,
+            bit_depth=options.bit_depth,
+            background=options.background,
+            reports_lost_alpha=options.reports_lost_alpha,
+        )
         if options == DEFAULT_READ_OPTIONS:
             return self
         if options not in self._other_tracks:
@@ -170,6 +175,10 @@ class Stills:
             size = self._size(k)
             for track in active:
                 yield track, Frame(k / self.fps, (k + 1) / self.fps, partial(track._picture, k), size)
+
+    def may_have_alpha_or_hdr(self) -> bool:
+        """Return False if the headers show that neither `background` nor `tone_map` can change a frame."""
+        return True
 
     def _active(self, tracks: Collection[Track]) -> list[Stills]:
         """Return this source's tracks that the caller still wants to read."""
@@ -233,6 +242,9 @@ class ImageFolder(Stills):
                 self.warnings.add(f"each file counts as a frame, although {left.name} and {right.name} may be the same")
                 break
 
+    def may_have_alpha_or_hdr(self) -> bool:
+        return any(map(_may_have_alpha_or_hdr, self._images))
+
     def _picture(self, k: int) -> RGB:
         """Decode image number `k` of the folder to RGB."""
         path = self._images[k]
@@ -264,6 +276,16 @@ class ImageFolder(Stills):
                 return image.height, image.width
         except Exception:  # `_picture` reports the error
             return None
+
+
+def _may_have_alpha_or_hdr(path: Path | MemberFile) -> bool:
+    if path.suffix.lower() in (".jpg", ".jpeg"):
+        return False
+    try:
+        with _open_image(path) as image, path.open("rb") as file:
+            return image.has_transparency_data or read_color_tags(file).transfer in HDR_TRANSFERS
+    except Exception:  # `_picture` reports the error
+        return True
 
 
 def _build_ffmpeg_arguments(paths: Sequence[Path], fps: Fraction) -> list[str]:
@@ -310,6 +332,9 @@ class FrameArray(Stills):
     ) -> None:
         self._rgb = rgb
         super().__init__(len(rgb), identity, fps=fps, segment=segment)
+
+    def may_have_alpha_or_hdr(self) -> bool:
+        return False
 
     def _picture(self, k: int) -> RGB:
         return cast(RGB, self._rgb[k])

@@ -72,11 +72,18 @@ def find_mp4_track(file: IO[bytes], track_id: int) -> Element | None:
     return None
 
 
+def find_sample_entry(file: IO[bytes], track: Element) -> Element | None:
+    """Return a track's first sample description."""
+    for table in find_boxes(file, b"mdia", b"minf", b"stbl", b"stsd", within=track):
+        return next(iter_boxes(file, table.start + 8, table.end), None)
+    return None
+
+
 def iter_sample_entry_boxes(file: IO[bytes], track: Element) -> Iterator[Element]:
-    """Yield the boxes inside a track's first sample description."""
-    for table in islice(find_boxes(file, b"mdia", b"minf", b"stbl", b"stsd", within=track), 1):
-        for entry in islice(iter_boxes(file, table.start + 8, table.end), 1):
-            yield from iter_boxes(file, entry.start + SAMPLE_ENTRY_BYTES, entry.end)
+    """Yield the boxes inside a video track's first sample description."""
+    entry = find_sample_entry(file, track)
+    if entry is not None:
+        yield from iter_boxes(file, entry.start + SAMPLE_ENTRY_BYTES, entry.end)
 
 
 def read_last_sample_ticks(file: IO[bytes], track_id: int) -> int:

@@ -1,4 +1,4 @@
-"""Finds alpha channels that are stored separately from the color data, which FFmpeg's default decoders ignore.
+"""Finds alpha channels that are unused, and those stored beside the colors, which FFmpeg's default decoders ignore.
 
 WebM attaches alpha to the packets of VP8 and VP9. AVIF and HEIC store it as a grayscale stream of its own.
 """
@@ -6,21 +6,61 @@ WebM attaches alpha to the packets of VP8 and VP9. AVIF and HEIC store it as a g
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
+from functools import cache
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from av.codec.context import CodecContext
+from av.video.format import VideoFormat
 from av.video.frame import VideoFrame
 
 from ...errors import MediaError
 from ...messages import Hint
-from ..containers.container import HEADER_BYTES, Container, iter_packets
+from ..containers.container import (
+    HEADER_BYTES,
+    Container,
+    get_same_stream,
+    get_time_base,
+    iter_packets,
+    once_per_stream,
+)
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS, decoding_error
+from .renderer import is_alpha_unused
+from .scaler_tags import UNSPECIFIED
 
 if TYPE_CHECKING:
     from av.video.stream import VideoStream
 
 LIBVPX_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
 HEIF_ALPHA = re.compile(rb"urn:mpeg:(mpegB:cicp:systems:auxiliary:alpha|hevc:2015:auxid:1)")
+MAX_TRANSPARENT_FRAMES = 100  # a fade-in has begun by then
+MAX_HEIF_ALPHA_PIXELS = 1 << 30
+
+
+@cache
+def may_have_alpha(format_name: str) -> bool:
+    format = VideoFormat(format_name)
+    return format.has_palette or any(component.is_alpha for component in format.components)
+
+
+@once_per_stream
+def has_unused_alpha(container: Container, stream: VideoStream) -> bool:
+    """Return whether the frames' alpha is 0 from the start and stays so, although there is a picture behind it."""
+    format = stream.codec_context.format
+    if format is None or not may_have_alpha(format.name):
+        return False
+    hides_picture = False
+    with container.probe() as handle:
+        unread = get_same_stream(handle, stream)
+        unread.codec_context.thread_count = 1
+        for frame in islice(handle.decode(unread), MAX_TRANSPARENT_FRAMES):
+            frame.colorspace = frame.color_primaries = frame.color_trc = UNSPECIFIED  # the scaler refuses some tags
+            rgba = frame.reformat(format="rgba", threads=1).to_ndarray()
+            if rgba[..., 3].any():
+                return False
+            hides_picture = hides_picture or is_alpha_unused(rgba[..., :3], rgba[..., 3])
+    return hides_picture
 
 
 def has_webm_alpha(container: Container, stream: VideoStream) -> bool:
@@ -40,7 +80,7 @@ def create_webm_alpha_decoder(container: Container, stream: VideoStream) -> Any:
     except ValueError as error:
         raise MediaError(
             f"{container.location}: this FFmpeg lacks libvpx, which decodes alpha in WebM",
-            hints=[Hint("omit {background}")],
+            hints=[Hint("{as_stored} ignores the alpha channel", as_stored=True)],
         ) from error
     for name in ("colorspace", "color_range", "color_primaries", "color_trc"):
         setattr(decoder, name, getattr(stream.codec_context, name))
@@ -58,6 +98,36 @@ def find_heif_alpha(container: Container, stream: VideoStream) -> VideoStream | 
             if has_same_shape:
                 return other
     return None
+
+
+class HeifAlpha:
+    """The alpha channel of an AVIF or HEIC image or animation, in memory. Raises MediaError if it cannot be decoded."""
+
+    def __init__(self, container: Container, stream: VideoStream, alpha_stream: VideoStream) -> None:
+        if alpha_stream.frames * stream.codec_context.width * stream.codec_context.height > MAX_HEIF_ALPHA_PIXELS:
+            raise MediaError(
+                f"{container.location}: the alpha channel of this animation is too large to keep in memory",
+                hints=[Hint("{as_stored} ignores it", as_stored=True)],
+            )
+        self._frames = _decode_all_frames(container, alpha_stream)
+        to_color_ticks = get_time_base(alpha_stream) / get_time_base(stream)
+        self._ticks = [(frame.pts or 0) * to_color_ticks for frame in self._frames]
+
+    def get_frame(self, decoded: VideoFrame) -> VideoFrame:
+        """Return the gray image that belongs to a color frame."""
+        return self._frames[max(0, bisect_right(self._ticks, decoded.pts or 0) - 1)]
+
+
+@once_per_stream
+def _decode_all_frames(container: Container, stream: VideoStream) -> list[VideoFrame]:
+    try:
+        with container.reopen() as reopened:
+            frames = list(reopened.handle.decode(get_same_stream(reopened.handle, stream)))
+    except FFMPEG_ERRORS as error:
+        raise decoding_error(container.location, None, error) from error
+    if not frames:
+        raise MediaError(f"{container.location}: the alpha channel has no frame", hints=["is the file damaged?"])
+    return frames
 
 
 def decode_first_frame(container: Container, stream: VideoStream) -> VideoFrame:

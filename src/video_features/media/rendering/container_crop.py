@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import IO, TYPE_CHECKING, NamedTuple
 
-from ...messages import Hint
 from ..containers.container import MATROSKA, MP4, Container, once_per_stream
 from ..parsers.container_elements import (
     Element,
@@ -45,6 +44,9 @@ class Margins(NamedTuple):
     bottom: int
 
 
+NO_MARGINS = Margins(0, 0, 0, 0)
+
+
 class _Rectangle(NamedTuple):
     left: int
     top: int
@@ -52,27 +54,22 @@ class _Rectangle(NamedTuple):
     height: int
 
 
-def choose_crop(container: Container, stream: VideoStream, *, apply: bool) -> Margins | None:
-    """Return the margins to remove from the frames of a stream. Warns about a declared crop that is not applied."""
+def find_container_crop(container: Container, stream: VideoStream) -> Margins:
+    """Return the margins that players remove from the frames of a stream."""
     width, height = stream.codec_context.width, stream.codec_context.height
     if container.format not in (MP4, MATROSKA) or not width or not height:
-        return None
+        return NO_MARGINS
     try:
         crop = _read_crop(container, stream)
     except (struct.error, ZeroDivisionError):  # FFmpeg ignores a malformed declaration, too
-        return None
+        return NO_MARGINS
     if crop is None or (crop.width, crop.height) == (width, height):  # the codec may declare the same crop
-        return None
+        return NO_MARGINS
     margins = Margins(crop.left, crop.top, width - crop.left - crop.width, height - crop.top - crop.height)
     declared = f"the container crops the {width}×{height} frames to {crop.width}×{crop.height}"
     if min(margins) < 0 or min(crop.width, crop.height) < 1:
         container.warnings.add(f"{declared}, which does not fit into them; the crop is ignored")
-        return None
-    if not apply:
-        container.warnings.add(
-            f"{declared}, but full frames are read", hints=[Hint("{container_crop} applies it", container_crop=True)]
-        )
-        return None
+        return NO_MARGINS
     return margins
 
 

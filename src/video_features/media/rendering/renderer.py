@@ -1,4 +1,4 @@
-"""Applies `tone_map`, `bit_depth` and `background` to decoded pixels, or warns when a source needs one of them.
+"""Applies `tone_map`, `bit_depth` and `background` to decoded pixels.
 
 Tone mapping converts HDR (PQ and HLG, ITU-R BT.2100) to SDR (BT.709). PyAV is built without zscale, so NumPy computes
 the equivalent of this FFmpeg filter chain:
@@ -21,11 +21,12 @@ from ..source import RGB, ReadOptions, SourceWarnings
 from .narrow_band import ColorModel, FfmpegInput, ValueBand
 
 MIN_OPAQUE_ALPHA = 250  # of 255; lossy codecs do not preserve full opacity exactly
+MIDDLE_GRAY = 128, 128, 128  # both black and white drawings show on it
 
 Floats = npt.NDArray[np.float32]
 
 PQ, HLG = 16, 18  # transfer characteristics in ITU-T H.273
-TRANSFER_NAMES = {PQ: "PQ", HLG: "HLG"}
+HDR_TRANSFERS = (PQ, HLG)
 # The peak luminance that tone mapping assumes. The file's HDR metadata is ignored, so that identical frames give
 # identical features, even if remuxing or cutting has changed the metadata.
 PEAK_NITS = 1000
@@ -54,27 +55,20 @@ class Renderer:
     """Reduces pixels to 8-bit RGB, by the same rules for FFmpeg's frames and Pillow's images. Thread-safe.
 
     `ffmpeg_input` is for the command that a warning suggests. It is None if ffmpeg cannot read the source.
+
+    Attributes:
+        trusts_alpha: Whether the source is known to use its alpha channel. Otherwise, see `is_alpha_unused`.
     """
 
     def __init__(self, options: ReadOptions, warnings: SourceWarnings, ffmpeg_input: FfmpegInput | None = None) -> None:
         self.options = options
+        self.trusts_alpha = False
         self._warnings = warnings
         self._band = warnings.share_value_band(ValueBand(options.bit_depth or 16, ffmpeg_input))
 
-    def needs_tone_mapping(self, tags: ColorTags) -> bool:
-        """Return whether pixels with these tags are to be tone-mapped. Warns about HDR without `tone_map`."""
-        if tags.transfer not in TRANSFER_NAMES:
-            return False
-        if self.options.tone_map is None:
-            self._warnings.add(
-                f"HDR ({TRANSFER_NAMES[tags.transfer]}) is read as SDR, so frames look washed out",
-                hints=[Hint("{tone_map} converts them", tone_map="mobius")],
-            )
-        return self.options.tone_map is not None
-
     def may_be_narrow(self, tags: ColorTags) -> bool:
         """Return whether `note_values` still needs frames. HDR has a fixed scale, which must not be stretched."""
-        return not self._band.is_wide and tags.transfer not in TRANSFER_NAMES
+        return not self._band.is_wide and tags.transfer not in HDR_TRANSFERS
 
     def note_values(self, planes: Sequence[npt.NDArray[np.uint16]], color_model: ColorModel, tags: ColorTags) -> None:
         """Record a frame's 16-bit values before `apply_bit_depth`, for the warning about a narrow band."""
@@ -107,21 +101,32 @@ class Renderer:
 
     def render(self, pixels: npt.NDArray[Any], tags: ColorTags) -> RGB:
         """Convert RGB or RGBA, uint8 or uint16 (H, W, 3 or 4), to uint8 (H, W, 3)."""
-        if self.needs_tone_mapping(tags) and self.options.tone_map:
+        if tags.transfer in HDR_TRANSFERS and self.options.tone_map:
             rgb = tone_map(pixels[..., :3], tags, self.options.tone_map)
         else:
             rgb = _upper_byte(pixels[..., :3])
         return self.composite(rgb, _upper_byte(pixels[..., 3])) if pixels.shape[2] == 4 else rgb
 
     def composite(self, rgb: RGB, alpha: npt.NDArray[np.uint8]) -> RGB:
-        """Blend a frame over `background`. Without a background, return the frame, and warn if it has transparency."""
-        if self.options.background is None:
-            if alpha.min() < MIN_OPAQUE_ALPHA and alpha.any():  # screen recorders leave an unused alpha channel at 0
+        """Blend a frame over `background`, if there is one."""
+        color = self.options.background
+        if color is None:
+            if self.options.reports_lost_alpha and alpha.min() < MIN_OPAQUE_ALPHA and alpha.any():
                 self.warn_about_transparency()
             return rgb
-        background = np.array(ImageColor.getrgb(self.options.background.replace("auto", "gray"))[:3], np.uint16)
+        if color == "auto":
+            if alpha.min() >= MIN_OPAQUE_ALPHA or (not self.trusts_alpha and is_alpha_unused(rgb, alpha)):
+                return rgb
+            background = np.array(MIDDLE_GRAY, np.uint16)
+        else:
+            background = np.array(ImageColor.getrgb(color)[:3], np.uint16)
         weight = alpha[..., None].astype(np.uint16)
         return ((rgb * weight + background * (255 - weight) + 127) // 255).astype(np.uint8)
+
+
+def is_alpha_unused(rgb: RGB, alpha: npt.NDArray[np.uint8]) -> bool:
+    """Return whether an alpha of 0 hides a whole picture. Screen recorders leave an unused alpha channel at 0."""
+    return not alpha.any() and bool((rgb != rgb[0, 0]).any())
 
 
 def tone_map(pixels: npt.NDArray[Any], tags: ColorTags, curve: str) -> RGB:

@@ -135,8 +135,6 @@ def read_audio_range(
             position += len(block)
             if position >= stop:
                 break
-    if mixer is not None:
-        mixer.finish()
     if len({part.shape[1:] for part in parts}) > 1:
         raise MediaError(
             f"{track.container.location}: the number of audio channels changes",

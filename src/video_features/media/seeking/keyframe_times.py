@@ -82,7 +82,7 @@ def _find_unsupported_kind(track: VideoFileTrack) -> str | None:
 def _find_need_for_every_frame(track: VideoFileTrack) -> str | None:
     """Return which option makes the decoder read every frame, as the end of a log message, or None."""
     if track.needs_every_frame:
-        return Message("with {deinterlace}") if track.options.deinterlace else "for WebM with an alpha channel"
+        return Message("with {deinterlace}") if track.can_start_at_keyframes else "for WebM with an alpha channel"
     return None if track.options.damaged == "keep" else Message("with {damaged}", damaged=track.options.damaged)
 
 

@@ -7,7 +7,6 @@ import math
 from collections import deque
 from collections.abc import Generator, Iterator
 from contextlib import closing, suppress
-from dataclasses import replace
 from fractions import Fraction
 from typing import Any
 
@@ -37,7 +36,7 @@ PREROLL_SECONDS = 1  # decoded before a range, as each packet of a lossy codec d
 MIN_SEEK_SECONDS = 10  # to skip less audio than this, keep decoding instead of seeking
 HISTORY_SECONDS = 5  # decoded audio stays buffered this long, because the next range may overlap the last
 STILLS_FPS = 25  # assumed for thumbnails of an image folder, which has no rate
-DISPLAY_READ_OPTIONS = replace(PLAYBACK_READ_OPTIONS, square_pixels=True, colours="tagged")  # for RGB on a screen
+DISPLAY_READ_OPTIONS = PLAYBACK_READ_OPTIONS
 
 
 class FrameReader:
@@ -203,7 +202,7 @@ def read_frame_at(location: str, seconds: float, fps: float | None = None) -> RG
     """
     time = Fraction(max(0.0, seconds)).limit_denominator(1000)
     with open_source(location, fps=fps or STILLS_FPS, segment=Segment(time)) as source:
-        for frame in iter_samples(source, source.frame_track(DISPLAY_READ_OPTIONS)):
+        for frame in iter_samples(source, source.frame_track(PLAYBACK_READ_OPTIONS)):
             rgb = frame.rgb
             if frame.end_seconds > time:
                 break

@@ -115,12 +115,12 @@ def is_seekable(track: VideoFileTrack) -> bool:
     return track.container.format in SEEKABLE_FORMATS and track.codec in SEEKABLE_CODECS and track.time_scale == 1
 
 
-def find_first_exact_frame(track: VideoFileTrack, keyframe: Frame, later: Iterator[Any]) -> Frame | None:
+def find_first_exact_frame(keyframe: Frame, later: Iterator[Any]) -> Frame | None:
     """Return the first frame after a seek that equals its counterpart in a full decode, or None if decoding ends.
 
     A deinterlaced frame depends on the frame before it, so a deinterlaced keyframe is inexact.
     """
-    if track.options.deinterlace is not True:
+    if not keyframe.is_deinterlaced:
         return keyframe
     following = next(later, None)
     return following if isinstance(following, Frame) else None
@@ -176,7 +176,7 @@ def _decode_from_keyframe(track: VideoFileTrack, keyframe: Fraction, seconds: Fr
     first = next((sample for sample in samples if isinstance(sample, MediaError) or sample.seconds >= keyframe), None)
     if not isinstance(first, Frame) or first.seconds != keyframe:  # decoding did not start at the expected keyframe
         return
-    first = find_first_exact_frame(track, first, samples)
+    first = find_first_exact_frame(first, samples)
     if first is None or first.seconds > seconds:
         return
     pending: list[Frame | MediaError] = [first]  # the frame that is displayed at `seconds`, and any error after it

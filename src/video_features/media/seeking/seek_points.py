@@ -300,7 +300,7 @@ def _start_decoding(
         if isinstance(sample, MediaError) or sample.seconds > seconds:
             break
         if sample.is_keyframe and not sample.is_damaged:
-            first = find_first_exact_frame(track, sample, samples)
+            first = find_first_exact_frame(sample, samples)
             return None if first is None or first.seconds > seconds else chain([first], samples)
     return None
 

@@ -26,6 +26,7 @@ from ...errors import MediaError
 from ...messages import Message
 from ..containers.container import iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
+from ..rendering.frame_converter import Neighbors
 from ..source import ExactPredicate, Frame, FramePredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds
 from ..video.video_track import VideoFileTrack
@@ -54,11 +55,15 @@ class _PacketMismatch(Exception):
     """A decoded frame contradicts the packet index, so the index cannot be trusted for the skipped frames either."""
 
 
+class _InterlacedFrame(Exception):
+    """A frame is to be deinterlaced, which needs its neighbors."""
+
+
 def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: FramePredicate) -> FramesOrError:
     """Yield a track's frames. Each run of unwanted frames is merged into one placeholder frame without pixels.
 
-    Yields nothing if the result might differ from a full decode. If a frame contradicts the packet index after other
-    frames were already yielded, all remaining frames are decoded without skipping.
+    Yields nothing if the result might differ from a full decode. If a frame is interlaced or contradicts the packet
+    index after other frames were already yielded, all remaining frames are decoded without skipping.
     """
     wants_keyframes = isinstance(wants, KeyframePredicate)
     packets = _get_usable_index(track, segment, wants_keyframes=wants_keyframes)
@@ -67,7 +72,9 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
     track.skips_frames = True
     end: Fraction | None = None  # the end of the last frame that was yielded
     trusts_index = True
-    with log_and_ignore((_PacketMismatch, *FFMPEG_ERRORS), log, "Sparse decoding failed"), track.reopen() as reopened:
+    is_interlaced = False
+    reasons_to_stop = _PacketMismatch, _InterlacedFrame, *FFMPEG_ERRORS
+    with log_and_ignore(reasons_to_stop, log, "Sparse decoding has stopped"), track.reopen() as reopened:
         try:
             for frame in _SparseReader(reopened, packets, wants).frames():
                 yield frame
@@ -81,10 +88,15 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
         except _PacketMismatch:
             trusts_index = False
             raise
+        except _InterlacedFrame:
+            is_interlaced = True
+            raise
         return
     # `log_and_ignore` has caught an error of sparse decoding.
     # If no frame was yielded yet, the caller decodes the video instead.
-    if wants_keyframes:
+    if wants_keyframes and is_interlaced:
+        log_once(Message("{keyframes}: all frames of interlaced video are decoded, to deinterlace it"))
+    elif wants_keyframes:
         track.container.warnings.add(
             f"keyframes: all frames from {format_seconds(end or track.start_seconds)} on are decoded, "
             "as a frame is damaged or does not match its packet"
@@ -196,12 +208,13 @@ class _SparseReader:
     def frames(self) -> Iterator[Frame]:
         """Yield the decoded frames, and a placeholder without pixels for each run of skipped frames.
 
-        Raises _PacketMismatch if a frame contradicts the packet index. FFmpeg's errors propagate.
+        Raises _PacketMismatch if a frame contradicts the packet index, and _InterlacedFrame. FFmpeg's errors propagate.
         """
         count = len(self._packets.display_order)
         next_index = 0  # display index of the next frame to yield
         last_decoded = -1
         next_needed = next(self._needed, count)  # display index of the next needed frame
+        planner = self._track.converter.planner
         self._decode_stream_start()
         for run in self._runs:
             for decoded in self._decode(run):
@@ -209,6 +222,9 @@ class _SparseReader:
                 # Frames must arrive in display order, and the decoder must not skip a needed frame.
                 if decoded_index is None or not last_decoded < decoded_index <= next_needed or decoded.is_corrupt:
                     raise _PacketMismatch
+                planner.note_frame(decoded)
+                if planner.needs_deinterlacing(decoded):
+                    raise _InterlacedFrame
                 last_decoded = decoded_index
                 if decoded_index == next_needed:
                     next_needed = next(self._needed, count)
@@ -218,7 +234,7 @@ class _SparseReader:
                 start = self._times.starts[decoded_index]
                 if decoded_index > next_index:
                     yield Frame(self._times.starts[next_index], start, self._fail_on_skipped_frame)
-                yield self._track.build_frame(decoded, start, self._times.start_of(decoded_index + 1))
+                yield self._track.build_frame(decoded, start, self._times.start_of(decoded_index + 1), Neighbors())
                 next_index = decoded_index + 1
         if next_needed < count:  # a needed frame never arrived
             raise _PacketMismatch

@@ -18,7 +18,8 @@ from ...errors import MediaError
 from ...messages import Message
 from ..containers.container import Container, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
-from ..rendering.frame_converter import YUV420_FORMATS, frame_signature, get_gpu_planes
+from ..rendering.frame_converter import YUV420_FORMATS, frame_signature
+from ..rendering.gpu_frames import get_gpu_planes
 
 if TYPE_CHECKING:
     from av.packet import Packet

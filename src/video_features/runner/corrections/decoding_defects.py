@@ -152,7 +152,7 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
     # These modules import FFmpeg.
     from ...media.rendering.alpha import decode_first_frame
     from ...media.rendering.chroma_grid import is_on_chroma_grid
-    from ...media.rendering.container_crop import choose_crop
+    from ...media.rendering.container_crop import NO_MARGINS, find_container_crop
     from ...media.video.video_track import VideoFileTrack
 
     options = ReadOptions.from_settings(probe.extractor.settings)
@@ -160,18 +160,18 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
         track = source.frame_track(options)
         if not isinstance(track, VideoFileTrack):
             return False
-        margins = choose_crop(track.container, track.stream, apply=True)
-        if margins is None:
+        margins = find_container_crop(track.container, track.stream)
+        if margins == NO_MARGINS:
             return False
         frame = decode_first_frame(track.container, track.stream)
-    is_interlaced = bool(frame.interlaced_frame) and not options.deinterlace
+    is_interlaced = bool(frame.interlaced_frame) and options.deinterlace is not True
     return not is_on_chroma_grid(frame.format, margins.left, margins.top, is_interlaced=is_interlaced)
 
 
 def could_seek(extractor: ExtractorCore) -> bool:
     """Return whether older releases seeked in the video for this extractor."""
     takes_audio = extractor.audio is not None or extractor.audio_rate is not None
-    return not takes_audio and not ReadOptions.from_settings(extractor.settings).deinterlace
+    return not takes_audio and ReadOptions.from_settings(extractor.settings).deinterlace is not True
 
 
 def may_skip_first_keyframe(metadata: Mapping[str, Any]) -> bool:

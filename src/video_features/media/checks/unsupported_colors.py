@@ -1,4 +1,4 @@
-"""Detects Dolby Vision without a compatible base layer.
+"""Detects colors that we cannot convert: a matrix that FFmpeg's scaler lacks, and Dolby Vision without a base layer.
 
 PyAV does not expose a stream's Dolby Vision configuration record, so it is read from the file. Its layout is:
 
@@ -11,6 +11,8 @@ from __future__ import annotations
 import struct
 from typing import IO, TYPE_CHECKING
 
+from ...errors import MediaError
+from ...messages import Hint
 from ..containers.container import MATROSKA, MP4, Container, once_per_stream
 from ..parsers.container_elements import (
     find_matroska_track,
@@ -18,10 +20,23 @@ from ..parsers.container_elements import (
     iter_sample_entry_boxes,
     unpack_at,
 )
+from ..rendering.render_plan import has_chroma
+from ..source import ReadOptions
 
 if TYPE_CHECKING:
     from av.video.stream import VideoStream
 
+# The color matrices that FFmpeg's scaler cannot apply, by their ITU-T H.273 code.
+UNSUPPORTED_MATRICES = {
+    8: "YCgCo",
+    11: "SMPTE ST 2085",
+    12: "chromaticity-derived",
+    13: "chromaticity-derived",
+    14: "ICtCp",
+    15: "IPT-C2",
+    16: "YCgCo-Re",
+    17: "YCgCo-Ro",
+}
 RECORD_BOXES = (b"dvcC", b"dvvC", b"dvwC")
 MATROSKA_RECORD = (b"\x41\xe4", b"\x41\xed")  # BlockAdditionMapping, BlockAddIDExtraData
 MATROSKA_RECORD_TYPE = (b"\x41\xe4", b"\x41\xe7")  # BlockAdditionMapping, BlockAddIDType
@@ -29,26 +44,41 @@ MATROSKA_RECORD_TYPE = (b"\x41\xe4", b"\x41\xe7")  # BlockAdditionMapping, Block
 IPT_PROFILES = (5, 10, 20)
 
 
-def warn_about_dolby_vision(container: Container, stream: VideoStream) -> None:
-    """Warn if the colors of a stream are right only after Dolby's own processing."""
+def check_colors(container: Container, stream: VideoStream, options: ReadOptions) -> None:
+    """Raise MediaError if the frames would have wrong colors. Only warn if the options ask for the stored values."""
+    matrix = UNSUPPORTED_MATRICES.get(int(stream.codec_context.colorspace))
+    profile = _find_ipt_profile(container, stream)
+    if profile is not None:
+        cause = f"Dolby Vision profile {profile} needs Dolby's color transform, without which it looks green or purple"
+        remedy = "use an HDR10 or SDR version, or convert it with FFmpeg's libplacebo filter"
+    elif matrix is not None and has_chroma(stream.codec_context.format):
+        cause = f"the {matrix} color matrix is not supported, so frames would have wrong colors"
+        remedy = "convert the video with `ffmpeg -i IN -vf zscale=matrix=709 OUT.mp4`"
+    else:
+        return
+    if options.as_stored or options.colours == "bt601":
+        container.warnings.add(cause, hints=[remedy])
+    else:
+        hints = [remedy, Hint("{colours} reads it with the wrong colors", colours="bt601")]
+        raise MediaError(f"{container.location}: {cause}", hints=hints)
+
+
+def _find_ipt_profile(container: Container, stream: VideoStream) -> int | None:
+    """Return the stream's Dolby Vision profile, if its colors are right only after Dolby's own processing."""
     # Only MP4 and Matroska are parsed, and the affected profiles do not use H.264 or older MPEG codecs.
     if container.format not in (MP4, MATROSKA) or stream.codec_context.name.startswith(("h264", "mpeg")):
-        return
+        return None
     try:
         start = _find_record(container, stream)
         if start is None:  # no Dolby Vision configuration record
-            return
+            return None
         with container.open_binary() as file:
             profile_byte, compatibility_byte = unpack_at(file, start, "2xBxB")  # bytes 2 and 4 of the record
     except struct.error:  # FFmpeg ignores a malformed record, too
-        return
-    profile = profile_byte >> 1  # the upper 7 bits
-    # With a compatibility ID (the upper 4 bits) of 0, these profiles store IPT colors instead of YCbCr.
-    if profile in IPT_PROFILES and compatibility_byte >> 4 == 0:
-        container.warnings.add(
-            f"Dolby Vision profile {profile} is read without its color transform, so frames have wrong colors, often "
-            "green or purple; use an HDR10 or SDR version, or convert it with FFmpeg's libplacebo filter"
-        )
+        return None
+    profile: int = profile_byte >> 1  # the upper 7 bits
+    compatibility_id = compatibility_byte >> 4
+    return profile if profile in IPT_PROFILES and compatibility_id == 0 else None
 
 
 @once_per_stream
