@@ -131,8 +131,6 @@ class ExtractorCore:
     model_file: str = field(default="", repr=False)
     # What identifies a user's own model, besides its settings and the weights of its streams.
     tracked: TrackedModel | None = field(default=None, repr=False)
-    # Warns about ignored color tags. `load` sets this field if `has_default_colors` is true. In a run, `RunNotices`
-    # warns instead.
     # Warns if the settings fill the inputs with repeated frames or silence. Set by `watch_for_filler`.
     filler_notice: FillerNotice | None = field(default=None, repr=False)
     hosts: dict[str, ModelHost] = field(default_factory=dict, init=False, repr=False)

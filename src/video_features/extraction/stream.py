@@ -218,6 +218,11 @@ class Stream:
     def __post_init__(self) -> None:
         self._check_fields()
 
+    @property
+    def served_model(self) -> str:
+        """See `Provenance.served_model`."""
+        return ""
+
     def _check_fields(self) -> None:
         if self.over is not None and self.over.window.tail != "drop":
             raise ValueError(

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import SettingsError
-from ..extraction import ModelCard, Paper, StreamFields
+from ..extraction import ModelCard, Paper, StreamFields, Training
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Message, to_message
 from ..settings import setting
@@ -60,7 +60,13 @@ CARD = ModelCard(
     "token or the mean of the patch tokens.",
     papers=(DINO_V2, DINO_V3, SIGLIP_2),
     shapes_are_known=False,
-    colours={"tagged": "The models were trained on still images"},
+    training=(
+        Training(
+            range="as in the checkpoint's processor",
+            rate="still images",
+            source="the checkpoint's `preprocessor_config.json`",
+        ),
+    ),
 )
 # Examples. Any other repository works too.
 CHECKPOINTS = {
@@ -98,7 +104,7 @@ BF16_TYPES = ("siglip", "dinov2", "vit")
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(PatchSettings):
+class HfImageSettings(PatchSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/dinov2-base, or a "
@@ -120,18 +126,15 @@ class Settings(PatchSettings):
     )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class HfImage(TransformersModel, FrameModel):
     name = "hf_image"
     card = CARD
     weights = CHECKPOINTS
     structure = PATCH_STRUCTURE
-    Settings = Settings
-    settings: _Settings
+    Settings = HfImageSettings
+    settings: HfImageSettings
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: HfImageSettings) -> HfImageSettings:
         """Set the preprocessing, the pooling and the embedding shape from the checkpoint's config."""
         checkpoint, name = self.checkpoint, settings.model_name
         self.info = info = checkpoint.inspect(_inspect_checkpoint)

@@ -283,7 +283,8 @@ class Features(Generic[Array]):
         if rule == "midpoint":
             assign_to_ranges = find_words if get_traits(self.feature).finds_words else find_steps
             # The lookup handles many ranges at once. Pass a single range, and take the first result.
-            lookup = assign_to_ranges(self, TimeRanges(np.array([start], float), np.array([end], float)))
+            ranges = TimeRanges(np.array([start], float), np.array([end], float), takes_nearest=True)
+            lookup = assign_to_ranges(self, ranges)
             return self._take(list(self.values), np.unique(lookup.steps[lookup.slices()[0]]))
         if rule != "overlap":
             raise SettingsError(f"rule must be 'overlap' or 'midpoint', got {short_repr(rule)}")

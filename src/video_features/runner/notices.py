@@ -27,7 +27,6 @@ from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
 from .resume.conflicts import SourceMatch
-from .resume.mixed_settings import MixedSettingsNotice
 from .resume.reencoded_outputs import ReencodedOutputsNotice
 from .resume.short_windows import ShortWindowsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
@@ -50,7 +49,6 @@ class RunNotices:
         self._provenance = context.provenance
         self._has_benchmark = has_benchmark
         self._tails = DroppedTails()
-        self._mixed_settings = MixedSettingsNotice(context)
         self._reencoded = ReencodedOutputsNotice(context)
         self._unverified = UnverifiedOutputsNotice(context, request.recipe)
         self._short_windows = ShortWindowsNotice(context)
@@ -70,7 +68,6 @@ class RunNotices:
         self._displaced_originals = set[str]()
 
     def add_decision(self, decision: Decision) -> None:
-        self._mixed_settings.add(decision)
         self._reencoded.add(decision)
         self._unverified.add(decision)
         if decision.origin is not None and any(action.verb is Verb.COPY for action in decision.actions.values()):
@@ -110,7 +107,6 @@ class RunNotices:
             log.warning(describe_truncation(self._num_truncated))
         self._short_windows.finish()
         if is_alone:
-            self._mixed_settings.finish()
             self._reencoded.finish()
         if self._run.prune:  # with `overwrite`, this keeps a folder up to date, and there may be nothing to replace
             return

@@ -11,7 +11,15 @@ from statistics import median
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, either
 from ...outputs.code_versions import find_differences
-from ...outputs.comparability import changes_embedding_space
+from ...outputs.comparability import (
+    DECODING_CORRECTIONS,
+    changes_embedding_space,
+    find_common_provenance,
+    get_common_settings,
+    is_decoding_correction,
+    list_examples,
+    list_ineffective_settings,
+)
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key
@@ -56,9 +64,13 @@ class SetMetadata:
         sidecars = [video.metadata for video in feature_set.drop_unmeasured(key).videos]
         provenances: dict[str, Provenance] = {}
         circumstances: dict[str, dict[str, int]] = {}  # video counts, such as {"frame rate": {"25 fps": 2048}}
+        common = find_common_provenance(list_examples(feature_set.videos))
         for sidecar in sidecars:
-            configuration = sorted(sidecar.provenance.get_compared_settings().items()), sidecar.provenance.revision
-            provenances[str(configuration)] = sidecar.provenance
+            provenance = sidecar.provenance
+            if isinstance(common, Provenance) and provenance.predates_corrections and not common.predates_corrections:
+                provenance = _as_continued(provenance, common)
+            configuration = sorted(provenance.get_compared_settings().items()), provenance.revision
+            provenances[str(configuration)] = provenance
             for name, value in _get_circumstances(sidecar).items():
                 circumstances.setdefault(name, Counter())[value] += 1
         location = display_location(feature_set.root)
@@ -74,6 +86,13 @@ class SetMetadata:
     @property
     def is_audio(self) -> bool:
         return "sample rate" in self.circumstances and "frame rate" not in self.circumstances
+
+
+def _as_continued(legacy: Provenance, newer: Provenance) -> Provenance:
+    """Return a legacy output's provenance with the defaults of the run that has found them to leave it untouched."""
+    common = get_common_settings(newer.settings)
+    defaults = {name: value for name, value in newer.settings.items() if name not in common}
+    return replace(legacy, settings=legacy.settings | defaults, implied_settings=newer.implied_settings)
 
 
 def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, has_metadata: bool) -> Iterator[str]:
@@ -136,6 +155,8 @@ def _find_mismatches(sets: Sequence[SetMetadata]) -> list[str]:
     mismatches: dict[str, str] = {}
     for (first_set, first), (other_set, other) in combinations(configurations, 2):
         differences = find_differences(first, other)
+        for name in _list_harmless_differences(first_set, first, other_set, other):
+            differences.pop(name, None)
         if first_set.key != other_set.key:
             differences["key"] = first_set.key, other_set.key
         for name in _select_comparable_settings(first, other, list(differences)):
@@ -144,6 +165,20 @@ def _find_mismatches(sets: Sequence[SetMetadata]) -> list[str]:
                 where = "for other videos there" if other_set is first_set else f"in {other_set.location}"
                 mismatches.setdefault(name, f"{name}: {first_value} in {first_set.location}, {other_value} {where}")
     return list(mismatches.values())
+
+
+def _list_harmless_differences(
+    first_set: SetMetadata, first: Provenance, other_set: SetMetadata, other: Provenance
+) -> list[str]:
+    """Return the defaults that an older release lacked, if the rule allows them. `find_confounders` reports them."""
+    if first.predates_corrections == other.predates_corrections:
+        return []
+    names = list(DECODING_CORRECTIONS)
+    for metadata in (first_set, other_set):
+        rates = [float(text.removesuffix(" fps")) for text in metadata.circumstances.get("frame rate", ())]
+        if rates and all("frame_step" in list_ineffective_settings(first, other, fps) for fps in rates):
+            names.append("frame_step")
+    return names
 
 
 def _select_comparable_settings(first: Provenance, other: Provenance, all_names: list[str]) -> list[str]:
@@ -188,6 +223,9 @@ def find_confounders(a: SetMetadata, b: SetMetadata) -> Iterator[str]:
             if common_share <= 1 - MIN_DIFFERENCE:
                 label = "frame size" if name == FRAME_SIZE else name
                 yield f"{label}: {_format_shares(left)} in {a.location}, {_format_shares(right)} in {b.location}"
+    older = [metadata for metadata in (a, b) if metadata.made_by[0].predates_corrections]
+    if len(older) == 1 and any(map(is_decoding_correction, find_differences(a.made_by[0], b.made_by[0]))):
+        yield f"decoding: only {older[0].location} is from a release that ignored tags such as the color matrix"
     if a.seconds and b.seconds and abs(a.seconds - b.seconds) >= MIN_DIFFERENCE * max(a.seconds, b.seconds):
         yield f"median length: {a.seconds:.2f} s in {a.location}, {b.seconds:.2f} s in {b.location}"
 

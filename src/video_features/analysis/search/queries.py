@@ -46,7 +46,7 @@ from ...model_info.feature_traits import get_traits
 from ...models.custom.base import FeatureRef
 from ...models.registry import family, is_restorable
 from ...outputs.code_versions import find_differences
-from ...outputs.comparability import check_same_embedding_space
+from ...outputs.comparability import check_one_kind
 from ...outputs.readers.feature_set import (
     VARYING_SHAPES_HINT,
     describe_default_key,
@@ -176,10 +176,9 @@ def select_embeddings(
         usable_groups = [group for group in usable_groups if not _is_found_only_by_words(group.first, model)]
     if len(usable_groups) == 1:
         items.index.warn_about_other_settings([usable_groups[0].first.model])
-        for warning in check_same_embedding_space(usable_groups[0].outputs, items.index.name):
-            log.warning("%s", warning)
-        _report_searched_array(usable_groups[0].first, is_default=items.key is None)
-        return usable_groups[0]
+        space = usable_groups[0].with_example(check_one_kind(usable_groups[0].outputs, items.index.name))
+        _report_searched_array(space.first, is_default=items.key is None)
+        return space
     if not usable_groups:
         raise SettingsError(_explain_unsupported_queries(items.index.root, groups, queries))
     raise _build_ambiguity_error(items.index.root, usable_groups, model)
@@ -432,7 +431,7 @@ def embed_span_query(parts: Iterable[Features], start: float, end: float) -> Vec
 
     `parts` are the outputs of one video, each reduced to the searched array. `start` and `end` are in seconds.
     """
-    time_range = TimeRanges(np.array([start], float), np.array([end], float))
+    time_range = TimeRanges(np.array([start], float), np.array([end], float), takes_nearest=True)
     weighted_sums = []
     for features in parts:
         step_ends = get_step_times(features)[1]

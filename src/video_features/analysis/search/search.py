@@ -53,6 +53,7 @@ from .query_parsing import (
     read_queries,
 )
 from .ranking import SearchHit, rank_hits
+from .replaced_videos import ReplacedVideos
 from .spoken_words import TEXT_CHUNK, compile_phrase, find_phrase_in_all, load_folded_text
 from .video_ranking import MEAN_CHUNK, cache_mean, rank_videos
 
@@ -237,13 +238,14 @@ def _warn_about_unmatched(queries: Sequence[Query], rows: dict[Query, list[Hit]]
 
 
 def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[Hit]]:
-    """Return the hits of each query. Warns about failed and missing videos, and about hits in changed videos."""
+    """Return the hits of each query. Warns about failed and missing videos, and about replaced ones, which get none."""
     check_outputs(items)
     index = items.index
     hits_by_query: dict[Query, list[Hit]] = {}
     spoken = [query for query in queries if isinstance(query, SpokenQuery)]
     embedded = [query for query in queries if not isinstance(query, SpokenQuery)]
     searched_models = set[str]()
+    replaced = ReplacedVideos(index)
     with closing(IndexCache(index.root)) as cache:
         if spoken:
             transcripts = select_transcripts(items, options.feature)
@@ -251,16 +253,14 @@ def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Optio
                 searched = " and ".join(dict.fromkeys(saved.model for saved in transcripts))
                 log.warning("%s has no texts from %r, so searching %s", index.name, options.feature, searched)
             searched_models.update(saved.model for saved in transcripts)
-            hits_by_query.update(_search_transcripts(index, transcripts, spoken, cache, options))
+            hits_by_query.update(_search_transcripts(index, transcripts, spoken, cache, options, replaced))
         if embedded:
             selected = select_embeddings(items, embedded, options.feature, options.query_model)
             searched_models.add(selected.first.model)
-            hits_by_query.update(_search_embeddings(index, selected, embedded, cache, options))
-    hit_paths = {hit.path for hits in hits_by_query.values() for hit in hits}
+            hits_by_query.update(_search_embeddings(index, selected, embedded, cache, options, replaced))
     index.warn_about_unfinished(searched_models)
     index.warn_about_missing()
-    features_with_hits = (saved for saved in items.features if saved.is_chosen and saved.video.location in hit_paths)
-    index.warn_about_changed([index.get_video(saved.output) for saved in features_with_hits])
+    replaced.warn()
     return hits_by_query
 
 
@@ -270,6 +270,7 @@ def _search_transcripts(
     queries: Sequence[Query],
     cache: IndexCache,
     options: _Options,
+    replaced: ReplacedVideos,
 ) -> Iterator[tuple[Query, list[Hit]]]:
     """Yield each query with its hits in the saved transcripts, ignoring case, accents and punctuation."""
     patterns = [compile_phrase(query.label) for query in queries]
@@ -277,7 +278,7 @@ def _search_transcripts(
     add_to_cache = partial(load_folded_text, cache=cache)
     readable = _index_readable(index.root, outputs, uncached, add_to_cache, options.progress)
     for query, pattern in zip(queries, patterns, strict=True):
-        found = find_phrase_in_all(readable, pattern, cache)
+        found = replaced.drop_hits(find_phrase_in_all(readable, pattern, cache), {saved.model for saved in outputs})
         hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
         yield query, [_to_said_row(query, rank, hit, options) for rank, hit in enumerate(hits, 1)]
 
@@ -296,6 +297,7 @@ def _search_embeddings(
     queries: Sequence[Query],
     cache: IndexCache,
     options: _Options,
+    replaced: ReplacedVideos,
 ) -> Iterator[tuple[Query, list[Hit]]]:
     """Yield each query with its best hits among the outputs of one embedding space. Indexes new outputs first."""
     # Embed the queries first, to report a faulty query before indexing.
@@ -309,7 +311,7 @@ def _search_embeddings(
     outputs = [ListedOutput(space.items, position, cache) for position in space.positions]
     for query, ranked in zip(queries, _rank(index, outputs, vectors, cache, options), strict=True):
         good_enough = takewhile(lambda hit: hit.score >= options.min_score, ranked)
-        hits = islice(good_enough, options.top or DEFAULT_TOP)
+        hits = islice(replaced.drop_hits(good_enough, {space.first.model}), options.top or DEFAULT_TOP)
         if isinstance(query, TextQuery) and to_probability is not None:
             yield query, _to_probable_rows(query, hits, to_probability, options)
         else:

@@ -119,6 +119,7 @@ class TableBuilder:
         run = self._run
         yield SourceColumns()
         if QUALITY in run.by_label:
+            run.check_one_kind(QUALITY)
             run.warn_about_columns(QUALITY, MEASURE_UNITS, "their measures are empty")
             yield QualityColumns()
         yield from find_prediction_columns(run, feature)
@@ -133,6 +134,7 @@ class TableBuilder:
             if not any(output.has_embeddings for label in run.find_labels(feature) for output in run.by_label[label]):
                 feature = query_model = None
             similarity = SimilarityColumns(run, texts, feature, query_model)
+            run.check_one_kind(similarity.label)
             run.warn_if_incomplete(similarity.label, "their similarity is empty")
             yield similarity
 
