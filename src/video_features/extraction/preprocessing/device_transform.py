@@ -23,6 +23,7 @@ from torch import Tensor
 from ...errors import MediaError
 from ...media import RGB, Frame
 from ...media.rendering.frame_converter import get_yuv_planes, to_rgb_bt601
+from ...media.rendering.render_plan import RenderPlan
 from ...media.source import YuvLayout, YuvPlanes
 from ...runtimes.devices import is_out_of_memory
 from ...runtimes.fallbacks import suggest_plain_pytorch
@@ -209,7 +210,7 @@ def matches_ffmpeg_colors(device: torch.device) -> bool:
         decoded = VideoFrame(118, 34, pixel_format)  # a small test frame, filled with random bytes
         for plane in decoded.planes:
             plane.update(rng.bytes(plane.buffer_size))
-        planes = get_yuv_planes(decoded, None)
+        planes = get_yuv_planes(decoded, RenderPlan())
         expected = to_rgb_bt601(decoded, VideoReformatter()).to_ndarray().transpose(2, 0, 1)
         if planes is None or not np.array_equal(FrameBatch([planes], device).to_tensor()[0].cpu(), expected):
             log.info("Converting frames to RGB on the CPU, because %s does not reproduce FFmpeg's rounding", device)
