@@ -38,8 +38,8 @@ class Case:
 
 CASES = {
     "resnet": Case("resnet18", 16, 1, ("--model", "resnet18")),
-    "r21d": Case("r2plus1d_18_16_kinetics", 16, 1),
-    "s3d": Case("s3d", 16, 3),
+    "r21d": Case("r2plus1d_18_16_kinetics", 16, 1, ("--frame-step", "1")),
+    "s3d": Case("s3d", 16, 3, ("--mean", "0", "--std", "1", "--resize", "224")),
     "i3d": Case("i3d_rgb", 16, 3, ("--streams", "rgb")),
     "raft": Case("raft", 1, 0.1),
     "pwc": Case("pwc", 1, 0.1, tolerance=2e-3),  # rounding can move a sample across its threshold for the border

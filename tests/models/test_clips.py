@@ -47,13 +47,14 @@ def test_each_embedding_depends_only_on_its_clip(
     tmp_path: Path, small_r21d: Path, size: int, step: int, tail: str, starts: list[int], padding: list[int] | None
 ) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(14))
-    features = load("r21d", weights=small_r21d, stack_size=size, step_size=step, tail=tail).extract(video)
+    settings = {"weights": small_r21d, "stack_size": size, "frame_step": 1}
+    features = load("r21d", **settings, step_size=step, tail=tail).extract(video)
     assert features.start_seconds.tolist() == [start / 25 for start in starts]
     assert features.end_seconds.tolist() == [min(start + size, 14) / 25 for start in starts]
     assert (features.padded_frames is None) if padding is None else (features.padded_frames.tolist() == padding)  # type: ignore[union-attr]
     with open_source(video) as source:
         frames = np.stack([frame.rgb for frame in iter_frames(source)])
-    extractor = load("r21d", weights=small_r21d, stack_size=size)
+    extractor = load("r21d", **settings)
     for index, start in enumerate(starts):
         clip = frames[[min(k, 13) for k in range(start, start + size)]]
         alone = extractor.extract(clip, source_fps=25).values["r21d"]
@@ -81,7 +82,7 @@ def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_c
 def test_padded_frame_counts_are_saved_and_reloaded(tmp_path: Path, small_r21d: Path) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(6))
     settings: dict[str, Any] = {"weights": small_r21d, "stack_size": 4, "output": tmp_path / "out"}
-    settings["step_size"] = 4
+    settings |= {"step_size": 4, "frame_step": 1}
     (done,) = extract(video, "r21d", tail="pad", **settings)
     saved = tmp_path / "out" / "r21d" / R18 / "a_padded_frames.npy"
     assert saved in done.files and np.load(saved).tolist() == [0, 2]
@@ -151,12 +152,12 @@ def test_s3d_center_crops_any_size_to_unit_range(shape: tuple[int, int]) -> None
 def test_custom_sizes_match_torchvision_preprocessing(family: Any, resize: str, size: tuple[int, ...]) -> None:
     rgb = random_frame(300, 400)
     settings = family.Settings(resize=resize, crop_size=210)
-    normalization = {"mean": (0, 0, 0), "std": (1, 1, 1)} if family is s3d.S3D else {}
+    normalization = {"mean": (0.5, 0.5, 0.5), "std": (0.5, 0.5, 0.5)} if family is s3d.S3D else {}
     transform = VideoClassification(crop_size=(210, 210), resize_size=size, **normalization)
     expected = transform(torch.from_numpy(rgb).permute(2, 0, 1)[None])[:, 0].numpy()
     actual = family.build(settings, predict=False).streams[0].preprocess(rgb)
     assert actual.shape == expected.shape == (3, 210, 210)
-    assert np.abs(actual - expected).max() < 0.51 / 255 / (1 if family is s3d.S3D else 0.216)  # torchvision rounds
+    assert np.abs(actual - expected).max() < 0.51 / 255 / (0.5 if family is s3d.S3D else 0.216)  # torchvision rounds
 
 
 def test_i3d_resizes_with_pil_and_rounds_crop_offset_down() -> None:

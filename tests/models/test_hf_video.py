@@ -118,6 +118,32 @@ def test_mean_and_std_come_from_the_checkpoint(checkpoint: Callable[[str], Path]
     assert np.allclose(black[:, 0, 0], -np.array(IMAGENET["image_mean"]) / IMAGENET["image_std"], atol=1e-6)
 
 
+@pytest.mark.parametrize(
+    ("name", "folder_name", "black"),
+    [
+        ("vivit", "vivit-b-16x2-kinetics400", -1),  # scenic, vivit_base_k400.py: zero_centering
+        ("vivit", "my-vivit", -3),  # fine-tuned with its processor's range
+        ("videoprism", "videoprism-lvt-base-f16r288", 0),
+    ],
+)
+def test_published_checkpoints_get_the_range_of_their_training(checkpoint, tmp_path, name, folder_name, black) -> None:
+    folder = shutil.copytree(checkpoint(name), tmp_path / folder_name)
+    for config in folder.glob("*processor_config.json"):  # the default of transformers' processors
+        config.write_text(json.dumps(json.loads(config.read_text()) | {"do_normalize": True}))
+    preprocess = get_core(load("hf_video", model=str(folder), device="cpu")).streams[0].preprocess
+    for level, expected in ((0, black), (255, 1)):
+        assert preprocess(np.full((36, 36, 3), level, np.uint8)) == pytest.approx(expected, abs=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("name", "seconds", "ends"), [("xclip", 15, [10, 15]), ("xclip", 0.5, [0.5]), ("videomae", 1.6, [8 / 7.5])]
+)
+def test_models_for_search_cover_the_end_of_a_video(checkpoint, name, seconds, ends) -> None:
+    video = np.zeros((round(10 * seconds), 36, 36, 3), np.uint8)
+    features = load("hf_video", model=str(checkpoint(name)), device="cpu").extract(video, source_fps=10)
+    assert features.end_seconds == pytest.approx(ends)
+
+
 def test_steps_of_overlapping_windows_are_joined(
     checkpoint: Callable[[str], Path], frames: npt.NDArray[np.uint8]
 ) -> None:

@@ -129,7 +129,8 @@ def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Chec
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("runtime", "count"), [("torch", 2), ("preparing", 1)], indirect=["runtime"])
 def test_r21d_at_native_rate(bikes: Path, synthetic_checkpoint: CheckpointFactory, count: int) -> None:
-    extractor = load("r21d", weights=synthetic_checkpoint("r21d", "r2plus1d_18_16_kinetics"), batch_size=1)
+    weights = synthetic_checkpoint("r21d", "r2plus1d_18_16_kinetics")
+    extractor = load("r21d", weights=weights, frame_step=1, batch_size=1)
     features = extractor.extract(bikes, end_seconds=0.65 * count)
     actual = features.values["r21d"]
     assert actual.shape == (count, 512) and actual.dtype == np.float32
@@ -147,7 +148,8 @@ def test_clips_at_another_rate(
 ) -> None:
     checkpoint = "r2plus1d_18_16_kinetics" if feature == "r21d" else "s3d"
     weights = synthetic_checkpoint(feature, checkpoint)
-    features = load(feature, weights=weights, fps=fps, batch_size=1).extract(bikes, end_seconds=seconds)
+    pixels = {"mean": 0, "std": 1, "resize": 224} if feature == "s3d" else {}  # as in the reference
+    features = load(feature, weights=weights, fps=fps, batch_size=1, **pixels).extract(bikes, end_seconds=seconds)
     # The default rate of S3D is 25 fps. The reference re-encodes the video even if that is the rate of the video.
     expected = golden("bikes|s3d" if feature == "s3d" else "bikes|r21d:extraction_fps=10", feature)
     actual = features.values[feature]

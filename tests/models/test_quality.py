@@ -15,6 +15,7 @@ from PIL import Image, ImageDraw, ImageFilter, ImageFont
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import write_video
 from support.media.synthetic_footage import Frames, film, photo, with_bars
+from support.models.cores import get_core
 from support.running import extract_all
 from video_features import SettingsError, extract, load, load_features, plan
 from video_features.extraction.extractor import run_extractors
@@ -326,7 +327,7 @@ def test_values_do_not_depend_on_the_other_features_of_a_run(tmp_path: Path, sma
     path = write_tone(tmp_path / "a.mov", "sine=d=2")
 
     with open_source(path) as source:
-        together, _ = run_extractors(source, [load("quality"), small_vggish()])
+        together, _ = run_extractors(source, [get_core(load("quality")), get_core(small_vggish())])
     np.testing.assert_equal(together.measures, measure(path))
 
 

@@ -123,9 +123,13 @@ def test_quantization_matches_audioset(load_with_pca: Load, pca: Path) -> None:
 
 
 @pytest.mark.slow
-def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: Path, extractor: ExtractorCore) -> None:
-    features = load("vggish", weights={"vggish": vggish_weights, "pca": pca}, post_process=True).extract(bigbuckbunny)
-    plain = extractor.extract(bigbuckbunny)
+@pytest.mark.parametrize("settings", [{}, {"before_relu": False}])
+def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: Path, settings: dict[str, Any]) -> None:
+    """By default, the PCA gets the values before the last ReLU, as in Google's `vggish_slim.py`."""
+    weights = {"vggish": vggish_weights, "pca": pca}
+    features = load("vggish", weights=weights, post_process=True, **settings).extract(bigbuckbunny)
+    plain = load("vggish", weights=vggish_weights, before_relu=not settings).extract(bigbuckbunny)
+    assert (plain.embeddings.min() < 0) == (not settings)
     arrays = pca_arrays()
     whitened = (plain.values["vggish"] - arrays["pca_means"]) @ arrays["pca_eigen_vectors"].T
     assert features.values["vggish"].dtype == np.float32

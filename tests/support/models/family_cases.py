@@ -101,7 +101,7 @@ FAMILIES = {
         {"clip": Benchmark("clip ViT-B/32", 2, 0.08, {"": ("clip", "clip_ViT-B_32")})},
     ),
     "r21d": Family(
-        Shapes("(N, 512)", "float32 (3, 16, 112, 112)", (250 - 16) // 16 + 1),
+        Shapes("(N, 512)", "float32 (3, 16, 112, 112)", (150 - 16) // 16 + 1),
         [Variant({"stack_size": 4, **PREDICT}, {"": ("r21d", "r2plus1d_18_16_kinetics")})],
         {"r21d": Benchmark("r21d", 5.2, 0.64, {"": ("r21d", "r2plus1d_18_16_kinetics")})},
     ),
@@ -154,7 +154,7 @@ FAMILIES = {
         {"lite0": Benchmark(f"timm {LITE0}", 4, 0.08, settings={"model_name": LITE0})},
     ),
     "videomae_v2": Family(
-        Shapes("(N, 1408)", "float32 (3, 16, 224, 224)", (250 - 16) // 4 + 1),
+        Shapes("(N, 1408)", "float32 (3, 16, 224, 224)", (75 - 16) // 4 + 1),
         [Variant({"model_name": SMALL_V2}, {"": ("videomae_v2", SMALL_V2)})],
         {
             "videomae_v2": Benchmark(
@@ -180,12 +180,12 @@ FAMILIES = {
         "model, audio branch included. Zip is inferred: 2024.",
     ),
     "i3d_resnet50": Family(
-        Shapes("(N, 2048)", "float32 (3, 16, 224, 224)", (250 - 16) // 16 + 1),
+        Shapes("(N, 2048)", "float32 (3, 16, 224, 224)", (150 - 16) // 16 + 1),
         [Variant({"model_name": "nonlocal", "stack_size": 8, **PREDICT}, {"": ("caffe2", "i3d_nonlocal")})],
         {"i3d_resnet50": Benchmark("i3d_resnet50", 1.28, 0.64, {"": ("caffe2", "i3d_baseline")})},
     ),
     "torchvision_video": Family(
-        Shapes("(N, 512)", "float32 (3, 16, 112, 112)", (250 - 16) // 16 + 1),
+        Shapes("(N, 512)", "float32 (3, 16, 112, 112)", (150 - 16) // 16 + 1),
         # With fewer frames, its attention windows would not shift in time.
         [Variant({"model_name": "swin3d_t", "stack_size": 18, **PREDICT}, {"": ("torchvision", "swin3d_t")})],
         {

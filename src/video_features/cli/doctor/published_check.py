@@ -21,11 +21,13 @@ from ...api import load
 from ...errors import WeightsError, error_message
 from ...extraction.preprocessing.device_transform import FrameBatch
 from ...media import iter_frames, open_source
+from ...models import registry
 from ...models.extractor import load_core
 from ...models.loading import obtain_weights
 from ...runner.request import Request
 from ...runtimes.base import Array
 from ...runtimes.devices import CPU, Device, describe_device, is_device_failure
+from ...settings.reference_config import get_reference_inputs
 from ..error_handling import sanitize_message
 from .gpu_check import WARM_UP_RUNS
 from .published_cases import PublishedCase
@@ -147,9 +149,8 @@ def _download(case: PublishedCase, device: Device) -> Sample:
 
 def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) -> Measurement:
     """Extract the sample's features, on a GPU several times. Every run is compared, and the last is timed."""
-    extractor = load_core(
-        load(case.feature, device=str(device), runtime=mode.runtime, fast=mode.is_fast, **case.settings)
-    )
+    settings = get_reference_inputs(case.feature, registry.family(case.feature).Settings) | dict(case.settings)
+    extractor = load_core(load(case.feature, device=str(device), runtime=mode.runtime, fast=mode.is_fast, **settings))
     runners = [extractor.get_host(stream).runner for stream in extractor.all_streams()]
     for runner in runners:
         runner.defer_conversions(None)  # check OpenVINO itself, not PyTorch in its place
