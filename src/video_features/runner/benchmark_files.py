@@ -25,6 +25,7 @@ from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
 from ..models.registry import is_restorable
+from ..outputs.comparability import get_common_settings
 from ..outputs.edited_files import can_open
 from ..outputs.file_names import get_model_folder
 from ..outputs.formats import Format, list_array_formats, pt
@@ -341,8 +342,10 @@ def _find_outputs(root: Path, provenance: Provenance, omissions: Omissions | Non
         if is_access_error(error):
             raise
         return  # every video has failed
-    settings = provenance.get_linked_settings()
-    yield from (output for output in outputs if output.provenance.get_linked_settings() == settings)
+    settings = get_common_settings(provenance.get_linked_settings())
+    for output in outputs:
+        if get_common_settings(output.provenance.get_linked_settings()) == settings:
+            yield output
 
 
 @dataclass(frozen=True)

@@ -204,16 +204,18 @@ def check_figure_path(location: str | os.PathLike[str]) -> str:
     return format
 
 
-def assign_folds(all_samples: Sequence[Samples], folds: int) -> dict[str, int]:
+def assign_folds(all_samples: Sequence[Samples], folds: int, joined_groups: Mapping[str, str]) -> dict[str, int]:
     """Return {group: cross-validation fold}, or {} if there is too little data for two folds.
 
     A group holds samples that must stay in one fold, such as the samples of one video. The folds have similar class
-    frequencies. `all_samples` has one item per feature, and all features share the folds.
+    frequencies. `all_samples` has one item per feature, and all features share the folds. `joined_groups` maps a
+    group to another group, whose fold it shares.
     """
     from sklearn.model_selection import StratifiedGroupKFold
 
     labels = np.concatenate([samples.labels for samples in all_samples])
-    names, groups = np.unique([group for samples in all_samples for group in samples.groups], return_inverse=True)
+    leaders = [joined_groups.get(group, group) for samples in all_samples for group in samples.groups]
+    names, groups = np.unique(leaders, return_inverse=True)
     largest_class_size = max(Counter(labels.tolist()).values())
     num_folds = min(folds, len(names), largest_class_size)
     if num_folds < 2:
@@ -225,7 +227,7 @@ def assign_folds(all_samples: Sequence[Samples], folds: int) -> dict[str, int]:
     for fold, test_indices in enumerate(tests):
         for group in np.unique(groups[test_indices]):
             group_folds[str(names[group])] = fold
-    return group_folds
+    return group_folds | {group: group_folds[leader] for group, leader in joined_groups.items()}
 
 
 def cross_validate(
