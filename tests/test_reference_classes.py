@@ -184,7 +184,7 @@ def test_only_chosen_settings_reach_load(small_r21d, monkeypatch, caplog):
     args = make_args("resnet", fast=True, colors="tagged", normalize=True, **own)
     before = vars(args).copy()
     reference.ExtractResNet(args).load_model()
-    assert calls == [{"fast": True, "colours": "tagged", "normalize": True}]
+    assert calls == [{"as_stored": True, "fast": True, "colours": "tagged", "normalize": True}]
     assert vars(args) == before
     assert_warnings(get_warnings(caplog), "precision is ignored", "args.normalize")
 

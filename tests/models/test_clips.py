@@ -111,7 +111,7 @@ def test_read_only_array_views_are_accepted(small_r21d: Path) -> None:
 
 @pytest.mark.slow
 def test_file_and_array_inputs_give_equal_features(bikes: Path, small_r21d: Path) -> None:
-    extractor = load("r21d", weights=small_r21d, step_size=60)
+    extractor = load("r21d", weights=small_r21d, step_size=40)
     with open_source(bikes) as source:
         frames = np.stack([frame.rgb for frame in iter_frames(source)])
     from_array, from_file = extractor.extract(frames, source_fps=25), extractor.extract(bikes)

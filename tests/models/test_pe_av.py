@@ -73,10 +73,10 @@ def test_features_match_library(modality: str, checkpoint: Path, video: Path) ->
     extractor = load("pe_av", model=str(checkpoint), modality=modality, fps=5, stack_size=5, device="cpu")
     features = extractor.extract(video)
     actual, expected = features.values["pe_av"], library_features(checkpoint, video, modality)
-    assert actual.shape == expected.shape == (2, 24)
-    assert np.abs(actual - expected).max() <= 1e-5 * np.abs(expected).max()
+    assert actual.shape == (3, 24) and expected.shape == (2, 24)  # the last clip is padded, so that search covers it
+    assert np.abs(actual[:2] - expected).max() <= 1e-5 * np.abs(expected).max()
     assert np.abs(expected[0] - expected[1]).max() > 0.01 * np.abs(expected).max(), "embeddings must differ"
-    assert features.start_seconds.tolist() == [0, 1] and features.end_seconds.tolist() == [1, 2]
+    assert features.start_seconds.tolist() == [0, 1, 2] and features.end_seconds == pytest.approx([1, 2, 2.2], abs=0.01)
 
 
 def test_collate_keeps_frames_on_their_device(checkpoint: Path) -> None:

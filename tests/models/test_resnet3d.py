@@ -152,7 +152,8 @@ def carphone_frames(x86_pixels: None) -> npt.NDArray[np.uint8]:
 
 @slow
 def test_i3d_resnet50_end_to_end(caffe2: Caffe2, carphone_frames: npt.NDArray[np.uint8]) -> None:
-    extractor = load("i3d_resnet50", weights=caffe2("i3d_baseline"), device="cpu")
+    script = {"frame_step": 1, "mean": 0.5, "std": 0.5}  # the input of the script that gave the expected values
+    extractor = load("i3d_resnet50", weights=caffe2("i3d_baseline"), device="cpu", **script)
     expected = GOLDEN["i3d_resnet50/features"]
     assert error(extractor.extract(carphone_frames, source_fps=30).values["i3d_resnet50"], expected) < 1e-4
     for wrong in (carphone_frames[:16, ..., ::-1], carphone_frames[1:17]):

@@ -86,6 +86,7 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Checkpoi
         weights=synthetic_checkpoint("videomae_v2", SMALL),
         device="cpu",
         show_pred=True,
+        frame_step=1,
     )
     del get_runner(extractor).runtime.model.trunk.blocks[1:]  # one block tells the clips apart
     features = extractor.extract(images, source_fps=25)
@@ -96,6 +97,8 @@ def test_each_embedding_covers_consecutive_frames(synthetic_checkpoint: Checkpoi
     def embed_from(start: int) -> npt.NDArray[np.float32]:
         levels = torch.from_numpy(images[start : start + 16]).permute(3, 0, 1, 2)
         clip = interpolate(levels / 255, (224, 224), mode="bilinear", align_corners=False)
+        mean, std = torch.tensor([[0.485, 0.456, 0.406], [0.229, 0.224, 0.225]]).view(2, 3, 1, 1, 1)
+        clip = (clip - mean) / std
         return get_runner(extractor)(clip[None].numpy())[0][0]
 
     assert error(embeddings[1], embed_from(4)) < 1e-4

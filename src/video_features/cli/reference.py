@@ -34,12 +34,10 @@ from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names, is_known_setting
-from ..settings.recipes import find_recipe
 from ..settings.reference_config import (
     INPUT_MISTAKES,
     RUN_DEFAULTS,
     check_folders_differ,
-    get_reference_inputs,
     list_gpus,
 )
 from ..settings.sampling_choices import SamplingChoices
@@ -237,24 +235,12 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     config = parse_config({**values, FEATURE_TYPE_KEY: name}, [feature])
     _check_names(name, selection, config.settings)
     check_folders_differ(config.settings.get("output_path", REFERENCE_DEFAULTS["output_path"]), values.get("tmp_path"))
-    config = replace(config, settings=_get_reference_inputs(selection, config.settings) | config.settings)
     # There is nothing to override, but `with_overrides` also logs the config's warnings, and replaces an unavailable
     # GPU with the CPU.
     request = config.with_overrides({}, (), None).to_request([feature], REFERENCE_DEFAULTS)
     if not request.videos and not request.run.retry_failed:
         raise SettingsError("no videos: give video_paths=PATH or file_with_video_paths=FILE")
     return request
-
-
-def _get_reference_inputs(selection: Selection, settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings that give the model the reference's input, unless the user or a recipe has chosen another."""
-    chosen = [key for key, value in settings.items() if value is not None]
-    if settings.get("recipe") is not None:
-        chosen += find_recipe(settings["recipe"]).settings
-    feature = selection.feature
-    built_in = None if isinstance(feature, CustomFeature) else feature
-    names = [key.rpartition(".")[2] for key in chosen]
-    return get_reference_inputs(built_in, registry.family(feature).Settings, names)
 
 
 def _explain_options(option: str, words: Sequence[str]) -> SettingsError:

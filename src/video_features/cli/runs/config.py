@@ -22,7 +22,7 @@ from ...messages import Hint, Message, Setting, shell_quote, to_message
 from ...model_info.feature_traits import get_traits
 from ...models import registry
 from ...models.custom.arguments import open_features
-from ...models.custom.base import FeatureRef
+from ...models.custom.base import CustomFeature, FeatureRef
 from ...models.custom.model_file import check_not_a_model_file, is_model_file
 from ...models.lookup import Selection, format_config_command, is_input_path, resolve_settings, select_all
 from ...runner.request import Request, check_setting_name, merge_settings
@@ -36,7 +36,7 @@ from ...settings.config_files import (
 )
 from ...settings.parsing import coerce, get_setting_names, list_item_to_str, parse_list
 from ...settings.recipes import find_recipe
-from ...settings.reference_config import MODEL_KEYS, list_gpus
+from ...settings.reference_config import MODEL_KEYS, get_reference_inputs, list_gpus
 from ...settings.yaml_values import QuotedString
 from ...storage.write_guard import WriteGuard
 
@@ -140,11 +140,13 @@ class ParsedConfig:
                 merged.pop("device", None)
             elif "device" not in settings and merged.get("device") is not None and merged.get("engine") != "ray":
                 merged["device"] = str(choose_available_device(str(merged["device"])))
-        return ParsedConfig(self.features, paths, list_files, merged)
+        return ParsedConfig(self.features, paths, list_files, merged, is_reference_syntax=self.is_reference_syntax)
 
     def to_request(self, features: Sequence[FeatureRef], defaults: Mapping[str, Any]) -> Request:
         """Validate the settings and build the request. Its videos are `paths`, then the entries of the list files."""
         settings = {**defaults, **self.settings}
+        if self.is_reference_syntax:
+            settings = _collect_reference_inputs(features, self.settings) | settings
         video_root = settings.pop("video_root", None)
         if video_root is not None and not self.list_files:
             raise SettingsError(Message("{video_root} needs {file_with_video_paths}", file_with_video_paths="FILE"))
@@ -178,6 +180,22 @@ class ParsedConfig:
         if not self.paths and not run.streams_list:  # all videos come from list files, and have been read
             return replace(request, videos=ListedVideos(videos, video_root), list_file=self.list_files[0])
         return replace(request, videos=chain(self.paths, videos))
+
+
+def _collect_reference_inputs(features: Sequence[FeatureRef], settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that give each model the reference's input, unless the user or a recipe chose another."""
+    chosen = [key for key, value in settings.items() if value is not None]
+    if settings.get("recipe") is not None:
+        chosen += find_recipe(settings["recipe"]).settings
+    selections = select_all(features)
+    inputs = {}
+    for name, (feature, _) in selections.items():
+        given = [key.removeprefix(f"{name}.").removeprefix(f"{feature}.") for key in chosen]
+        built_in = None if isinstance(feature, CustomFeature) else feature
+        prefix = f"{name}." if len(selections) > 1 else ""
+        for key, value in get_reference_inputs(built_in, registry.family(feature).Settings, given).items():
+            inputs[prefix + key] = value
+    return inputs
 
 
 def load_config_file(file: str, features: Sequence[FeatureRef] = ()) -> ParsedConfig:
