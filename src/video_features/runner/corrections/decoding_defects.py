@@ -157,7 +157,7 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
     # These modules import FFmpeg.
     from ...media.rendering.alpha import decode_first_frame
     from ...media.rendering.chroma_grid import is_on_chroma_grid
-    from ...media.rendering.container_crop import choose_crop
+    from ...media.rendering.container_crop import NO_MARGINS, find_container_crop
     from ...media.video.video_track import VideoFileTrack
 
     options = ReadOptions.from_settings(probe.extractor.settings)
@@ -165,8 +165,8 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
         track = source.frame_track(options)
         if not isinstance(track, VideoFileTrack):
             return False
-        margins = choose_crop(track.container, track.stream, apply=True)
-        if margins is None:
+        margins = find_container_crop(track.container, track.stream)
+        if margins == NO_MARGINS:
             return False
         frame = decode_first_frame(track.container, track.stream)
     is_interlaced = bool(frame.interlaced_frame) and options.deinterlace is not True
