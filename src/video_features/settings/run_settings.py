@@ -89,8 +89,8 @@ class RunSettings:
     batch_across_videos: bool = setting(True, "Fill batches with inputs from several videos.")
     source_fps: float | None = setting(
         None,
-        "Frame rate of image folders, multi-page TIFFs, arrays, raw MJPEG, and raw H.264 or HEVC that declares no "
-        "rate. Other videos keep their own rate. Also converts frame numbers in input tables to seconds.",
+        "Frame rate of image folders, multi-page TIFFs, arrays, and raw streams that declare no rate, such as MJPEG. "
+        "Other videos keep their own rate. Also converts frame numbers in input tables to seconds.",
         metavar="FPS",
         bounds=FPS_BOUNDS,
     )
