@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -25,11 +25,14 @@ from ..analysis.search.folder_items import VideoItem
 from ..errors import MediaError, VideoFeaturesError, one_line_message
 from ..media import RGB, AudioChunk, Frame, iter_samples, open_source
 from ..media.audio.audio_track import AudioFileTrack
+from ..media.audio.downmix import Downmixer
 from ..media.containers.ffmpeg_calls import LENIENT_TAGS
 from ..media.encoding.audio_encoder import FALLBACK_SAMPLE_RATE, AudioEncoder
 from ..media.encoding.remuxing import copy_h264_without_metadata
 from ..media.encoding.video_encoder import BT709, VideoEncoder, open_output
-from ..media.seeking.range_readers import DISPLAY_READ_OPTIONS
+from ..media.rendering.alpha import decode_first_frame
+from ..media.rendering.container_crop import NO_MARGINS
+from ..media.source import PLAYBACK_READ_OPTIONS
 from ..media.timeline.segments import Segment
 from ..media.video.video_track import VideoFileTrack
 from ..storage.paths.locations import display_location
@@ -97,13 +100,34 @@ def has_browser_times(path: Path) -> bool:
     return False
 
 
+def has_browser_picture(path: Path) -> bool:
+    """Return whether browsers display the frames that models get.
+
+    Browsers show both stereo views, and only some of them deinterlace, or apply a container's crop.
+    """
+    with log_and_ignore(OSError, log, "Cannot probe"):
+        return _probe_picture(path, path.stat().st_mtime_ns)
+    return True
+
+
+@lru_cache(maxsize=256)  # the player sends many range requests
+def _probe_picture(path: Path, modified_ns: int) -> bool:
+    with log_and_ignore(MediaError, log, "Cannot probe"), open_source(path) as source:
+        source.warnings.is_quiet = True
+        track = source.frame_track(PLAYBACK_READ_OPTIONS)
+        if isinstance(track, VideoFileTrack):
+            plan = track.converter.planner.plan(decode_first_frame(track.container, track.stream))
+            return plan.margins == NO_MARGINS and not plan.deinterlaces and not track.converter.needs_alpha_decoder
+    return True  # a preview would fail too
+
+
 def is_played_as_original(path: Path) -> bool:
-    return get_browser_media_type(path) is not None and has_browser_times(path)
+    return get_browser_media_type(path) is not None and has_browser_times(path) and has_browser_picture(path)
 
 
 def copy_for_browser(video: Path, path: Path) -> bool:
     """Copy a playable H.264 video without re-encoding it. Returns False if it has to be transcoded instead."""
-    if get_browser_media_type(video) != "video/mp4":
+    if get_browser_media_type(video) != "video/mp4" or not has_browser_picture(video):
         return False
     with (
         log_and_ignore((MediaError, av.FFmpegError, ValueError), log, "Transcoding instead"),
@@ -207,7 +231,7 @@ def _transcode(
     quality: Quality,
 ) -> None:
     """Encode the time ranges of a video, with mono audio. The first frame gives the size."""
-    options = DISPLAY_READ_OPTIONS
+    options = PLAYBACK_READ_OPTIONS
     with open_source(location, fps=fps) as source:
         height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
     if min(height, width) > quality.max_height:  # downscaling while decoding saves most of the time of tone mapping
@@ -224,6 +248,7 @@ def _transcode(
         with log_and_ignore(MediaError, log, "Transcoding without audio"):  # no audio
             audio = source.sound_track(options)
             tracks.append(audio)
+            mixer = Downmixer(audio, "auto")
             audio_encoder = AudioEncoder(container, audio.describe().sample_rate or FALLBACK_SAMPLE_RATE, "mono")
         end = float(video.end_seconds or 0)
         wants = None if is_whole else partial(overlaps, ranges)
@@ -235,7 +260,7 @@ def _transcode(
                 if track in tracks:
                     tracks.remove(track)
             elif isinstance(sample, AudioChunk) and audio_encoder is not None:
-                audio_encoder.write(_mix_down(sample, ranges), round(sample.seconds * sample.rate), sample.rate)
+                audio_encoder.write(_mix_down(sample, mixer, ranges), round(sample.seconds * sample.rate), sample.rate)
             elif isinstance(sample, Frame) and overlaps(ranges, sample.seconds, sample.end_seconds):
                 if not is_whole:
                     writer.fill_until(sample.seconds)
@@ -246,12 +271,13 @@ def _transcode(
             audio_encoder.finish()
 
 
-def _mix_down(chunk: AudioChunk, ranges: Sequence[Segment]) -> npt.NDArray[np.float32]:
+def _mix_down(chunk: AudioChunk, mixer: Downmixer, ranges: Sequence[Segment]) -> npt.NDArray[np.float32]:
     """Return mono samples (n, 1) that are silent outside the time ranges."""
-    mono = np.zeros((len(chunk.waveform), 1), np.float32)
+    mixed = mixer.mix(chunk)
+    mono = np.zeros((len(mixed), 1), np.float32)
     for segment in select_overlapping(ranges, chunk.seconds, chunk.end_seconds):
         kept = segment.select_ticks(range(len(mono)), chunk.rate, chunk.seconds)
-        mono[kept.start : kept.stop] = chunk.waveform[kept.start : kept.stop].mean(axis=1, keepdims=True)
+        mono[kept.start : kept.stop, 0] = mixed[kept.start : kept.stop]
     return mono
 
 

@@ -59,8 +59,8 @@ def check_colors(container: Container, stream: VideoStream, options: ReadOptions
     if options.as_stored or options.colours == "bt601":
         container.warnings.add(cause, hints=[remedy])
     else:
-        hints = [remedy, Hint("{colours} reads it with the wrong colors", colours="bt601")]
-        raise MediaError(f"{container.location}: {cause}", hints=hints)
+        override = Hint("{colours} reads it with the wrong colors", colours="bt601")
+        raise MediaError(f"{container.location}: {cause}", hints=[remedy, override])
 
 
 def _find_ipt_profile(container: Container, stream: VideoStream) -> int | None:

@@ -56,7 +56,7 @@ def has_unused_alpha(container: Container, stream: VideoStream) -> bool:
         unread.codec_context.thread_count = 1
         for frame in islice(handle.decode(unread), MAX_TRANSPARENT_FRAMES):
             frame.colorspace = frame.color_primaries = frame.color_trc = UNSPECIFIED  # the scaler refuses some tags
-            rgba = frame.reformat(format="rgba", threads=1).to_ndarray()
+            rgba: Any = frame.reformat(format="rgba", threads=1).to_ndarray()
             if rgba[..., 3].any():
                 return False
             hides_picture = hides_picture or is_alpha_unused(rgba[..., :3], rgba[..., 3])

@@ -36,7 +36,6 @@ PREROLL_SECONDS = 1  # decoded before a range, as each packet of a lossy codec d
 MIN_SEEK_SECONDS = 10  # to skip less audio than this, keep decoding instead of seeking
 HISTORY_SECONDS = 5  # decoded audio stays buffered this long, because the next range may overlap the last
 STILLS_FPS = 25  # assumed for thumbnails of an image folder, which has no rate
-DISPLAY_READ_OPTIONS = PLAYBACK_READ_OPTIONS
 
 
 class FrameReader:
