@@ -244,7 +244,8 @@ def test_each_model_of_a_family_accepts_custom_weights(synthetic_checkpoint: Che
         return {"weights": {"rgb": path}} if key == "weights as a mapping" else {key: path}
 
     path = synthetic_checkpoint("i3d", "i3d_rgb")
-    assert get_core(load("i3d", streams="rgb", **settings(path))).streams[0].local_weights.path == path
+    core = get_core(load("i3d", streams="rgb", **settings(path)))
+    assert core.get_host(core.streams[0]).local_weights.path == path
     with pytest.raises(WeightsError, match=r"i3d_rgb: no such weights file: nowhere\.pt"):
         load("i3d", streams="rgb", **settings(Path("nowhere.pt")))
 

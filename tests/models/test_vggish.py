@@ -99,8 +99,9 @@ def test_spectrogram_of_resampled_audio_matches_reference(extractor: ExtractorCo
 
 
 @pytest.mark.slow
-def test_surround_audio_at_48_khz(extractor: ExtractorCore, bigbuckbunny: Path) -> None:
-    features = extractor.extract(bigbuckbunny)
+def test_surround_audio_at_48_khz(vggish_weights: Path, bigbuckbunny: Path) -> None:
+    """The reference takes the mean of the six channels."""
+    features = load("vggish", weights=vggish_weights, as_stored=True, device="cpu").extract(bigbuckbunny)
     actual = features.values["vggish"]
     assert actual.shape == (5, 128) and actual.dtype == np.float32
     assert relative_error(actual, PIPELINES["bigbuckbunny|vggish|vggish"]) <= 1e-2
@@ -185,7 +186,7 @@ def test_timestamps_align_with_r21d(tmp_path: Path, vggish_weights: Path, small_
     clips, audio = extract(
         path,
         ["r21d", "vggish"],
-        r21d={"stack_size": 24, "step_size": 8, "weights": small_r21d},
+        r21d={"stack_size": 24, "step_size": 8, "frame_step": 1, "weights": small_r21d},
         vggish={"hop_seconds": 0.32, "weights": vggish_weights},
     )
     assert clips.features is not None and audio.features is not None, clips.reason + audio.reason
