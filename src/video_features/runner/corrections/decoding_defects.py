@@ -147,6 +147,11 @@ def applies_container_crop(extractor: ExtractorCore) -> bool:
     return ReadOptions.from_settings(extractor.settings).container_crop
 
 
+def was_cropped(metadata: Mapping[str, Any]) -> bool:
+    """Return whether an output has `container_crop`. One without it counts as done if its video declares no crop."""
+    return bool(metadata.get("settings", {}).get("container_crop"))
+
+
 def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
     """Return whether the container's crop starts between two color samples."""
     # These modules import FFmpeg.
