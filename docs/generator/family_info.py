@@ -152,6 +152,8 @@ class FamilyInfo:
 
 
 def _is_listed(field: dataclasses.Field[Any]) -> bool:
+    if field.name in ("frame_step", "resize") and field.default == "auto":  # the family has its own rule
+        return True
     return field.name in LISTED_SETTINGS or field.metadata["group"] is None  # only shared settings have a group
 
 

@@ -216,7 +216,7 @@ def _describe_length(extractor: ExtractorCore) -> str:
     fps = extractor.settings.shared.extraction_fps
     rate = "all frames" if fps is None else f"{fps:g} per second"
     if extractor.settings.shared.frame_step == AUTO_STEP:
-        rate = "at the [rate of the training](#input-in-training)"
+        rate = "at the [trained rate](#input-in-training)"
     frames = f"For T sampled frames ({rate} by default)"
     if size == 1:
         return f"{frames}, N = T. {link}"

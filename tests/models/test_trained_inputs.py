@@ -123,11 +123,12 @@ def test_rates_of_torchvision_models_equal_their_metadata() -> None:
         assert f"frame_rate={get_trained_rate('torchvision_video', name).lowest:g}`" in description, name
 
 
-def test_s3d_crops_224_of_256_pixels() -> None:
+@pytest.mark.parametrize(("height", "width", "first_row"), [(256, 340, 16), (224, 224, 0)])
+def test_s3d_crops_224_of_256_pixels_unless_that_has_been_done(height: int, width: int, first_row: int) -> None:
     family = registry.family("s3d")
-    ramp = np.broadcast_to(np.arange(256, dtype=np.uint8)[:, None, None], (256, 256, 3))
+    ramp = np.broadcast_to(np.arange(height, dtype=np.uint8)[:, None, None], (height, width, 3))
     pixels = family.build(family.Settings(), predict=False).streams[0].preprocess(ramp)
-    assert (pixels[0, :, 0] + 1) * 127.5 == pytest.approx(np.arange(16, 240), abs=1e-3)
+    assert (pixels[0, :, 0] + 1) * 127.5 == pytest.approx(first_row + np.arange(224), abs=1e-3)
 
 
 class FrameNumbers(torch.nn.Module):

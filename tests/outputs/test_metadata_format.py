@@ -51,7 +51,7 @@ CHANGED_DEFAULTS: dict[str, Any] = {
     "pe_av.tail": None,
     "r21d.frame_step": "auto",
     "s3d.mean": (0.5, 0.5, 0.5),
-    "s3d.resize": "256",
+    "s3d.resize": "auto",
     "s3d.std": (0.5, 0.5, 0.5),
     "torchvision_video.frame_step": "auto",
     "vggish.before_relu": "auto",

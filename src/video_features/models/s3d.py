@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import math
 import re
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ..errors import SettingsError
 from ..extraction import ImageTransform, ModelCard, Paper, Training
@@ -22,6 +22,7 @@ from ..extraction.layers.selection import ModelStructure
 from ..extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ..messages import Message
 from ..settings import setting
+from ..settings.player_defaults import AUTO
 from ..settings.shared import Group
 from ..settings.trained_settings import TrainedSettings, mean_setting, std_setting
 from ..weights import REFERENCE_WEIGHTS_URL, Weights
@@ -73,11 +74,18 @@ class S3DTransform(ImageTransform):
         return side / shorter if math.floor(shorter * (side / shorter)) >= side else None
 
 
+class TrainedTransform(S3DTransform):
+    """Leaves a frame of the crop's size alone: it has been resized and cropped before, and must not lose more."""
+
+    def size(self, height: int, width: int) -> tuple[int, int]:
+        return (height, width) if (height, width) == self.crop else super().size(height, width)
+
+
 class S3D(ClipModel):
     name = "s3d"
     structure = ModelStructure(published_name=to_kylemin_module)
     dimension = 1024
-    # The reference's transform. The defaults of `resize`, `mean` and `std` change it.
+    # The reference's transform. The defaults of `mean` and `std` change its range.
     transform = S3DTransform(resize=(224,), interpolation=BILINEAR_WITHOUT_ANTIALIASING, crop=(224, 224))
     weights = Weights(
         url=f"{REFERENCE_WEIGHTS_URL}s3d/checkpoint/S3D_kinetics400_torchified.pt",
@@ -113,19 +121,13 @@ class S3D(ClipModel):
         mean: tuple[float, ...] | None = mean_setting((0.5, 0.5, 0.5))
         std: tuple[float, ...] | None = std_setting((0.5, 0.5, 0.5))
         resize: str | None = setting(
-            str(SHORTER_SIDE),
+            AUTO,
             "Frame size before cropping: 256 resizes the shorter side; 340x256 sets width and height, ignoring the "
-            "aspect ratio.",
+            f"aspect ratio. auto is {SHORTER_SIDE}, except that frames of exactly the crop's size stay as they are.",
             changes_model=False,
             group=Group.SIZE,
             metavar="SIDE|WIDTHxHEIGHT",
         )
-
-        @classmethod
-        def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:
-            if (given.get("crop_size") or 0) > SHORTER_SIDE:  # without `resize`, frames are enlarged to fit the crop
-                return {"resize": None, **given}
-            return given
 
         def __post_init__(self) -> None:
             super().__post_init__()
@@ -137,6 +139,11 @@ class S3D(ClipModel):
                 raise SettingsError(Message("s3d needs a {crop_size} of at least {}, got {}", MIN_CROP, self.crop_size))
 
     settings: Settings
+
+    def __init__(self, settings: Settings, *, predict: bool = False) -> None:
+        if settings.resize == AUTO:
+            self.transform = TrainedTransform(**asdict(self.transform) | {"resize": (SHORTER_SIDE,)})
+        super().__init__(settings, predict=predict)
 
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()

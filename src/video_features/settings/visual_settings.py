@@ -267,8 +267,11 @@ class CropSettings(VisualSettings):
 
 
 def parse_resize(resize: str | None) -> tuple[int, ...]:
-    """Return the setting `resize` as (height, width) or (shorter side,), or () for None. Raises SettingsError."""
-    if resize is None:
+    """Return the setting `resize` as (height, width) or (shorter side,), or () for the model's own.
+
+    Raises SettingsError.
+    """
+    if resize is None or resize == AUTO:
         return ()
     if not re.fullmatch(r"[1-9]\d{0,3}(x[1-9]\d{0,3})?", resize):
         raise SettingsError(
@@ -306,6 +309,8 @@ class ResizeSettings(CropSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         parse_resize(self.resize)
+        if self.resize == AUTO:  # the model's own size, which is the default
+            object.__setattr__(self, "resize", self.__dataclass_fields__["resize"].default)
 
     @property
     def resized(self) -> tuple[int, ...]:
