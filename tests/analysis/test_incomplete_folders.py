@@ -70,25 +70,21 @@ def test_every_reader_counts_failed_videos_until_they_succeed(installed_families
 
 @pytest.mark.parametrize("reader", ["classify", "search", "duplicates", "stack_features", "compare"])
 @pytest.mark.parametrize(
-    ("setting", "values", "is_certain"),
+    ("setting", "values"),
     [
-        ("model_kwargs", [{"global_pool": "avg"}, {"global_pool": "max"}], True),
-        ("weights_key", ["teacher", "student"], True),
-        ("layer", [4, 8], True),
-        ("configuration", ["1f3a", "9c2e"], False),  # the digest of a model's code
+        ("model_kwargs", [{"global_pool": "avg"}, {"global_pool": "max"}]),
+        ("weights_key", ["teacher", "student"]),
+        ("layer", [4, 8]),
+        ("configuration", ["1f3a", "9c2e"]),  # the digest of a model's code
     ],
 )
-def test_two_embedding_spaces_are_never_mixed_silently(reader, setting, values, is_certain, caplog):
+def test_two_embedding_spaces_are_never_mixed(reader, setting, values):
     for number, video in enumerate(VIDEOS):
         vectors = np.eye(4, dtype=np.float32)[[number] * 2]
         settings, weights = {setting: values[number % 2]}, {"net": {"sha256": "0" * 64}}
         write_features(Path("out"), video.resolve(), "net", vectors, weights=weights, settings=settings)
-    if is_certain or reader in ("stack_features", "compare"):
-        with pytest.raises(VideoFeaturesError, match=setting):
-            READERS[reader]()
-    else:
+    with pytest.raises(VideoFeaturesError, match=setting):
         READERS[reader]()
-        assert sum("differ in their code" in warning for warning in get_warnings(caplog)) == 1
 
 
 def test_search_names_the_folder_of_each_embedding_space():

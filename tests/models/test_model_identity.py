@@ -7,6 +7,7 @@ import importlib
 import json
 import shutil
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 
 import numpy as np
@@ -227,13 +228,16 @@ def add_noise(image):
     return np.asarray(image).T + np.random.default_rng().normal(0, 99, (3, 1, 1))
 
 
-@pytest.mark.parametrize(("transform", "expected"), [(None, "skipped"), (add_noise, "failed")])
-def test_path_in_a_module_is_no_change_if_results_can_be_compared(transform, expected):
+@pytest.mark.parametrize("transform", [None, add_noise])
+def test_path_in_a_module_is_no_change_if_results_can_be_compared(transform):
     module = nn.AdaptiveAvgPool2d(1)
     module.loaded_from = str(Path("job1/best.pt").absolute())
     run(module, transform=transform)
     module.loaded_from = str(Path("job2/best.pt").absolute())
-    assert run(module, transform=transform) == [expected]
+    if transform is None:
+        assert run(module) == ["skipped"]
+    else:
+        assert "other code" in get_conflict(module, transform=transform)
 
 
 def test_globals_count_only_if_the_user_changes_them():
@@ -544,14 +548,14 @@ def test_class_of_an_older_release_is_adopted_once():
 @pytest.mark.parametrize(
     ("create", "weight", "is_comparable"), [(define_toy, 1, True), (define_toy, 2, False), (write_toy, 2, False)]
 )
-def test_features_of_an_older_release_are_comparable_unless_the_model_differs(create, weight, is_comparable, caplog):
+def test_features_of_an_older_release_are_comparable_unless_the_model_differs(create, weight, is_comparable):
     result = "np.arange(4) * frames * WEIGHT"
     run(create(result, top="WEIGHT = np.full(4, 1.0)"), "abc")
     save_with_the_first_scheme()
     Path("out").rename("old")
     run(create(result, top=f"WEIGHT = np.full(4, {weight}.0)"), "abc")
-    find_duplicates("out", against="old", threshold=0.99, with_flat=True)
-    assert ("were extracted differently" not in caplog.text) == is_comparable
+    with nullcontext() if is_comparable else pytest.raises(OutputError, match="differ in their code"):
+        find_duplicates("out", against="old", threshold=0.99, with_flat=True)
 
 
 def test_new_field_of_ours_counts_only_with_a_value():

@@ -216,9 +216,9 @@ def test_added_setting_needs_one_line(frames: Path, other_frames: Path, tmp_path
     assert load_features(output).record["settings"]["sharpen"] == 0
     assert [outcome.status for outcome in extract_trouble([frames, other_frames], output)] == ["skipped", "done"]
     identifiers, expected = read_identifiers(output), read_expected(version, "numpy")["frames"]
-    assert identifiers["frames"] == expected and identifiers["other"][1] == expected[1]
-    (outcome,) = extract_trouble([frames], output, sharpen=1)
-    assert "sharpen was 0 and is 1" in outcome.reason
+    assert identifiers["frames"] == expected
+    with pytest.raises(OutputError, match="sharpen was 0 and is 1"):
+        extract_trouble([frames], output, sharpen=1)
 
 
 @pytest.mark.parametrize("keeps_layout", [True, False])

@@ -179,6 +179,12 @@ def test_hint_restores_a_single_correction() -> None:
     check_line(f"{RUN} {options}")
 
 
+def test_hint_keeps_the_corrections_if_they_touch_no_video() -> None:
+    write("a")
+    run_as_old_release(fps=2)
+    assert follow_hint(check_line(RUN, exit_code=1)) == "--fps 2"
+
+
 def test_old_output_of_a_gone_video_counts_as_touched() -> None:
     write("a")
     run_as_old_release()
@@ -298,6 +304,18 @@ def test_reference_arrays_count_as_old_outputs() -> None:
     assert extract() == ["skipped", "done", "done"]
     write("d", color="red")
     assert extract("v/d.mp4") == ["done"]
+
+
+def test_row_between_two_sampled_frames_gets_no_value() -> None:
+    """At 1 fps, the frames at 0.5 s and 1.5 s are embedded. The row from 1 s to 1.25 s has neither."""
+    ffmpeg("-f", "lavfi", "-i", "testsrc2=s=4x4:r=4:d=2", "-pix_fmt", "yuv420p", "v/a.mp4")
+    write("b")
+    run(fps=1)
+    rows = "v/a.mp4,0,1,first\nv/a.mp4,1,1.25,short\nv/a.mp4,1.25,2,last\nv/b.mp4,0,1,first\n"
+    Path("rows.csv").write_text(f"path,start_seconds,end_seconds,label\n{rows}")
+    result = classify("out", "rows.csv")
+    assert result.classifier.classes == ["first", "last"]
+    assert any("no time step falls in 1 labeled range" in warning for warning in result.warnings)
 
 
 def test_search_has_no_hit_in_a_replaced_video(caplog: pytest.LogCaptureFixture) -> None:

@@ -87,12 +87,12 @@ def has_other_scheme(first: Provenance, second: Provenance) -> bool:
     """Return whether the digests of a user's class or module differ even if the model is unchanged."""
     if first.code is None and second.code is None:
         return False
-    older, newer = sorted([first, second], key=_get_scheme)
+    older, newer = sorted([first, second], key=get_scheme)
     is_class_or_module = newer.code is not None and bool(newer.code.detail_hashes)  # a model file has no details
-    return is_class_or_module and _get_scheme(older) != _get_scheme(newer)
+    return is_class_or_module and get_scheme(older) != get_scheme(newer)
 
 
-def _get_scheme(provenance: Provenance) -> int:
+def get_scheme(provenance: Provenance) -> int:
     return 1 if provenance.code is None else provenance.code.scheme
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from typing import NamedTuple
 
 from ..._utils.logs import log_and_ignore
@@ -17,6 +17,7 @@ from ...extraction import ExtractorCore
 from ...inputs.tasks import ArchiveTasks, Task
 from ...media import MediaSource
 from ...messages import AnyHint, Hint, Message, either, to_message
+from ...outputs.code_versions import get_scheme
 from ...outputs.comparability import Mixture, find_common_provenance, list_examples
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, SourceMetadata
@@ -168,7 +169,10 @@ class FolderCheck:
             # Readers use one output per video, so a further one, such as a backup, does no harm.
             if not any(self._is_settled(output, model) or self._is_replaced(output) for output in outputs):
                 unsettled += outputs
-        return unsettled
+        # The newest outputs say best how the run differs.
+        return sorted(
+            unsettled, key=lambda output: (output.provenance.predates_corrections, -get_scheme(output.provenance))
+        )
 
     def _is_replaced(self, output: SavedOutput) -> bool:
         if self._inputs is None:
@@ -301,11 +305,21 @@ class FolderCheck:
                 if _has_output_like(self._known.list_outputs().listing.outputs, model.provenance):
                     unchanged.append(model.extractor.settings)
                 continue
-            options = model.settings.find_resume_options(model.saved_kind)
+            options = model.settings.find_resume_options(model.saved_kind, keeps_decoding=self._is_decoded_alike(model))
             if options is None:
                 return None
             all_options.append(options)
         return suggest_resuming(all_options, unchanged)
+
+    def _is_decoded_alike(self, model: _ModelFolder) -> bool:
+        """Return whether a quick check shows that resuming needs no option that turns the corrections off."""
+        if len(model.outputs) >= MIN_ANNOUNCED_OUTPUTS or not all(output.entry.kind_text for output in model.outputs):
+            return False
+        for task, outputs in iter_saved_videos(model.outputs, self._inputs):
+            open_video = None if task is None else partial(task.open_file, self._run.source_fps)
+            if not all(model.settings.is_decoded_alike(output.entry.to_metadata(), open_video) for output in outputs):
+                return False
+        return True
 
 
 def _select_outputs(outputs: Sequence[SavedOutput], provenance: Provenance) -> list[SavedOutput]:

@@ -125,13 +125,22 @@ class SettingsCheck:
             options.to_set.append(Setting("source_fps", stored.source.fps))  # a setting of the run, so without a prefix
         return add_resume_hint(conflict, suggest_resuming([options], [options.requested.settings]))
 
-    def find_resume_options(self, stored: Provenance) -> ResumeOptions | None:
-        """Return how to change the command so that it has the stored settings, or None if that is unknown."""
+    def is_decoded_alike(self, stored: OutputMetadata, open_video: OpenVideo | None) -> bool:
+        """Return whether the run's decoding corrections are known to give a video the stored frames and audio."""
+        changes = self._list_changes(stored.provenance, self._list_differing_corrections(stored.provenance))
+        return self._is_touched(stored.source, changes, open_video) is False
+
+    def find_resume_options(self, stored: Provenance, *, keeps_decoding: bool = False) -> ResumeOptions | None:
+        """Return how to change the command so that it has the stored settings, or None if that is unknown.
+
+        With `keeps_decoding`, the run's decoding corrections stay as they are.
+        """
         if self.requested is None:
             return None
-        old, new = align_settings(
-            stored, self.provenance, overwrite=self._overwrite, ignored=self._list_ignored(stored)
-        )
+        ignored = self._list_ignored(stored)
+        if keeps_decoding:
+            ignored += self._list_differing_corrections(stored)
+        old, new = align_settings(stored, self.provenance, overwrite=self._overwrite, ignored=ignored)
         defaults = stored.uncompared_defaults  # today's defaults may differ from them
         return find_resume_options(stored.feature, defaults | old, defaults | new, self.requested)
 
