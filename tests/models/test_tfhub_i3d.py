@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 import torch
 
+from support.media.synthetic_footage import film
 from support.models.tfhub_i3d import convert_flax_checkpoint, find_flax_checkpoint
 from video_features import load
 
@@ -38,6 +39,13 @@ def test_fvd_of_black_against_white(checkpoint: Path, frames: int, epsilon: floa
     black, white = (extractor.extract(video, source_fps=25).embeddings for video in videos)
     # Both sets have zero covariance, so the Fréchet distance is the squared distance between their means.
     assert float(((black - white) ** 2).sum()) == pytest.approx(expected, abs=0.05)
+
+
+def test_30_and_60_fps_give_the_same_embedding(checkpoint: Path) -> None:
+    extractor = load("i3d", checkpoint="tfhub", streams="rgb", weights=checkpoint, stack_size=16, device="cpu")
+    videos = {fps: film(pan=0.3, box_speed=0.5, seconds=0.6, fps=fps, size=(320, 240)) for fps in (30, 60)}
+    at_30, at_60 = (extractor.extract(frames, source_fps=fps).embeddings[0] for fps, frames in videos.items())
+    assert at_30 @ at_60 >= 0.99 * np.linalg.norm(at_30) * np.linalg.norm(at_60)
 
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)

@@ -75,7 +75,7 @@ def find_resume_options(
         is_implied = is_shared(requested.settings, key) and is_implied_by_as_stored(old, key)
         if is_implied or (value is None and not field.metadata["is_recorded_by_default"]):
             value = field.default
-        elif value is None and field.default == AUTO_STEP:
+        elif value is None and key == "frame_step" and field.default == AUTO_STEP:
             has_other_choice = any(old.get(name) is not None for name in FRAME_CHOOSING_SETTINGS)
             value = field.default if has_other_choice else 1
         elif value is None and field.default is not None:
