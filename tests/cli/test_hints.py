@@ -214,17 +214,17 @@ def test_awkward_text_changes_nothing_else_in_a_message(line: str) -> None:
 @pytest.mark.usefixtures("workspace")
 @pytest.mark.parametrize("isolate", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.LogCaptureFixture) -> None:
-    Image.new("RGBA", (32, 32), (255, 0, 0, 128)).save("clear.png")
+    Image.new("I;16", (32, 32), 4000).save("dark.png")
     Path(AWKWARD_NAME).mkdir()
     for index in range(2):
         Image.new("RGB", (32, 32)).save(Path(AWKWARD_NAME, f"{index}.png"))
-    done, failed = video_features.extract(["clear.png", AWKWARD_NAME], "colour", output="out", isolate=isolate)
+    done, failed = video_features.extract(["dark.png", AWKWARD_NAME], "colour", output="out", isolate=isolate)
     assert done.status == "done", done.reason
 
-    (record,) = (record for record in caplog.records if "transparency" in record.getMessage())
-    assert 'background="white"' in done.warnings[0]
-    assert 'background="white"' in record.getMessage()
-    assert "--background white" in render(get_record_message(record), EXTRACT)
+    (record,) = (record for record in caplog.records if "nearly black" in record.getMessage())
+    assert "bit_depth=12" in done.warnings[0]
+    assert "bit_depth=12" in record.getMessage()
+    assert "--bit-depth 12" in render(get_record_message(record), EXTRACT)
     cause = "a folder of images has no frame rate of its own"
     assert failed.reason == f"{AWKWARD_NAME}: {cause}; set source_fps, such as 25"
     (state,) = video_features.status("out")

@@ -76,14 +76,13 @@ def test_source_fps_applies_to_mjpeg(muxer, prefix):
     assert load("colour").extract(content, source_fps=1).start_seconds.tolist() == list(range(20))
 
 
-def test_assumed_rate_of_an_mjpeg_file_is_reported_and_not_resumed(tmp_path):
+def test_mjpeg_file_needs_a_rate_unless_it_is_read_as_stored(tmp_path):
     path = tmp_path / "a.mjpeg"
     path.write_bytes(encode(f"{VIDEO} -frames:v 20 -f mjpeg"))
-    assert "25 fps are assumed" in load("colour").extract(path).warnings[0]
+    with pytest.raises(MediaError, match="set source_fps"):
+        load("colour").extract(path)
+    assert "25 fps are assumed" in load("colour", as_stored=True).extract(path).warnings[0]
     assert load("colour").extract(path, source_fps=4).end_seconds[-1] == 5
-    list(extract(path, "colour", output=tmp_path / "out"))
-    (outcome,) = extract(path, "colour", output=tmp_path / "out", source_fps=4)
-    assert "source_fps" in str(outcome)
 
 
 def test_mjpeg_with_source_fps_is_not_copied_at_the_assumed_rate(tmp_path):

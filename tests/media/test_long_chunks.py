@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from support.media.media_files import write_audio
-from video_features import load
+from video_features import load, open_video
 from video_features.media import ReadOptions, open_source
 from video_features.media.audio import audio_track
 from video_features.media.audio.downmix import Downmixer
@@ -55,10 +55,11 @@ def test_live_stream_keeps_short_chunks(tmp_path):
 
 
 @pytest.mark.parametrize(("name", "codec"), [("a.wav", "pcm_s16le"), ("a.m4a", "aac")])
-def test_short_cancellation_across_two_chunks_is_reported(tmp_path, monkeypatch, caplog, name, codec):
-    (warning,) = extract_both_ways(write_stereo(tmp_path / name, codec, inverted=(1.6, 2.7)), monkeypatch, caplog)
-    start_seconds = float(warning.partition("from ")[2].partition(" s")[0])
-    assert "cancel each other out" in warning and abs(start_seconds - 1.6) < 0.3
+def test_short_cancellation_across_two_chunks_is_avoided(tmp_path, monkeypatch, caplog, name, codec):
+    path = write_stereo(tmp_path / name, codec, inverted=(1.6, 2.7))
+    assert not extract_both_ways(path, monkeypatch, caplog)
+    with open_video(path, start_seconds=1.9, end_seconds=2.4) as video:
+        assert video.get_audio(RATE).std() == pytest.approx(8000 / 32768 / math.sqrt(2), rel=0.05)
 
 
 @pytest.mark.parametrize(("end_seconds", "num_warnings"), [(None, 1), (2.3, 0)])

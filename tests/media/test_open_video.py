@@ -285,8 +285,7 @@ def test_late_audio_stays_aligned_with_the_frames(delay, tmp_path):
         np.testing.assert_array_equal(video.get_audio(16_000), np.pad(samples[:, 0], (delay, 0)) / 32768)
 
 
-def test_request_beyond_the_memory_limit_decodes_nothing(path, monkeypatch):
-    monkeypatch.delattr("video_features.media.containers.media_file.MediaFile.samples")
+def test_request_beyond_the_memory_limit_is_refused(path):
     with open_video(path, memory_limit="1MB") as video, pytest.raises(MediaError, match=r"200 frames .* 1\.2 MB"):
         video.get_frames_at([0] * 200)
 

@@ -64,9 +64,15 @@ def test_thumbnails_outline_the_box_of_a_hit(kind: str, tmp_path: Path) -> None:
         assert [fetch(url, f"boxes/0/{step}.jpg?seconds=1")[0] for step in (3, 4)] == [200, 400]
 
 
-def test_container_crop_is_reported(tmp_path: Path) -> None:
-    with serving(extract_painted("plain", tmp_path, is_cropped=True)) as url:
-        assert "declares a crop" in fetch(url, "api/features/0/detections?seconds=0")[1]["problem"]
+def test_box_fits_a_frame_that_the_container_crops(tmp_path: Path) -> None:
+    out = extract_painted("plain", tmp_path, is_cropped=True)
+    vf.search(out, said="moved", contact_sheet=tmp_path / "sheet.png")
+    assert_outlined(Image.open(tmp_path / "sheet.png"))
+
+
+def test_boxes_in_hidden_margins_are_reported(tmp_path: Path) -> None:
+    with serving(extract_painted("plain", tmp_path, is_cropped=True, as_stored=True)) as url:
+        assert "players hide" in fetch(url, "api/features/0/detections?seconds=0")[1]["problem"]
 
 
 def test_only_detections_near_the_playhead_are_sent(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from support.outputs.viewer_run import write_features
 from support.waiting import wait_until
 from video_features.analysis.search.folder_items import VideoItem
 from video_features.viewer.static_export import export_viewer
-from video_features.viewer.transcoding import PreviewTranscoder, write_preview
+from video_features.viewer.transcoding import PreviewTranscoder, is_played_as_original, write_preview
 
 VIDEO, AUDIO = "-f lavfi -i testsrc2=s=64x48:r=25:d=4", "-f lavfi -i sine=d=1"
 # {file: (ffmpeg's arguments, start of the video, start of the audio)}, in seconds
@@ -39,6 +39,15 @@ def test_preview_keeps_both_streams_in_sync(tmp_path: Path, name: str) -> None:
     with av.open(str(tmp_path / "preview.mp4")) as container:
         loud = [frame.time for frame in container.decode(audio=0) if np.abs(frame.to_ndarray()).max() > 0.05]
     assert [loud[0], loud[-1]] == pytest.approx([audio_start, audio_start + 1], abs=0.08)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [("", True), ("-vf setsar=2", True), ("-flags +ildct", False), ("-x264-params frame-packing=3", False)],
+)
+def test_original_is_played_only_with_the_picture_of_the_models(tmp_path: Path, arguments: str, expected: bool) -> None:
+    ffmpeg(VIDEO, arguments, tmp_path / "a.mp4")
+    assert is_played_as_original(tmp_path / "a.mp4") == expected
 
 
 def test_encoder_failure_is_reported(

@@ -35,7 +35,6 @@ from .seeking.frame_locator import FrameLocator, FrameMismatchError
 from .source import RGB, MediaSource, ReadOptions, Track
 from .sources.source_handle import SourceHandle
 from .timeline.segments import Segment, format_seconds
-from .video.video_track import VideoFileTrack
 
 FLOAT_ERROR_SECONDS = 1e-6  # 3 * (1 / 25) may fall just short of the start of frame 3
 # Matroska rounds frame times to milliseconds, so times that differ by less than 1 ms may refer to the same frame.
@@ -294,13 +293,11 @@ class VideoReader:
         for row, index in enumerate(requested):
             rows_by_index[index].append(row)
         wanted = sorted(rows_by_index)
-        count_text = pluralize(len(requested), "frame")
-        self._check_memory(count_text, len(requested) * self._count_declared_frame_bytes())
         frames = None
         with closing(self._decode(wanted)) as decoded:
             for index, rgb in zip(wanted, decoded, strict=True):
                 if frames is None:  # the first frame gives the real size, which may differ from the header's
-                    self._check_memory(count_text, len(requested) * rgb.nbytes)
+                    self._check_memory(pluralize(len(requested), "frame"), len(requested) * rgb.nbytes)
                     frames = np.empty((len(requested), *rgb.shape), np.uint8)
                 if rgb.shape != frames.shape[1:]:
                     raise MediaError(
@@ -344,13 +341,6 @@ class VideoReader:
         self._locator.fall_back_to_sequential(mismatch)
         for cached in ("fps", "_extent"):
             self.__dict__.pop(cached, None)
-
-    def _count_declared_frame_bytes(self) -> int:
-        """Return the least size of an RGB frame according to the header. For images and cropped frames, return 0."""
-        track = self._source.frame_track(self._options)
-        if not isinstance(track, VideoFileTrack) or self._box is not None:
-            return 0
-        return 3 * track.converter.planner.count_min_pixels()
 
     def _check_memory(self, what: str, num_bytes: int) -> None:
         if num_bytes > self._max_bytes:

@@ -172,20 +172,26 @@ def test_query_image_is_read_with_the_settings_of_the_index(model: tuple[Path, A
     assert found["spans"][0]["score"] == pytest.approx(1, abs=tolerance) and not found["warnings"]
 
 
-def test_ignored_transparency_is_reported(caplog: pytest.LogCaptureFixture) -> None:
-    icon = Image.new("RGBA", (32, 32), (0, 0, 0, 100))
+def test_transparent_query_image_is_seen_over_gray(model: tuple[Path, Any]) -> None:
+    icon = Image.new("RGBA", (32, 32))
+    icon.paste((0, 0, 0, 255), (8, 8, 16, 24))
     icon.save("icon.png")
-    search("out", image=["icon.png", icon])
-    assert [message.partition(" (")[0] for message in caplog.messages] == [
-        "icon.png: transparency",
-        "image 2: transparency",
+    index_image(model, Image.alpha_composite(Image.new("RGBA", icon.size, "gray"), icon))
+    assert [hit.score for hit in search("stills", image=["icon.png", icon])] == pytest.approx([1, 1], abs=1e-4)
+
+
+def test_nearly_black_query_image_is_reported(caplog: pytest.LogCaptureFixture) -> None:
+    dark = Image.new("I;16", (32, 32), 4000)
+    dark.save("dark.png")
+    search("out", image=["dark.png", dark])
+    assert [message.partition(" use ")[0] for message in caplog.messages] == [
+        "dark.png: the 16-bit frames",
+        "image 2: the 16-bit frames",
     ]
     hints = [message.split("; ")[1:] for message in caplog.messages]
-    assert hints == [["convert the image to opaque 8-bit RGB first"]] * 2  # search has no --background
+    assert hints == [["convert the image to 8-bit RGB first"]] * 2  # search has no --bit-depth
     with serving(Path("out")) as address:
-        assert (
-            "transparency" in fetch(address, "api/features/0/search", Path("icon.png").read_bytes())[1]["warnings"][0]
-        )
+        assert "16-bit" in fetch(address, "api/features/0/search", Path("dark.png").read_bytes())[1]["warnings"][0]
 
 
 def test_video_is_not_a_query_image(model: tuple[Path, Any]) -> None:

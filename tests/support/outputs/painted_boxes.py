@@ -63,7 +63,7 @@ class Painted(VideoModel):
         }
 
 
-def extract_painted(kind: str, folder: Path, *, is_cropped: bool = False) -> Path:
+def extract_painted(kind: str, folder: Path, *, is_cropped: bool = False, as_stored: bool = False) -> Path:
     """Write a video of one of the `KINDS`, and return the output folder with its detections."""
     aspect, rotation, settings = KINDS[kind]
     upright, video = folder / "upright.mp4", folder / "a.mp4"
@@ -75,6 +75,6 @@ def extract_painted(kind: str, folder: Path, *, is_cropped: bool = False) -> Pat
         ffmpeg("-i", upright, f"-c copy -metadata:s:v rotate={rotation}", video)
     if is_cropped:  # keeps 560 × 300 pixels, from (60, 20)
         video.write_bytes(with_clean_aperture(video.read_bytes(), 560, 1, 300, 1, 20, 1, -10, 1))
-    (outcome,) = vf.extract(video, Painted, output=folder / "out", device="cpu", **settings)
+    (outcome,) = vf.extract(video, Painted, output=folder / "out", device="cpu", as_stored=as_stored, **settings)
     assert outcome.status == "done", outcome.reason
     return folder / "out"

@@ -91,7 +91,7 @@ VIDEO_SETTINGS = ("extraction_fps", "extraction_total", "video_stream", "deinter
 
 UNSUPPORTED_IMAGE_MESSAGE = "unsupported image format: choose a JPEG, PNG or WebP file"
 # The hint for an unusual query image. The decoder's own hints name options that only `extract` has.
-IMAGE_ADVICE = "convert the image to opaque 8-bit RGB first"
+IMAGE_ADVICE = "convert the image to 8-bit RGB first"
 SAID_HINT = Hint("use {said} to find words in the saved texts", said="WORDS")
 
 

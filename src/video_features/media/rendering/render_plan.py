@@ -87,13 +87,6 @@ class RenderPlanner:
             self._has_seen_keyframe |= is_first_keyframe
         return self._layout
 
-    def count_min_pixels(self) -> int:
-        """Return the fewest pixels that a displayed frame can have, according to the header."""
-        width, height = self._declared_size
-        left, top, right, bottom = self._margins
-        pixels = (width - left - right) * (height - top - bottom) * min(self._pixel_aspect, 1 / self._pixel_aspect)
-        return int(pixels / 2 if self._options.one_view else pixels)
-
     def needs_deinterlacing(self, decoded: VideoFrame) -> bool:
         if self._options.deinterlace != "auto":
             return self._options.deinterlace
