@@ -158,11 +158,11 @@ def test_pipe_is_decoded_before_its_end(model, arguments):
     pieces = []
     with ThreadPoolExecutor() as pool, os.fdopen(reading, "rb") as pipe:
         written = pool.submit(write)
-        for piece in extractor.iter_extract(pipe):
+        for piece in extractor.iter_extract(pipe, source_fps=25):  # only MJPEG needs the rate
             pieces.append(piece)
             delivered.set()
         written.result()
-    whole = extractor.extract(content)
+    whole = extractor.extract(content, source_fps=25)
     check_joined(pieces, whole)
     assert len(pieces[-1].warnings) <= len(whole.warnings)  # a file summarizes what a pipe reports at once
 
@@ -284,7 +284,7 @@ def test_examples_of_the_guide(heading, small_clip, carphone):
     code = read_example(GUIDE, heading).replace("Capture(0)", "Capture(file)")
     variables = {"file": str(carphone)}
     exec(code.replace('"rtsp://camera.local/stream"', "file"), variables)
-    whole = load("colour", fps=2).extract(carphone)
+    whole = load("colour", fps=2, square_pixels=heading == "A pipe").extract(carphone)  # OpenCV ignores the ratio
     assert variables["features"].start_seconds[-1] == whole.start_seconds[-1] == 3.5
     np.testing.assert_allclose(variables["features"].embeddings[-1], whole.embeddings[-1], atol=1.5)
 

@@ -79,7 +79,7 @@ def test_more_channels_than_pyav_has_planes(tmp_path: Path, small_vggish: Load) 
         file.setframerate(16_000)
         file.writeframes(samples.tobytes())
     mean = np.round(samples.mean(axis=1, keepdims=True)).astype(np.int16)
-    extractor = small_vggish()
+    extractor = small_vggish(channels="mean")
     found = extractor.extract(tmp_path / "a.wav").values["vggish"]
     expected = extractor.extract(write_audio(tmp_path / "mean.wav", mean)).values["vggish"]
     assert np.abs(found - expected).max() < 0.05
@@ -123,9 +123,9 @@ def test_compressed_audio_in_a_pcm_wav_is_recognized(tmp_path: Path, codec: str,
         assert source.audio.decoder.codec.canonical_name == codec
 
 
-def test_channels_are_averaged(tmp_path: Path, small_vggish: Load) -> None:
+def test_channels_are_averaged_as_stored(tmp_path: Path, small_vggish: Load) -> None:
     audio = tones(1)
-    extractor = small_vggish()
+    extractor = small_vggish(as_stored=True)
     opposite = write_audio(tmp_path / "opposite.wav", np.concatenate([audio, -audio], axis=1))
     silent = write_audio(tmp_path / "silent.wav", np.zeros_like(audio))
     found = extractor.extract(opposite).values["vggish"]
