@@ -113,7 +113,7 @@ def test_every_feature_has_its_page(name: str) -> None:
     assert re.search(rf"`bikes.mp4` \| defaults \| `\w+` \({rows},", text) or rows is None
     assert all(f"`{model}`" in text for model in FamilyInfo(name).models)
     card = registry.card(name)
-    assert card is not None and card.row in text
+    assert card is not None and card.embedding in text
     for paper in card.papers:
         assert paper.bibtex in text and f"]({paper.url})" in text
 
@@ -146,7 +146,7 @@ def test_models_document_the_input_of_their_training(name: str) -> None:
 def test_features_with_checkpoint_dependent_shapes_have_pages(name: str) -> None:
     text, info = get_page(name), FamilyInfo(name)
     assert not info.shapes_are_known, "add `shapes` in tests/support/models/family_cases.py"
-    assert info.card is not None and info.card.row in text
+    assert info.card is not None and info.card.embedding in text
     assert_lists_own_options(name, text)
     assert all(f"`{model}`" in text and info.weights(model).repository == model for model in info.models)
     assert all(paper.bibtex in text for paper in info.card.papers)

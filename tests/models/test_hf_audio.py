@@ -202,7 +202,7 @@ def test_several_features_share_one_decoding_pass(
     settings: dict[str, Any] = {
         "hf_video": {"model": str(video), "pool": "step", "fps": 25},
         "timm": {"model": "tf_efficientnet_lite0", "fps": 12.5},
-        "r21d": {"weights": small_r21d},
+        "r21d": {"weights": small_r21d, "frame_step": 1},
         "hf_audio": {"model": str(checkpoint("wavlm"))},
         "vggish": {"weights": small_r21d, "hop_seconds": 0.64},
     }

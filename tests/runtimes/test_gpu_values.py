@@ -43,7 +43,7 @@ CASES = {
     ),
     "clip": ("clip", {"weights": ("clip", "clip_ViT-B_32")}, [(3, 126, 202), (2, 400, 272)]),
     "r21d": (
-        "r21d --stack-size 4 --step-size 4",
+        "r21d --stack-size 4 --step-size 4 --frame-step 1",
         {"weights": ("r21d", "r2plus1d_18_16_kinetics")},
         [(8, 126, 202), (4, 400, 272)],
     ),
