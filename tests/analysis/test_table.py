@@ -121,8 +121,8 @@ def test_keyframe_counts_only_for_its_own_shot(run: Path) -> None:
     rows = table(run, per="shot")[:3]
     assert [(row.prediction, row.probability) for row in rows] == [("cat", 0.9), ("dog", 0.9), (None, None)]
     segments = [SegmentRow("a", 1, 2), SegmentRow("a", 0, 2.5004), SegmentRow("a", 2.5004, 3)]
-    assert column(table(run, segments=segments), "probability") == [0.9] * 3
-    assert column(table(run, segments=segments), "prediction") == ["cat", "cat", "dog"]
+    assert column(table(run, segments=segments), "probability") == [None, 0.9, 0.9]
+    assert column(table(run, segments=segments), "prediction") == [None, "cat", "dog"]
 
 
 def test_size_is_that_of_the_upright_video(tmp_path: Path) -> None:

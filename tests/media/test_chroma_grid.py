@@ -13,7 +13,7 @@ from av.video.frame import VideoFrame
 
 from support.media.clean_aperture import with_clean_aperture
 from support.media.ffmpeg_cli import ffmpeg
-from support.running import extract_all
+from support.running import extract_all, extract_refused
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.media.encoding.video_encoder import FrameFormatter
 from video_features.media.rendering.box import Box
@@ -117,7 +117,7 @@ def test_rerun_finds_outputs_with_a_crop_off_the_grid(
     with monkeypatch.context() as legacy:
         legacy.setitem(get_library_versions(), REVISION_KEY, "12")
         extract_all(path, "colour", tmp_path / "out", container_crop=True)
-    (outcome,) = extract_all(path, "colour", tmp_path / "out", container_crop=True)
-    assert ["ruined the colors" in text for text in outcome.warnings] == [True] * is_outdated
+    if is_outdated:
+        assert "ruined the colors" in extract_refused(path, "colour", tmp_path / "out", container_crop=True)
     (outcome,) = extract_all(path, "colour", tmp_path / "out", container_crop=True, overwrite=True)
     assert outcome.status == ("done" if is_outdated else "skipped")

@@ -12,7 +12,7 @@ import pytest
 
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
-from support.running import check_line, extract_all
+from support.running import check_line, extract_all, extract_refused
 from video_features import MediaError, SegmentRow, cut, open_video, plan
 
 FRAMES = list(gray_frames(30, 64, 64)) * 5
@@ -94,7 +94,7 @@ def test_only_collapsed_outputs_of_older_releases_are_named(name):
     videos.append(write_video(Path("timed.h264"), FRAMES))
     extract_all(videos, "quality", source_fps=30)
     mark_as_older()
-    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", source_fps=30)] == [1, 0, 0]
+    assert "'long' has a defect" in extract_refused(videos, "quality", source_fps=30)
     outcomes = extract_all(videos, "quality", source_fps=30, overwrite=True)
     assert [outcome.status for outcome in outcomes] == ["done", "skipped", "skipped"]
 
@@ -103,7 +103,7 @@ def test_collapsed_output_is_named_among_unchanged_videos():
     videos = [write_video(Path("a.mp4"), FRAMES), write_without_rate("b.mp4", FRAMES)]
     extract_all(videos, "quality", as_stored=True)
     mark_as_older()
-    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", as_stored=True)] == [0, 1]
+    assert "'b' has a defect" in extract_refused(videos, "quality", as_stored=True)
 
 
 def test_segments_before_the_collapse_resume():
@@ -111,14 +111,16 @@ def test_segments_before_the_collapse_resume():
     Path("t.csv").write_text("path,start_seconds,end_seconds\na.hevc,0,1\n")
     extract_all(videos, "quality", segments="t.csv", source_fps=25)
     mark_as_older()
-    assert [len(outcome.warnings) for outcome in extract_all(videos, "quality", segments="t.csv", source_fps=25)] == [0]
+    assert [outcome.status for outcome in extract_all(videos, "quality", segments="t.csv", source_fps=25)] == [
+        "skipped"
+    ]
 
 
 def test_rate_measured_from_collapsed_times_is_not_suggested():
     extract_all([write_without_rate("a.hevc", FRAMES)], "quality", source_fps=30)
     mark_as_older(fps=88.23)
     message = check_line("extract quality a.hevc --source-fps 30 -o out", 1)
-    assert "read this raw stream incorrectly" in message and "88" not in message
+    assert "older release" in message and "88" not in message
 
 
 @needs_ffmpeg

@@ -88,7 +88,7 @@ def test_which_checkpoints_pad_like_tensorflow(
 
 
 @pytest.mark.parametrize(("frames", "is_outdated"), [(10, True), (11, True), (12, False)])
-def test_legacy_features_are_reported_by_extract_and_compare(
+def test_legacy_features_are_found_by_extract_and_compare(
     tmp_path: Path, checkpoint: Path, monkeypatch: pytest.MonkeyPatch, frames: int, is_outdated: bool
 ) -> None:
     monkeypatch.setattr(modeling_i3d.InceptionI3d, "forward", lambda self, clip: clip.flatten(1)[:, :1024])
@@ -102,8 +102,8 @@ def test_legacy_features_are_reported_by_extract_and_compare(
     del metadata["versions"]["video_features_revision"]
     sidecar.write_text(json.dumps(metadata))
     assert ("outdated" in str(compare(out, out).warnings)) == is_outdated
-    warnings = [outcome.warnings for outcome in extract(videos, recipe="fvd", **settings)]
-    assert [bool(one) for one in warnings] == [is_outdated, False, False, False], warnings
+    outcomes = extract(videos, recipe="fvd", overwrite=True, **settings)
+    assert [outcome.status == "done" for outcome in outcomes] == [is_outdated, False, False, False]
 
 
 @pytest.fixture
@@ -136,7 +136,7 @@ def test_names_of_pytorch_i3d_select_padding_and_epsilon(
 @pytest.mark.parametrize(
     ("given", "is_outdated"), [({}, True), ({"epsilon": 1e-5}, False), ({"checkpoint": "tfhub"}, False)]
 )
-def test_legacy_features_of_pytorch_i3d_are_reported_once(
+def test_legacy_features_of_pytorch_i3d_are_recomputed(
     tmp_path: Path, pytorch_i3d: Path, monkeypatch: pytest.MonkeyPatch, given: dict[str, Any], is_outdated: bool
 ) -> None:
     monkeypatch.setattr(modeling_i3d.InceptionI3d, "forward", lambda self, clip: clip.flatten(1)[:, :1024])
@@ -149,9 +149,8 @@ def test_legacy_features_of_pytorch_i3d_are_reported_once(
     assert bool(metadata["settings"].pop("configuration", None)) == ("epsilon" in given)
     metadata["versions"]["video_features_revision"] = "3"
     sidecar.write_text(json.dumps(metadata))
-    for has_warning in (is_outdated, False):
-        (outcome,) = extract(video, "i3d", **settings, **given)
-        assert (outcome.status, bool(outcome.warnings)) == ("skipped", has_warning)
+    (outcome,) = extract(video, "i3d", overwrite=True, **settings, **given)
+    assert outcome.status == ("done" if is_outdated else "skipped")
 
 
 def test_config_template_has_the_default_epsilon() -> None:

@@ -41,7 +41,7 @@ from support.models.cores import get_core
 from support.models.memoized_models import memoize_by_input
 from support.programs import require_program
 from support.warning_lists import get_warnings
-from video_features import Extractor, Features, extract, load, load_features, plan
+from video_features import Extractor, Features, OutputError, extract, load, load_features, plan
 from video_features.errors import MediaError, SettingsError
 from video_features.models.speech.modeling_speech import Whisper
 from video_features.models.speech.voice_activity import (
@@ -371,8 +371,9 @@ def test_legacy_transcript_in_another_language_than_declared_is_reported(tiny_fo
         del metadata["versions"]["video_features_revision"]
         metadata["source"]["languages"] = [detected]
         sidecar.write_text(json.dumps(metadata))
-    outcomes = [(outcome.status, "outdated" in str(outcome.warnings)) for outcome in run()]
-    assert outcomes == [("skipped", False), ("skipped", True)]
+    with pytest.raises(OutputError, match="outdated"):
+        run()
+    assert [outcome.status for outcome in run(overwrite=True)] == ["skipped", "done"]
 
 
 def test_language_can_be_set(transcribe: Transcribe) -> None:

@@ -61,9 +61,8 @@ def test_legacy_outputs_are_skipped_and_unchanged(folder: Path, tmp_path: Path) 
 def test_other_settings_are_refused(folder: Path, tmp_path: Path) -> None:
     paths, feature, settings = next(legacy_outputs.calls(tmp_path))
     root = folder / "saved"
-    found, _ = extract(paths, feature, output_path=root, extraction_fps=5, **settings, **SETTINGS)
-    assert found.status == "failed" and found.error == OutputError.__name__
-    assert "fps was not set and is 5)" in found.reason
+    with pytest.raises(OutputError, match=r"fps was not set and is 5\)"):
+        extract(paths, feature, output_path=root, extraction_fps=5, **settings, **SETTINGS)
 
 
 def test_legacy_runs_are_counted_and_failures_are_retried(folder: Path, tmp_path: Path) -> None:

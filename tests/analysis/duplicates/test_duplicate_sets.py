@@ -58,10 +58,11 @@ def test_copies_within_a_set_do_not_hide_a_leak() -> None:
 @pytest.mark.parametrize(
     ("other", "words"),
     [
-        ({"feature": "next"}, "feature: net in test, next in train"),
-        ({"model": "large"}, "model_name: the default in test, large in train"),
+        ({"feature": "next"}, r"their feature \(net and next\)"),
+        ({"model": "large"}, r"their model_name \(the default and large\)"),
         ({"weights": {"net": {"sha256": "b" * 64}}}, "weights of net"),
-        ({"settings": PER_SHOT}, "per: the default in test, shot in train"),
+        ({"settings": PER_SHOT}, r"their per \(the default and shot\)"),
+        ({"settings": {"extraction_fps": 1}}, "test and train differ in their extraction_fps"),
         ({"dim": 200}, "dimension: 128 in test, 200 in train"),
     ],
 )
@@ -70,13 +71,6 @@ def test_sets_must_be_comparable(other: dict[str, Any], words: str) -> None:
     write("train", {"b": "abc"}, **other)
     with pytest.raises(OutputError, match=words):
         find_duplicates("test", against="train")
-
-
-def test_frame_rates_of_the_sets_may_differ() -> None:
-    write("test", {"a": "ace"}, settings={"extraction_fps": 1})
-    write("train", {"b": "abcde"})
-    found = find_duplicates("test", 0.9, against="train", with_flat=True)
-    assert len(found.pairs) == 1 and "extraction_fps: 1 in test" in found.warnings[0]
 
 
 @pytest.mark.parametrize(

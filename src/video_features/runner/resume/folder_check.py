@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, replace
 from fractions import Fraction
@@ -170,9 +170,7 @@ class FolderCheck:
             if not any(self._is_settled(output, model) or self._is_replaced(output) for output in outputs):
                 unsettled += outputs
         # The newest outputs say best how the run differs.
-        return sorted(
-            unsettled, key=lambda output: (output.provenance.predates_corrections, -get_scheme(output.provenance))
-        )
+        return sorted(unsettled, key=_get_age)
 
     def _is_replaced(self, output: SavedOutput) -> bool:
         if self._inputs is None:
@@ -200,7 +198,7 @@ class FolderCheck:
         defects = []
         for task, outputs in iter_saved_videos(model_by_output, self._inputs):
             with ExitStack() as stack:
-                open_video = None if task is None else _share_source(task, self._run.source_fps, stack)
+                open_video = None if task is None else _share_source(self._create_opener(task, outputs[0]), stack)
                 for output in outputs:
                     model, metadata = model_by_output[output], output.entry.to_metadata()
                     reason = model.settings.describe_conflict(metadata, SourceMetadata(output.entry.path), open_video)
@@ -210,6 +208,11 @@ class FolderCheck:
                     if defect is not None:
                         defects.append(_Conflict(model, output, defect, is_defect=True))
         return defects
+
+    def _create_opener(self, task: Task, output: SavedOutput) -> Callable[[], MediaSource]:
+        """Images have no frame rate, and a run on other videos need not give one."""
+        is_stills = task.fingerprint.identity.is_stills
+        return partial(task.open_file, output.entry.get_source_field("fps") if is_stills else self._run.source_fps)
 
     def _find_defect(self, output: SavedOutput, task: Task | None, extractor: ExtractorCore) -> str | None:
         checker, source = self._decider.defects, output.entry.to_metadata().source
@@ -316,7 +319,7 @@ class FolderCheck:
         if len(model.outputs) >= MIN_ANNOUNCED_OUTPUTS or not all(output.entry.kind_text for output in model.outputs):
             return False
         for task, outputs in iter_saved_videos(model.outputs, self._inputs):
-            open_video = None if task is None else partial(task.open_file, self._run.source_fps)
+            open_video = None if task is None else self._create_opener(task, outputs[0])
             if not all(model.settings.is_decoded_alike(output.entry.to_metadata(), open_video) for output in outputs):
                 return False
         return True
@@ -345,12 +348,16 @@ def _has_output_like(outputs: Sequence[SavedOutput], provenance: Provenance) -> 
     return any(one.feature == provenance.feature and one.get_fingerprint() == fingerprint for one in saved)
 
 
-def _share_source(task: Task, source_fps: float | None, stack: ExitStack) -> OpenVideo:
+def _get_age(output: SavedOutput) -> tuple[bool, int]:
+    return output.provenance.predates_corrections, -get_scheme(output.provenance)
+
+
+def _share_source(open_file: Callable[[], MediaSource], stack: ExitStack) -> OpenVideo:
     """Return a function that opens the video on its first call. It stays open for the checks of all models."""
 
     @cache
     def open_once() -> MediaSource:
-        return stack.enter_context(task.open_file(source_fps))
+        return stack.enter_context(open_file())
 
     return lambda: nullcontext(open_once())
 
