@@ -186,12 +186,13 @@ def test_memory_does_not_grow_with_the_set_size() -> None:
 
 def test_only_standard_embeddings_get_the_standard_name() -> None:
     for folder, settings in (("recipe", {"before_relu": True}), ("plain", {})):
+        settings = {"hop_seconds": 0.96, "precision": "fp32", **settings}
         write_run(
             Path(folder),
             VIDEOS,
             "vggish",
             "10086976",
-            settings={"hop_seconds": 0.96, "precision": "fp32", **settings},
+            settings=settings,
             sample_rate=16_000,
         )
     assert [score.name for score in compare("recipe", "recipe").scores.values()] == ["fad-vggish", "kad-vggish"]

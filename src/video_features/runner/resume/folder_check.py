@@ -92,13 +92,15 @@ class FolderCheck:
         self._run = decider.context.run
         self._root: Location = decider.context.run.output_path
         self._inputs = inputs
+        videos = () if inputs is None else inputs.videos
+        self._has_local_videos = any(not video.is_in_memory and not is_remote(video.path) for video in videos)
 
     def run(self) -> None:
         """Raise OutputError if the run would mix two kinds of value. Nothing is written but the `VerdictLog`."""
         if self._inputs is None and self._run.overwrite:
             return
         try:
-            if self._inputs is not None and len(self._inputs.videos) <= 1 and self._only_skips():
+            if self._has_local_videos and self._inputs and len(self._inputs.videos) == 1 and self._only_skips():
                 return  # without listing the folder
             models = list(map(self._list_model, self._decider.context.extractors))
             conflicts = self._find_conflicts(models) or list(filter(None, map(self._find_reference_conflict, models)))
@@ -132,9 +134,7 @@ class FolderCheck:
             ignored=() if self._run.show_pred else ("pred_texts",),  # prompts do not affect the embeddings
         )
         model = _ModelFolder(extractor, settings)
-        videos = () if self._inputs is None else self._inputs.videos
-        has_local_videos = any(not video.is_in_memory and not is_remote(video.path) for video in videos)
-        if has_local_videos or self._known.is_listed:
+        if self._has_local_videos or self._known.is_listed:
             outputs = _select_outputs(self._known.list_outputs().listing.outputs, provenance)
         else:
             outputs = self._list_folder(provenance, MAX_SAMPLED_OUTPUTS)
