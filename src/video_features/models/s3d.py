@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 import re
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -81,6 +81,11 @@ class TrainedTransform(S3DTransform):
         return (height, width) if (height, width) == self.crop else super().size(height, width)
 
 
+TRAINED_TRANSFORM = TrainedTransform(
+    resize=(SHORTER_SIDE,), interpolation=BILINEAR_WITHOUT_ANTIALIASING, crop=(224, 224)
+)
+
+
 class S3D(ClipModel):
     name = "s3d"
     structure = ModelStructure(published_name=to_kylemin_module)
@@ -142,7 +147,7 @@ class S3D(ClipModel):
 
     def __init__(self, settings: Settings, *, predict: bool = False) -> None:
         if settings.resize == AUTO:
-            self.transform = TrainedTransform(**asdict(self.transform) | {"resize": (SHORTER_SIDE,)})
+            self.transform = TRAINED_TRANSFORM
         super().__init__(settings, predict=predict)
 
     def get_labels(self) -> list[str]:
