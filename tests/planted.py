@@ -168,14 +168,14 @@ FAULTS = [
     Fault(
         "a frame has no duration",
         "media/video/video_track.py",
-        "else self.build_frame(*self._pending, start)",
-        "else self.build_frame(*self._pending, self._pending[1])",
+        "self.build_frame(*self._pending, start,",
+        "self.build_frame(*self._pending, self._pending[1],",
         "media/test_video.py",
     ),
     Fault(
         "the last frame is lost",
         "media/video/video_track.py",
-        "yield self.build_frame(decoded, start, self.decoded_until)",
+        "yield self.build_frame(decoded, start, self.decoded_until, Neighbors(self._previous))",
         "pass",
         "media/test_video.py",
     ),
@@ -225,9 +225,9 @@ FAULTS = [
     Fault(
         "channels are summed instead of averaged",
         "media/audio/downmix.py",
-        "mixed /= np.float32(count)",
-        "pass",
-        "media/test_audio.py",
+        "np.ones(count, np.float32)) / np.float32(count)",
+        "np.ones(count, np.float32))",
+        "media/test_downmix.py",
     ),
     Fault(
         "padding at the end is not counted",
