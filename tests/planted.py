@@ -133,13 +133,13 @@ FAULTS = [
     Fault(
         "colors are converted with the wrong matrix",
         "media/rendering/frame_converter.py",
-        "matrix = Colorspace.ITU601",
-        "matrix = Colorspace.ITU709",
+        "reformatter, Colorspace.ITU601,",
+        "reformatter, Colorspace.ITU709,",
         "media/test_video.py",
     ),
     Fault(
         "rotation is ignored",
-        "media/rendering/frame_converter.py",
+        "media/rendering/side_data.py",
         "is_transposed = abs(b) > abs(a)",
         "is_transposed = abs(b) < 0",
         "media/test_video.py",
@@ -168,14 +168,14 @@ FAULTS = [
     Fault(
         "a frame has no duration",
         "media/video/video_track.py",
-        "else self.build_frame(*self._pending, start)",
-        "else self.build_frame(*self._pending, self._pending[1])",
+        "self.build_frame(*self._pending, start,",
+        "self.build_frame(*self._pending, self._pending[1],",
         "media/test_video.py",
     ),
     Fault(
         "the last frame is lost",
         "media/video/video_track.py",
-        "yield self.build_frame(decoded, start, self.decoded_until)",
+        "yield self.build_frame(decoded, start, self.decoded_until, Neighbors(self._previous))",
         "pass",
         "media/test_video.py",
     ),
@@ -225,9 +225,9 @@ FAULTS = [
     Fault(
         "channels are summed instead of averaged",
         "media/audio/downmix.py",
-        "mixed /= np.float32(count)",
-        "pass",
-        "media/test_audio.py",
+        "np.ones(count, np.float32)) / np.float32(count)",
+        "np.ones(count, np.float32))",
+        "media/test_downmix.py",
     ),
     Fault(
         "padding at the end is not counted",
@@ -426,8 +426,8 @@ FAULTS = [
     Fault(
         "outputs with other settings count as done",
         "runner/resume/conflicts.py",
-        "if old.get(key) != new.get(key)]",
-        "if False]",
+        "if old == new:  # a user's model",
+        "if True:  # a user's model",
         "outputs/test_file_sink.py",
     ),
     Fault(
@@ -582,8 +582,8 @@ FAULTS = [
     Fault(
         "embeddings of different model_kwargs are mixed",
         "outputs/comparability.py",
-        "get_group(name) in (Group.WEIGHTS, Group.LAYERS)",
-        "get_group(name) is Group.LAYERS",
+        '_NEUTRAL_SETTINGS = ("segments",',
+        '_NEUTRAL_SETTINGS = ("model_kwargs", "segments",',
         "analysis/test_incomplete_folders.py",
     ),
     Fault(

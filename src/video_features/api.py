@@ -30,7 +30,6 @@ from .analysis.search.text_embeddings import (
 from .analysis.table.table import table
 from .cutting import Clip, cut
 from .errors import SettingsError, short_repr
-from .extraction.color_notice import ColorNotice
 from .inputs.open_video import open_video
 from .inputs.segment_tables import read_segment_table
 from .inputs.video_lists import iter_list, read_list
@@ -62,7 +61,7 @@ from .runner.dry_run import Plan, plan_videos
 from .runner.job import Job
 from .runner.lazy_run import Run, RunSummary
 from .runner.loaded_extractors import LoadedExtractor, add_run_settings, name_extractors
-from .runner.notices import has_default_colors, warn_about_stride_gaps, warn_about_unused_prompts
+from .runner.notices import warn_about_stride_gaps, warn_about_unused_prompts
 from .runner.progress import ProgressObserver
 from .runner.request import RUN_SETTING_NAMES, Request
 from .runner.status import Status, status
@@ -148,7 +147,7 @@ def extract(
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
-    frame_step: int | None = DEFAULT,
+    frame_step: int | Literal["auto"] | None = DEFAULT,
     extraction_total: int | None = DEFAULT,
     keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,
@@ -158,7 +157,7 @@ def extract(
     anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
-    tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    tail: Literal["drop", "pad", "cycle", "all"] | None = DEFAULT,
     segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = DEFAULT,
@@ -211,7 +210,8 @@ def extract(
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         fps: Frames sampled per second, as a number or as "30000/1001". Pass None to use every frame.
-        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
+        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`. Most clip models default to
+            "auto", which approaches the rate that they were trained at; 1 keeps every frame.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
         keyframes: Whether to decode only keyframes, for frame models. Each time step ends where the next begins.
         sampling: Which frame to take from each sampling interval: the middle or the first. "linspace" instead spreads
@@ -350,7 +350,7 @@ def load(
     weights: Checkpoints | None = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
-    frame_step: int | None = DEFAULT,
+    frame_step: int | Literal["auto"] | None = DEFAULT,
     extraction_total: int | None = DEFAULT,
     keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,
@@ -360,7 +360,7 @@ def load(
     anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
-    tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    tail: Literal["drop", "pad", "cycle", "all"] | None = DEFAULT,
     segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = DEFAULT,
@@ -394,7 +394,8 @@ def load(
         weights: A checkpoint file to load instead of the pretrained weights, or `{part: file}` for I3D and VGGish.
         recipe: The name of a benchmark's settings, such as "thumos14-i3d", or a YAML file. Keywords override it.
         fps: Frames sampled per second, as a number or as "30000/1001". Pass None to use every frame.
-        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`.
+        frame_step: Take the frames 0, N, 2N and so on, in place of `fps`. Most clip models default to
+            "auto", which approaches the rate that they were trained at; 1 keeps every frame.
         extraction_total: The number of frames to sample, evenly spaced, in place of `fps`.
         keyframes: Whether to decode only keyframes, for frame models. Each time step ends where the next begins.
         sampling: Which frame to take from each sampling interval: the middle or the first. "linspace" instead spreads
@@ -491,8 +492,6 @@ def load(
     (extractor,) = replace(request, features=features).build_extractors()
     warn_about_unused_prompts(request)
     warn_about_stride_gaps(request, [extractor])
-    if has_default_colors(request, extractor.name):
-        extractor = extractor.changed(color_notice=ColorNotice())  # warns if a video's color tags are ignored
     given_setting_names = [
         name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES
     ]
@@ -510,7 +509,7 @@ def plan(
     model: str = DEFAULT,
     recipe: str | PathLike[str] | None = DEFAULT,
     fps: float | str | None = DEFAULT,
-    frame_step: int | None = DEFAULT,
+    frame_step: int | Literal["auto"] | None = DEFAULT,
     extraction_total: int | None = DEFAULT,
     keyframes: bool = DEFAULT,
     sampling: Literal["middle", "first", "linspace"] = DEFAULT,
@@ -520,7 +519,7 @@ def plan(
     anchor: Literal["start", "center", "end"] = DEFAULT,
     stack_size: int | None = DEFAULT,
     step_size: int | None = DEFAULT,
-    tail: Literal["drop", "pad", "cycle", "all"] = DEFAULT,
+    tail: Literal["drop", "pad", "cycle", "all"] | None = DEFAULT,
     segments: str | PathLike[str] | None = DEFAULT,
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = DEFAULT,
     pool: Literal["embedding", "mean", "cls", "step", "tokens"] | None = DEFAULT,

@@ -99,8 +99,9 @@ def test_spectrogram_of_resampled_audio_matches_reference(extractor: ExtractorCo
 
 
 @pytest.mark.slow
-def test_surround_audio_at_48_khz(extractor: ExtractorCore, bigbuckbunny: Path) -> None:
-    features = extractor.extract(bigbuckbunny)
+def test_surround_audio_at_48_khz(vggish_weights: Path, bigbuckbunny: Path) -> None:
+    """The reference takes the mean of the six channels."""
+    features = load("vggish", weights=vggish_weights, as_stored=True, device="cpu").extract(bigbuckbunny)
     actual = features.values["vggish"]
     assert actual.shape == (5, 128) and actual.dtype == np.float32
     assert relative_error(actual, PIPELINES["bigbuckbunny|vggish|vggish"]) <= 1e-2
@@ -123,9 +124,13 @@ def test_quantization_matches_audioset(load_with_pca: Load, pca: Path) -> None:
 
 
 @pytest.mark.slow
-def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: Path, extractor: ExtractorCore) -> None:
-    features = load("vggish", weights={"vggish": vggish_weights, "pca": pca}, post_process=True).extract(bigbuckbunny)
-    plain = extractor.extract(bigbuckbunny)
+@pytest.mark.parametrize("settings", [{}, {"before_relu": False}])
+def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: Path, settings: dict[str, Any]) -> None:
+    """By default, the PCA gets the values before the last ReLU, as in Google's `vggish_slim.py`."""
+    weights = {"vggish": vggish_weights, "pca": pca}
+    features = load("vggish", weights=weights, post_process=True, **settings).extract(bigbuckbunny)
+    plain = load("vggish", weights=vggish_weights, before_relu=not settings).extract(bigbuckbunny)
+    assert (plain.embeddings.min() < 0) == (not settings)
     arrays = pca_arrays()
     whitened = (plain.values["vggish"] - arrays["pca_means"]) @ arrays["pca_eigen_vectors"].T
     assert features.values["vggish"].dtype == np.float32
@@ -181,7 +186,7 @@ def test_timestamps_align_with_r21d(tmp_path: Path, vggish_weights: Path, small_
     clips, audio = extract(
         path,
         ["r21d", "vggish"],
-        r21d={"stack_size": 24, "step_size": 8, "weights": small_r21d},
+        r21d={"stack_size": 24, "step_size": 8, "frame_step": 1, "weights": small_r21d},
         vggish={"hop_seconds": 0.32, "weights": vggish_weights},
     )
     assert clips.features is not None and audio.features is not None, clips.reason + audio.reason

@@ -24,6 +24,7 @@ from video_features.outputs.former_defaults import AddedSetting
 from video_features.outputs.metadata_format import get_former_defaults, upgrade_metadata
 from video_features.outputs.provenance import Provenance
 from video_features.settings import setting
+from video_features.settings.shared import Group
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
@@ -31,7 +32,33 @@ pytestmark = pytest.mark.usefixtures("installed_families")
 DEFAULTS_0_15 = json.loads((GOLDEN / "defaults_0_15.json").read_text())
 # {setting, or feature.setting: today's default}. Before you add one, make sure that the reference's interfaces and the
 # recipes state the old value. Never edit `former_defaults` for it: old outputs keep the value that they had.
-CHANGED_DEFAULTS: dict[str, Any] = {}
+CHANGED_DEFAULTS: dict[str, Any] = {
+    "as_stored": False,
+    "background": "auto",
+    "channels": "auto",
+    "colours": "tagged",
+    "container_crop": "auto",
+    "deinterlace": "auto",
+    "square_pixels": "auto",
+    "tone_map": "auto",
+    "quality.colours": "bt601",
+    "quality.tone_map": None,
+    "hf_video.tail": None,
+    "i3d.frame_step": "auto",
+    "i3d_resnet50.frame_step": "auto",
+    "i3d_resnet50.mean": (0.45, 0.45, 0.45),
+    "i3d_resnet50.std": (0.225, 0.225, 0.225),
+    "pe_av.tail": None,
+    "r21d.frame_step": "auto",
+    "s3d.mean": (0.5, 0.5, 0.5),
+    "s3d.resize": "auto",
+    "s3d.std": (0.5, 0.5, 0.5),
+    "torchvision_video.frame_step": "auto",
+    "vggish.before_relu": "auto",
+    "videomae_v2.frame_step": "auto",
+    "videomae_v2.mean": (0.485, 0.456, 0.406),
+    "videomae_v2.std": (0.229, 0.224, 0.225),
+}
 
 
 @pytest.fixture
@@ -161,7 +188,6 @@ def test_continued_folder_holds_one_kind(
     assert [outcome.status for outcome in extract_trouble([frames, other_frames], output)] == ["skipped", "done"]
     identifiers = read_identifiers(output)
     assert identifiers["frames"] == expected["frames"]
-    assert identifiers["other"][1] == read_expected(1, format)["frames"][1]  # one fingerprint in all versions
     assert len(stack_features(output).embeddings) == 5
     assert [(state.done, state.conflicting) for state in status(output)] == [(2, {})]
     assert set(get_warnings(caplog)) <= {"these weights are one"}  # the plug-in's own
@@ -173,15 +199,14 @@ def test_changed_default_conflicts_with_old_outputs(
 ) -> None:
     @dataclass(frozen=True, kw_only=True)
     class Settings(Trouble.Settings):
-        colours: str = setting("tagged", "The color matrix.")
+        pad_to_square: bool = setting(True, "Whether to pad.", group=Group.PIXELS)
 
     monkeypatch.setattr(Trouble, "Settings", Settings)
     output = copy_golden(version, "numpy", tmp_path)
-    (outcome,) = extract_trouble([frames], output)
-    assert outcome.status == "failed" and "was bt601 and is tagged" in outcome.reason
-    assert 'set colors="bt601" to resume' in outcome.reason
-    assert Provenance.from_json(load_features(output).record).restore_settings(Settings)["colours"] == "bt601"
-    assert [outcome.status for outcome in extract_trouble([frames], output, colours="bt601")] == ["skipped"]
+    with pytest.raises(OutputError, match=r"was False and is True.*set pad_to_square=False to resume"):
+        extract_trouble([frames], output)
+    assert Provenance.from_json(load_features(output).record).restore_settings(Settings)["pad_to_square"] is False
+    assert [outcome.status for outcome in extract_trouble([frames], output, pad_to_square=False)] == ["skipped"]
 
 
 @pytest.mark.usefixtures("added_setting")
@@ -191,9 +216,9 @@ def test_added_setting_needs_one_line(frames: Path, other_frames: Path, tmp_path
     assert load_features(output).record["settings"]["sharpen"] == 0
     assert [outcome.status for outcome in extract_trouble([frames, other_frames], output)] == ["skipped", "done"]
     identifiers, expected = read_identifiers(output), read_expected(version, "numpy")["frames"]
-    assert identifiers["frames"] == expected and identifiers["other"][1] == expected[1]
-    (outcome,) = extract_trouble([frames], output, sharpen=1)
-    assert "sharpen was 0 and is 1" in outcome.reason
+    assert identifiers["frames"] == expected
+    with pytest.raises(OutputError, match="sharpen was 0 and is 1"):
+        extract_trouble([frames], output, sharpen=1)
 
 
 @pytest.mark.parametrize("keeps_layout", [True, False])

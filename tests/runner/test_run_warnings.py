@@ -1,18 +1,14 @@
-"""What a run reports once: ignored color tags, columns and prompts, kept outputs, and mixed settings."""
+"""What a run reports once: ignored color tags, columns and prompts, and kept outputs."""
 
 from __future__ import annotations
 
-import pickle
 import shutil
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
-import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.models import transparent_models
 from support.warning_lists import get_warnings
@@ -20,7 +16,6 @@ from video_features import extract, load, plan, read_list
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
 from video_features.models.clip import Clip
-from video_features.outputs.readers.layouts import sidecar_outputs
 from video_features.settings import FrameSettings, setting
 
 
@@ -43,36 +38,6 @@ def inputs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     transparent_models.register(monkeypatch, Prompted, OwnPrompts)
     monkeypatch.chdir(tmp_path)
     write_video(Path("a.mp4"), gray_frames(4, 4, 4))
-
-
-@pytest.mark.sample(quick=1, ci=1)
-@needs_ffmpeg
-@pytest.mark.parametrize(
-    ("tag", "settings", "count"),
-    [
-        ("bt709", {}, 1),
-        ("bt709", {"colors": "bt601"}, 0),
-        ("bt709", {"pixels": {"colors": "bt601"}}, 0),
-        ("bt709", {"colors": "tagged"}, 0),
-        ("smpte170m", {}, 0),  # this is BT.601
-    ],
-)
-def test_ignored_color_tag(tag: str, settings: dict[str, Any], count: int, caplog: pytest.LogCaptureFixture) -> None:
-    ffmpeg("-i", "a.mp4", "-colorspace", tag, "b.mp4", "-colorspace", tag, "c.mkv")
-    for _ in range(2):  # the second run skips all videos
-        assert not extract(["a.mp4", "b.mp4", "c.mkv"], "pixels", output="out", **settings).run().failed
-    assert caplog.text.count("is tagged") == caplog.text.count("b.mp4 is tagged BT.709") == count
-
-    for method in ("extract", "iter_extract"):
-        for is_pickled in (False, True):
-            caplog.clear()
-            extractor = load("pixels", **settings)
-            if is_pickled:
-                extractor = pickle.loads(pickle.dumps(extractor))
-            for path in ("a.mp4", "b.mp4", "c.mkv"):
-                pieces = [extractor.extract(path)] if method == "extract" else extractor.iter_extract(path)
-                assert not any(piece.warnings for piece in pieces)
-            assert caplog.text.count("is tagged") == caplog.text.count("b.mp4 is tagged BT.709") == count
 
 
 @pytest.mark.parametrize(
@@ -137,42 +102,6 @@ def test_overwrite_that_replaces_nothing(caplog: pytest.LogCaptureFixture, video
     assert extract(videos, "pixels", output="out", overwrite=True).run().done == 3
 
 
-@pytest.mark.sample(quick=1)
-@pytest.mark.parametrize("format", ["numpy", "parquet"])
-@pytest.mark.parametrize("is_array", [False, True])
-def test_video_with_other_settings(
-    format: str, is_array: bool, caplog: pytest.LogCaptureFixture, videos: list[str]
-) -> None:
-    added: Any = videos[:2]
-    settings: dict[str, Any] = {"format": format}
-    if is_array:
-        added = {"b": np.zeros((4, 4, 4, 3), np.uint8), "c": np.ones((4, 4, 4, 3), np.uint8)}
-        settings["source_fps"] = 25
-    assert collect_warnings(caplog, "a.mp4", frame_step=2, format=format) == []
-    (warning,) = collect_warnings(caplog, added, **settings)
-    assert "mixes the pixels features in out: the output 'a' was extracted with other settings" in warning
-    assert "frame_step was 2 and" in warning
-    assert collect_warnings(caplog, added, **settings) == []  # adds nothing
-    assert collect_warnings(caplog, added, frame_step=2, overwrite=True, **settings) == []  # as the hint says
-    assert collect_warnings(caplog, "d.mp4", frame_step=2, format=format) == []
-
-
-def test_command_warns_before_it_mixes_settings(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    collect_warnings(caplog, "a.mp4", frame_step=2)
-    for options in (["--dry-run"], []):
-        result = CliRunner().invoke(cli, ["extract", "pixels", *videos, "-o", "out", *options])
-        assert result.exit_code == 0
-    assert caplog.text.count("adding b.mp4 mixes") == caplog.text.count("mixes") == 2
-
-
-def test_overwrite_of_some_videos(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
-    collect_warnings(caplog, videos, frame_step=2)
-    (warning,) = collect_warnings(caplog, videos[:2], overwrite=True)
-    assert "this run has mixed the pixels features in out: the output 'd' was extracted with" in warning
-    assert collect_warnings(caplog, "a.mp4") == []  # it has the settings of most outputs
-    assert collect_warnings(caplog, videos, overwrite=True) == []  # as the hint says
-
-
 def test_overwrite_ignores_the_copy_under_a_former_name(caplog: pytest.LogCaptureFixture, videos: list[str]) -> None:
     collect_warnings(caplog, "a.mp4", frame_step=2)
     Path("a.mp4").rename("z.mp4")
@@ -201,11 +130,3 @@ def test_ordinary_additions(
         Path(f"{name}.csv").write_text(f"path,start_seconds,end_seconds\n{name}.mp4,0,0.1\n")
     collect_warnings(caplog, "a.mp4", **first)
     assert collect_warnings(caplog, "b.mp4", **second) == []
-
-
-def test_added_array_reads_few_other_outputs(caplog: pytest.LogCaptureFixture) -> None:
-    arrays = {f"v{index}": np.full((2, 4, 4, 3), index, np.uint8) for index in range(30)}
-    collect_warnings(caplog, arrays, source_fps=25, frame_step=2)
-    with mock.patch.object(sidecar_outputs, "_parse_sidecar", wraps=sidecar_outputs._parse_sidecar) as parse:
-        assert len(collect_warnings(caplog, {"new": arrays["v0"]}, source_fps=25)) == 1
-    assert parse.call_count < 15

@@ -42,7 +42,6 @@ from ..settings.sampling_choices import list_unused_settings
 from ..storage.caches.disk_cache import code_digest
 from ..weights.resolve import check_weights_path, choose_cached_source, fetch_command, find_local_weights
 from ..weights.selection import LoadOptions
-from .color_notice import ColorNotice
 from .filler_notice import FillerNotice, warn_if_mostly_filler
 from .inference.batching import Batcher
 from .inference.fast_mode import FastChoices
@@ -62,6 +61,7 @@ from .sampling.adaptive_audio_sampler import AudioSplitting
 from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.sampler_factory import SamplerFactory
+from .sampling.trained_rate_samplers import TrainedRateSampler
 from .segments.segment_processor import Inference
 from .segments.segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
 from .segments.shot_follower import ShotFollower
@@ -131,9 +131,6 @@ class ExtractorCore:
     model_file: str = field(default="", repr=False)
     # What identifies a user's own model, besides its settings and the weights of its streams.
     tracked: TrackedModel | None = field(default=None, repr=False)
-    # Warns about ignored color tags. `load` sets this field if `has_default_colors` is true. In a run, `RunNotices`
-    # warns instead.
-    color_notice: ColorNotice | None = field(default=None, repr=False)
     # Warns if the settings fill the inputs with repeated frames or silence. Set by `watch_for_filler`.
     filler_notice: FillerNotice | None = field(default=None, repr=False)
     hosts: dict[str, ModelHost] = field(default_factory=dict, init=False, repr=False)
@@ -384,8 +381,6 @@ class ExtractorCore:
         self, source: MediaSource, context: PipelineContext, shots: Features | ShotFollower | None
     ) -> FeaturePipeline:
         sampler = self.sampler(source)
-        if self.color_notice is not None:  # only tracks of video files have a color matrix
-            self.color_notice.add(source.location, getattr(sampler.track, "ignored_matrix", ""))
         fps = getattr(sampler.track, "fps", None)  # audio has none
         streams = self.streams if fps is None else [stream.for_frame_rate(fps) for stream in self.streams]
         return FeaturePipeline(
@@ -436,6 +431,9 @@ class ExtractorCore:
         if self.settings.shared.extraction_total:
             # Fill the cache of frame times now. Reading them scans the whole file, which is impossible during decoding.
             read_frame_times(self._read_options)
+        sampler = self.sampler(source)
+        if isinstance(sampler, TrainedRateSampler):
+            sampler.count_frames_now()
         return Segmentation(sorted(clipped, key=lambda segment: segment.start), create_sampler, reduction, texts)
 
     def _warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:

@@ -66,7 +66,6 @@ class VideoReader:
         segment: Segment | None,
         columns: Mapping[str, Any],
         max_bytes: int,
-        channels: str = "mean",
         box: Sequence[int] | None = None,
         opened_from: Source | None = None,
         on_sample: Callable[[Track, Any], object] = _ignore_sample,
@@ -77,7 +76,6 @@ class VideoReader:
         self._options = options
         self._segment = segment or Segment()
         self._max_bytes = max_bytes
-        self._channels = channels
         self._box = None if box is None else Box(*box)
         self._on_sample = on_sample
         self._file_properties = {"path": source.identity.address, "name": source.identity.name}
@@ -214,7 +212,7 @@ class VideoReader:
         track = self._source.sound_track(self._options)
         assert isinstance(track, AudioFileTrack)
         self._check_audio_memory(track, rate * SAMPLE_BYTES * (1 if mono else track.channels))
-        mixer = Downmixer(track, self._channels, in_16_bits=False) if mono else None
+        mixer = Downmixer(track, self._options.channels, in_16_bits=False) if mono else None
         samples = read_audio_range(track, self._segment, rate, mixer, partial(self._on_sample, track))
         return np.ascontiguousarray(samples.T)
 
@@ -295,13 +293,11 @@ class VideoReader:
         for row, index in enumerate(requested):
             rows_by_index[index].append(row)
         wanted = sorted(rows_by_index)
-        count_text = pluralize(len(requested), "frame")
-        self._check_memory(count_text, len(requested) * self._count_declared_frame_bytes())
         frames = None
         with closing(self._decode(wanted)) as decoded:
             for index, rgb in zip(wanted, decoded, strict=True):
                 if frames is None:  # the first frame gives the real size, which may differ from the header's
-                    self._check_memory(count_text, len(requested) * rgb.nbytes)
+                    self._check_memory(pluralize(len(requested), "frame"), len(requested) * rgb.nbytes)
                     frames = np.empty((len(requested), *rgb.shape), np.uint8)
                 if rgb.shape != frames.shape[1:]:
                     raise MediaError(
@@ -345,13 +341,6 @@ class VideoReader:
         self._locator.fall_back_to_sequential(mismatch)
         for cached in ("fps", "_extent"):
             self.__dict__.pop(cached, None)
-
-    def _count_declared_frame_bytes(self) -> int:
-        """Return the size of an RGB frame according to the header. For images and cropped frames, return 0."""
-        stream = getattr(self._source.frame_track(self._options), "stream", None)
-        if stream is None or self._options.container_crop or self._box is not None:
-            return 0
-        return int(3 * stream.codec_context.width * stream.codec_context.height)
 
     def _check_memory(self, what: str, num_bytes: int) -> None:
         if num_bytes > self._max_bytes:

@@ -1,7 +1,7 @@
 """Video encoders from Hugging Face transformers, such as V-JEPA 2 and VideoMAE, one embedding per clip.
 
 Any video encoder checkpoint works, from the Hub or a local folder. Resizing, cropping and normalization come from the
-checkpoint's own processor, and the default frame rate from `ENCODER_TRAITS`. See
+checkpoint's own processor, except for `TRAINED_NORMALIZATIONS`, and the default frame rate from `ENCODER_TRAITS`. See
 https://github.com/huggingface/transformers.
 
     hf_video   float32 (N, D): the mean of the tokens. With `pool`: cls (N, D), step (N, D) with one embedding per
@@ -10,14 +10,17 @@ https://github.com/huggingface/transformers.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+import numpy as np
+
 from ..errors import SettingsError
-from ..extraction import ModelCard, Paper, StreamFields, TimeSteps, Window
+from ..extraction import ImageTransform, ModelCard, Paper, StreamFields, TimeSteps, Training, Window
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Hint, Message
 from ..settings import ClipSettings, ResizeSettings, setting
@@ -88,17 +91,51 @@ CARD = ModelCard(
     "tokens. The `pool` setting selects other outputs, such as the class token.",
     papers=(V_JEPA_2, VIDEO_MAE, VIDEO_PRISM, X_CLIP, TIMESFORMER, VIVIT),
     shapes_are_known=False,
-    colours={
-        "tagged": "The authors of [V-JEPA 2](https://github.com/facebookresearch/vjepa2/blob/c2963a47433e/src/datasets/"
-        "video_dataset.py), [VideoMAE](https://github.com/MCG-NJU/VideoMAE/blob/14ef8d856287/kinetics.py) and "
-        "[X-CLIP](https://github.com/microsoft/VideoX/blob/1744b2159c3d/X-CLIP/datasets/pipeline.py) read videos "
-        "with decord, the authors of [VideoPrism](https://github.com/google-deepmind/videoprism/blob/d481d91b9bf8/"
-        "videoprism/colabs/videoprism_video_encoder_demo.ipynb) with mediapy",
-        "bt601": "The authors of [TimeSformer](https://github.com/facebookresearch/TimeSformer/blob/a5ef29a7b726/"
-        "timesformer/datasets/decoder.py) read videos with PyAV before version 17; the authors of [ViViT]("
-        "https://github.com/deepmind/dmvr/blob/adf78b7a8edd/examples/generate_from_file.py) read JPEG files that the "
-        "`ffmpeg` command wrote",
-    },
+    bt601_decoder="The authors of [TimeSformer](https://github.com/facebookresearch/TimeSformer/blob/a5ef29a7b726/"
+    "timesformer/datasets/decoder.py) read videos with PyAV before version 17; the authors of [ViViT](https://"
+    "github.com/deepmind/dmvr/blob/adf78b7a8edd/examples/generate_from_file.py) read JPEG files that the `ffmpeg` "
+    "command wrote",
+    training=(
+        Training(
+            models="V-JEPA 2",
+            range="ImageNet's mean and std",
+            rate="4 fps in pretraining, 7.5 or 15 in the evaluations. The default is the demo's 15",
+            source="[configs and demo](https://github.com/facebookresearch/vjepa2/tree/c2963a47433e)",
+        ),
+        Training(
+            models="VideoMAE",
+            range="ImageNet's mean and std",
+            rate="7.5 fps",
+            source="[`kinetics.py`](https://github.com/MCG-NJU/VideoMAE/blob/14ef8d856287/kinetics.py) and the "
+            "scripts for Kinetics",
+        ),
+        Training(
+            models="TimeSformer",
+            range="mean 0.45, std 0.225",
+            rate="8 frames in 8.5 s",
+            source="[configs](https://github.com/facebookresearch/TimeSformer/tree/a5ef29a7b726/configs/Kinetics)",
+        ),
+        Training(
+            models="ViViT",
+            range="−1 to 1, which replaces the processor's range for Google's checkpoints",
+            rate="12.5 fps",
+            source="[`vivit_base_k400.py`](https://github.com/google-research/scenic/blob/03c3032af3e4/scenic/"
+            "projects/vivit/configs/kinetics400/vivit_base_k400.py)",
+        ),
+        Training(
+            models="VideoPrism",
+            range="0 to 1",
+            rate="16 frames of a whole video, taken to last 10 s",
+            source="[demo](https://github.com/google-deepmind/videoprism/blob/d481d91b9bf8/videoprism/colabs/"
+            "videoprism_video_encoder_demo.ipynb)",
+        ),
+        Training(
+            models="X-CLIP",
+            range="ImageNet's mean and std",
+            rate="8 frames of a Kinetics video, which lasts 10 s",
+            source="[`build.py`](https://github.com/microsoft/VideoX/blob/1744b2159c3d/X-CLIP/datasets/build.py)",
+        ),
+    ),
 )
 NON_COMMERCIAL = "cc-by-nc-4.0"
 
@@ -118,8 +155,8 @@ class EncoderTraits:
 
 # The keys are the `model_type` of a config. Each comment gives the authors' frame sampling and its source.
 ENCODER_TRAITS = {
-    # Every 2nd frame at 30 fps, as in the demo (vjepa2, notebooks/vjepa2_demo.py). The evaluation on Kinetics-400 takes
-    # 16 frames at a step of 4 (configs/eval/vitl/k400.yaml).
+    # Every 2nd frame at 30 fps, as in the demo (vjepa2, notebooks/vjepa2_demo.py). Pretraining takes 4 fps, and the
+    # evaluations a step of 2 or 4 (configs/train, configs/eval).
     "vjepa2": EncoderTraits(lambda frames: 15),
     "videomae": EncoderTraits(lambda frames: 7.5),  # every 4th at 30 fps (VideoMAE, scripts/kinetics/…/finetune.sh)
     # From the first to the last of 256 frames at 30 fps (TimeSformer, configs/Kinetics, datasets/decoder.py)
@@ -132,6 +169,13 @@ ENCODER_TRAITS = {
     "xclip": EncoderTraits(lambda frames: frames / 10, has_text_encoder=True),
 }
 CLASSIFIER_TYPES = ("vjepa2", "videomae", "timesformer", "vivit")  # see `modeling_transformers.CLASSIFIER_HEADS`
+# {pattern of repository names: the (mean, std) of their training}. These weights do not rely on their processor's
+# config: transformers' default options center ViViT's pixels twice, which gives -3 to 1, and normalize VideoPrism's. A
+# checkpoint that was fine-tuned with such a processor needs that processor's range.
+TRAINED_NORMALIZATIONS = {
+    r"vivit-b-16x2(-kinetics400)?": ((0.5, 0.5, 0.5), (0.5, 0.5, 0.5)),
+    r"videoprism(-lvt)?-(base|large)-f\d+r288": ((0.0, 0.0, 0.0), (1.0, 1.0, 1.0)),
+}
 # Examples. Any other repository works too.
 CHECKPOINTS = {
     "facebook/vjepa2-vitl-fpc64-256": Weights(license="mit", paper=V_JEPA_2.url),
@@ -155,7 +199,7 @@ CHECKPOINTS = {
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClipSettings, ResizeSettings):
+class HfVideoSettings(ClipSettings, ResizeSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/vjepa2-vitl-fpc64-256, "
@@ -189,6 +233,13 @@ class Settings(ClipSettings, ResizeSettings):
         metavar="FPS",
         changes_model=False,
     )
+    tail: Literal["drop", "pad"] | None = setting(  # type: ignore[assignment]
+        None,
+        "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last frame. "
+        "With pad, an extra output array, padded_frames, counts the repeated frames in each clip.  [default: pad if "
+        "the model has a text encoder, so that search covers the end of a video; otherwise drop]",
+        changes_model=False,
+    )
     pred_texts: tuple[str, ...] | None = setting(
         None,
         Message('With {show_pred} and X-CLIP or VideoPrism LVT: zero-shot prompts, such as "[a dog, a cat]".'),
@@ -196,8 +247,22 @@ class Settings(ClipSettings, ResizeSettings):
         changes_model=False,
     )
 
+    @classmethod
+    def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:
+        normalization = _find_trained_normalization(given.get("model_name", ""))
+        if normalization is None or given.get("weights") is not None:
+            return given
+        mean, std = normalization
+        return {"mean": mean, "std": std, **given}
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
+
+def _find_trained_normalization(model_name: str) -> tuple[tuple[float, ...], tuple[float, ...]] | None:
+    """Return the (mean, std) of a repository in `TRAINED_NORMALIZATIONS`, or of a folder that is named like one."""
+    name = Path(model_name.partition("@")[0]).name
+    for pattern, normalization in TRAINED_NORMALIZATIONS.items():
+        if re.fullmatch(pattern, name):
+            return normalization
+    return None
 
 
 class HfVideo(TransformersModel, ClipModel):
@@ -205,10 +270,10 @@ class HfVideo(TransformersModel, ClipModel):
     card = CARD
     weights = CHECKPOINTS
     structure = PATCH_STRUCTURE
-    Settings = Settings
-    settings: _Settings
+    Settings = HfVideoSettings
+    settings: HfVideoSettings
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: HfVideoSettings) -> HfVideoSettings:
         """Set the preprocessing and the embedding shape, and return the settings with the model's defaults."""
         checkpoint = self.checkpoint
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
@@ -227,6 +292,8 @@ class HfVideo(TransformersModel, ClipModel):
             settings.model_name, selection, self.traits, Window(clip_length, settings.step_size), frames_per_step
         )
         self.transform = build_processor_transform(info["transform"], checkpoint.load_video_processor, settings)
+        if _find_trained_normalization(settings.model_name) and _has_normalization(self.transform, settings):
+            settings = replace(settings, mean=None, std=None)  # no effect, so they must not change the metadata
         self._input_size = get_input_size(self.transform, info["size"])
         self._selection = selection
         self._outputs = _describe_outputs(self, selection, clip_length, self._input_size)
@@ -266,6 +333,14 @@ def inspect_model(settings: Any) -> dict[str, Any]:
     return open_checkpoint(HfVideo.name, settings, HfVideo.locate_weights(settings)).inspect(_inspect_checkpoint)
 
 
+def _has_normalization(transform: object, settings: HfVideoSettings) -> bool:
+    """Return whether a processor's transform already applies the settings `mean` and `std`."""
+    if not isinstance(transform, ImageTransform) or settings.mean is None or settings.std is None:
+        return False
+    own = transform.with_normalization(None, None)
+    return bool(np.allclose(own.mean, settings.mean, atol=1e-4) and np.allclose(own.std, settings.std, atol=1e-4))
+
+
 def _describe_outputs(
     family: HfVideo, selection: OutputSelection, frames: int, size: tuple[int, int]
 ) -> list[EncoderOutput]:
@@ -286,8 +361,8 @@ def _with_time_axis(output: EncoderOutput) -> EncoderOutput:
     return output._replace(layout=replace(layout, grid=(1, *layout.grid))) if len(layout.grid) == 2 else output
 
 
-def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: int | None) -> Settings:
-    """Fill in the encoder's default pooling, clip length and frame rate. Raises SettingsError if one is unknown."""
+def _with_defaults(settings: HfVideoSettings, traits: EncoderTraits, declared_frames: int | None) -> HfVideoSettings:
+    """Fill in the encoder's default pooling, clips and frame rate. Raises SettingsError if one is unknown."""
     name = settings.model_name
     clip_length = settings.stack_size or declared_frames
     if clip_length is None:
@@ -303,8 +378,15 @@ def _with_defaults(settings: Settings, traits: EncoderTraits, declared_frames: i
     pool = settings.pool
     if not pool:
         pool = "mean" if OutputSelection.from_settings(settings).modules else traits.default_pool
+    has_tail = settings.extraction_total is None and "tail" not in list_unused_settings(settings)
+    covers_end = traits.has_text_encoder and has_tail
     return replace(
-        settings, pool=pool, stack_size=clip_length, step_size=settings.step_size or clip_length, extraction_fps=fps
+        settings,
+        pool=pool,
+        stack_size=clip_length,
+        step_size=settings.step_size or clip_length,
+        extraction_fps=fps,
+        tail=settings.tail or ("pad" if covers_end else "drop"),
     )
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from os import PathLike, fspath
 from pathlib import Path
 
@@ -15,10 +16,11 @@ from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
 from ..messages import Hint, Setting, name_choices
 from ..outputs.base import Sink, write_copy
+from ..outputs.comparability import check_one_kind
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import BackgroundPacker, create_background_packer
 from ..outputs.export.segment_exports import Per, export_segments
-from ..outputs.file_names import ExtraFiles
+from ..outputs.file_names import ExtraFiles, get_model_folder
 from ..outputs.formats import SEGMENT_FORMATS, list_format_names, normalize_format
 from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.base import SavedOutput
@@ -34,6 +36,7 @@ from ..storage.paths.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard, warn_if_named_like_a_file
 from .lazy_run import Run
 from .resume.conflicts import SourceMatch
+from .resume.known_videos import list_permitted_outputs
 from .resume.update_decision import Verb, decide_by_name
 
 log = logging.getLogger(__name__)
@@ -112,8 +115,24 @@ def convert(
     on_extraction = normalize_format(format)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     warn_if_named_like_a_file(target)
+    _check_fits_target(outputs, run)
     outputs += (output for output in index.former_outputs if output.matches(feature))
     return _as_run(_convert_all(outputs, create_sink(run, cache_listings=True, writes_copies=True), run), target)
+
+
+def _check_fits_target(outputs: Sequence[SavedOutput], run: RunSettings) -> None:
+    """Raise OutputError if the copies would be another kind of value than the outputs that the target keeps."""
+    assert run.output_path is not None
+    by_label = defaultdict[str, list[SavedOutput]](list)
+    for output in outputs:
+        by_label[output.model_label].append(output)
+    folders = [get_model_folder(copied[0].provenance) for copied in by_label.values()]
+    saved, _ = list_permitted_outputs(run, folders)
+    for label, copied in by_label.items():
+        names = {output.name for output in copied}  # an output of the same name is compared by itself
+        others = [output for output in saved if output.model_label == label and output.name not in names]
+        if others:
+            check_one_kind([*others, *copied], display_location(run.output_path))
 
 
 def _as_run(outcomes: Iterator[Outcome], target: Location) -> Run:

@@ -22,12 +22,15 @@ from typing import Any, Literal, Union, get_args, get_origin
 from .._utils.option_names import to_option
 from ..errors import SettingsError, short_repr
 from ..messages import ALIASES, Message, Setting, to_message
+from ..model_info.trained_inputs import AUTO_STEP
 from .shared import is_shadowed
 
 MAX_LISTED_NAMES = 12
 MIN_SIMILARITY = 0.75  # two swapped letters in a word of four
 MIN_SHORT_SIMILARITY = 0.66  # one wrong letter in a word of three
 SIMILARITY_MARGIN = 0.05  # further suggestions must be nearly as close as the best one
+
+Switch = bool | Literal["auto"]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -85,7 +88,8 @@ def check_bounds(settings: Any) -> None:
     for field in dataclasses.fields(settings):
         value = getattr(settings, field.name)
         bounds = get_bounds(type(settings), field.name)
-        if value is None or bounds is None or bounds.minimum <= value <= bounds.maximum:
+        is_word = isinstance(value, str) and value == AUTO_STEP
+        if value is None or is_word or bounds is None or bounds.minimum <= value <= bounds.maximum:
             continue
         if value <= 0 and bounds.minimum == 1:
             raise SettingsError(Message("{} must be greater than 0, got {}", Setting(field.name), short_repr(value)))
@@ -125,6 +129,11 @@ def get_type_hints(cls: type) -> dict[str, Any]:
 def union_members(annotation: Any) -> tuple[Any, ...]:
     """Return the members of a union type, or the type itself if it is not a union."""
     return get_args(annotation) if get_origin(annotation) in (Union, types.UnionType) else (annotation,)
+
+
+def is_switch(cls: type, name: str) -> bool:
+    """Return whether a setting is a flag that is "auto" unless the user turns it on or off."""
+    return bool(get_type_hints(cls)[name] == Switch)
 
 
 def literal_values(annotation: Any) -> tuple[Any, ...]:

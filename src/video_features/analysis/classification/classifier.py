@@ -16,7 +16,7 @@ import safetensors.numpy
 
 from ...errors import MissingInputError, OutputError, SettingsError, failure_reason
 from ...inputs.segment_tables import parse_names
-from ...outputs.code_versions import find_differences
+from ...outputs.comparability import find_conflicts
 from ...outputs.metadata_format import NewerFormatError
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
@@ -63,10 +63,14 @@ class Classifier:
 
     def check_features(self, feature_set: FeatureSet) -> None:
         """Raise OutputError unless all videos were extracted like the training videos."""
-        for video in feature_set.videos:
-            for name, (trained, here) in find_differences(self.provenance, video.metadata.provenance).items():
-                if name == "segments":  # each set of videos has its own segment table
-                    continue
+        feature_set.check_one_kind()
+        # If the folder has all training videos, they show whether the trained settings give the folder's kind of value.
+        trained_on = set(self.training_videos)
+        present = [video for video in feature_set.videos if _hash_video(video) in trained_on]
+        has_training_videos = bool(present) and len(set(map(_hash_video, present))) == len(trained_on)
+        for video in present if has_training_videos else feature_set.videos:
+            provenance, source_fps = video.metadata.provenance, video.metadata.source.fps
+            for name, (trained, here) in find_conflicts(self.provenance, provenance, source_fps).items():
                 raise OutputError(
                     f"{video.source}: its {name} is {here}, but the classifier was trained with {trained}; "
                     "extract it with the same command as the training videos"
@@ -116,13 +120,14 @@ class Classifier:
 
 def hash_videos(samples: Samples) -> dict[str, str]:
     """Return, by path, a hash of each labeled video's content, or of its path if the metadata has no digest."""
-    hashes = {}
-    for output in samples.feature_set.videos:
-        if output.source in samples.videos:
-            source = output.metadata.source
-            identity = [source.size_bytes, source.sample_digest] if source.sample_digest else output.source
-            hashes[output.source] = hashlib.sha256(json.dumps(identity).encode()).hexdigest()[:16]
-    return hashes
+    videos = samples.feature_set.videos
+    return {output.source: _hash_video(output) for output in videos if output.source in samples.videos}
+
+
+def _hash_video(output: SavedOutput) -> str:
+    source = output.metadata.source
+    identity = [source.size_bytes, source.sample_digest] if source.sample_digest else output.source
+    return hashlib.sha256(json.dumps(identity).encode()).hexdigest()[:16]
 
 
 def predict_ranges(classifier: Classifier, outputs: Iterable[SavedOutput], smooth_seconds: float) -> SegmentTable:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import math
 import os
-from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, pairwise
@@ -16,7 +15,6 @@ import numpy as np
 from ..._utils.hints import names_unsupported_libraries
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
 from ...messages import Hint, Message, Setting, either, to_message
-from ...outputs.comparability import check_same_embedding_space
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import load_index
@@ -41,6 +39,7 @@ from .classification import (
     summarize,
 )
 from .classifier import METHODS, Classifier, hash_videos, predict_ranges
+from .copies import join_groups_with_copies
 from .label_set import Labels
 from .labels import LabelSource, list_sources, read_labels
 from .layer_keys import list_layers
@@ -133,7 +132,8 @@ def classify(
         neighbors: With "knn", the number of neighbors that vote. By default, 5.
         label_column: The column that holds the classes.
         group: A column, such as the subject, whose values are never split between training and test. By default, each
-            video is a group. With a held-out split, a warning counts the values that are on both sides.
+            video is a group. Identical files always share a fold. With a held-out split, a warning counts the values
+            that are on both sides.
         folds: The number of folds, at most the number of groups. By default, 5.
         background: A class name for the unlabeled time in labeled videos, which is otherwise ignored. Predictions
             omit this class.
@@ -346,7 +346,7 @@ def _train(
         )
     warnings = [*labels.split_warnings, *_iter_numeric_target_caveats(labels)]
     for feature_set in feature_sets.values():
-        warnings += check_same_embedding_space(feature_set.videos, labels.index.name)
+        feature_set.check_one_kind()
     all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
     usable = _select_usable(all_samples, labels.warnings)
     warnings += _iter_sample_caveats(all_samples, usable)
@@ -363,9 +363,15 @@ def _train(
             warnings.append("the best feature is chosen on the held-out videos, so its accuracy is somewhat too high")
     else:
         folds = folds or DEFAULT_FOLDS
-        group_folds = assign_folds(list(usable.values()), folds)
+        joined_groups = join_groups_with_copies(list(usable.values()))
+        group_folds = assign_folds(list(usable.values()), folds, joined_groups)
+        if group is not None and joined_groups:
+            first, second = min(joined_groups.items())
+            warnings.append(
+                f"the values {second!r} and {first!r} of {group} have an identical file, so they share a fold"
+            )
         num_folds = len(set(group_folds.values()))
-        expects_one_group_per_fold = group is not None and len(group_folds) == folds
+        expects_one_group_per_fold = group is not None and not joined_groups and len(group_folds) == folds
         if expects_one_group_per_fold and num_folds < folds:
             warnings.append(
                 f"balancing the classes has put the {folds} groups into {num_folds} folds, "
@@ -383,7 +389,7 @@ def _train(
         method=method,
         parameters=method.fit(best.vectors, targets, len(classes)),
         classes=classes.tolist(),
-        provenance=best.feature_set.provenance,
+        provenance=best.feature_set.check_one_kind(),
         key=best.key,
         per=per,
         background=background,
@@ -402,7 +408,6 @@ def _train(
         )
     else:
         warnings += _iter_cross_validation_caveats(best, is_evaluated=bool(evaluations))
-        warnings += _iter_copy_caveats(best, group_folds)
     warnings += _iter_spelling_caveats(classifier.classes)
     warnings += _iter_coverage_caveats(best, usable.values())
     warnings += method.get_warnings(len(best.labels))
@@ -576,25 +581,6 @@ def _iter_cross_validation_caveats(samples: Samples, *, is_evaluated: bool) -> I
         yield (
             f"{pluralize(len(untestable), 'label')}, such as {untestable[0]!r}, can only score 0 in the "
             "cross-validation, which needs each class in at least two videos or groups"
-        )
-
-
-def _iter_copy_caveats(samples: Samples, folds: Mapping[str, int]) -> Iterator[str]:
-    """Yield a warning if files with the same content are in different folds."""
-    fold_by_path = {path: folds.get(group) for path, group in zip(samples.paths, samples.groups, strict=True)}
-    full_digests = {output.source: output.metadata.source.sha256 for output in samples.feature_set.videos}
-    by_content = defaultdict[str, list[str]](list)
-    for path, digest in hash_videos(samples).items():
-        if path in fold_by_path:
-            by_content[full_digests[path] or digest].append(path)
-    divided = [paths for paths in by_content.values() if len({fold_by_path[path] for path in paths}) > 1]
-    if divided:
-        first, *others = min(divided)
-        copy = next(path for path in others if fold_by_path[path] != fold_by_path[first])
-        count = pluralize(sum(map(len, divided)), "video")
-        yield to_message(
-            f"{count} have an identical file in another fold, such as {first} and {copy}, so the accuracy is too high",
-            hints=[either("label only one of each", Hint("give them the same value in a column for {group}"))],
         )
 
 

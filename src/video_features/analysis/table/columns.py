@@ -159,6 +159,7 @@ def find_number_columns(run: SavedRun, other_columns: Iterable[str]) -> Iterator
             taken.add(column.lower())
             keys_by_column[column] = key
         if keys_by_column:
+            run.check_one_kind(model_label)
             run.warn_about_columns(model_label, keys_by_column, "their numbers are empty")
             yield NumberColumns(model_label, keys_by_column)
 
@@ -225,6 +226,7 @@ def find_prediction_columns(run: SavedRun, feature: str | None) -> Iterator[Pred
         same_feature = [other for other in labels if run.by_label[other][0].feature == name]
         run.choose_label(same_feature, "predictions")  # raises for two models, whose columns would have the same name
         columns = PredictionColumns(label, f"{name}_" if len(labels) > 1 else "")
+        run.check_one_kind(label)
         run.warn_about_columns(label, columns.types, "their predictions are empty")
         yield columns
 

@@ -40,7 +40,7 @@ from ...settings.parsing import (
     is_model_field,
 )
 from ...settings.shared import is_shared
-from ...settings.validation import get_type_hints, list_choices, union_members
+from ...settings.validation import get_type_hints, is_switch, list_choices, union_members
 from ...settings.vision_language_settings import count_requests, needs_whole_gpu
 from ...settings.visual_settings import has_small_footprint
 from ...storage.paths.member_paths import is_archive
@@ -272,10 +272,11 @@ def _setting_options(
         help = f"{help} {describe_formats()}  [default: numpy]"
     metavar = field.metadata["metavar"]
     default = CLI_DEFAULTS.get(prefix + field.name, field.default)
-    if field.type in ("bool", bool):
+    if field.type in ("bool", bool) or is_switch(cls, field.name):
         flag = to_option(field.name)
-        if default:  # a flag that is on by default also needs a `--no-` form
+        if default:  # a flag that is on or "auto" by default also needs a `--no-` form
             flag += f"/--no-{flag.removeprefix('--')}"
+        if default is True:
             help = f"{help}  [default: on]"
         short = [] if prefix else SHORT_OPTIONS.get(field.name, [])
         yield _make_option(field.name, [*short, flag], prefix, is_flag=True, default=None, help=help, hidden=hidden)
@@ -285,6 +286,8 @@ def _setting_options(
         metavar = "|".join(choices)
     if default not in (None, ""):
         default_text = f"{default:g}" if isinstance(default, float) else default
+        if isinstance(default, tuple) and metavar == "R,G,B":
+            default_text = ",".join(f"{value:g}" for value in default)
         help = f"{help}  [default: {default_text}]"
     complete = completion.get_setting_completer(field, choices, features)
     make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)

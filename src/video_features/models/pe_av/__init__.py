@@ -18,13 +18,14 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import AudioWindow, ImageTransform, ModelCard, Paper, StreamFields, Window
+from ...extraction import AudioWindow, ImageTransform, ModelCard, Paper, StreamFields, Training, Window
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import get_array_module, single_item
 from ...extraction.preprocessing.image_transform import FrameAndAudioTransform, with_sizes
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, either
 from ...settings import AudioSettings, ClipSettings, ResizeSettings, setting
+from ...settings.sampling_choices import list_unused_settings
 from ...settings.visual_settings import check_crop_size
 from ...weights import Weights
 from .._text.text_encoder import TextEncoder
@@ -52,10 +53,13 @@ CARD = ModelCard(
     "frames or only the audio.",
     papers=(PAPER,),
     shapes_are_known=False,
-    colours={
-        "tagged": "The [authors' code](https://github.com/facebookresearch/perception_models/blob/3e352cca6606/core/"
-        "audio_visual_encoder/transforms.py) reads videos with torchcodec",
-    },
+    training=(
+        Training(
+            range="as in the checkpoint's processor",
+            rate="16 frames of a clip, taken to last 10 s; without `-16-frame`, all frames",
+            source="the checkpoint's `preprocessor_config.json` and model card",
+        ),
+    ),
 )
 SIZES = ("small", "base", "large")
 PUBLISHED = Weights(license="apache-2.0", paper=PAPER.url)
@@ -64,7 +68,7 @@ FPS = 1.6  # 16 frames in 10 s
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "first_clip"]):
+class PeAudioVideoSettings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "first_clip"]):
     model_name: str = setting(
         "facebook/pe-av-base-16-frame",
         "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, or a folder. `video-features models pe_av` lists "
@@ -82,6 +86,15 @@ class Settings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "f
     step_size: int | None = setting(
         None, Message("Stride between clips, in frames.  [default: {stack_size}]"), metavar="N"
     )
+    tail: Literal["drop", "pad"] | None = setting(  # type: ignore[assignment]
+        None,
+        Message(
+            "The rest of the video after the last full clip: drop it, or pad it to a full clip. With pad, an extra "
+            "output array, padded_frames, counts the padding in each clip.  [default: pad, so that search covers the "
+            "end of a video; drop with {extraction_total}]"
+        ),
+        changes_model=False,
+    )
     pred_texts: tuple[str, ...] | None = setting(
         None,
         Message('With {show_pred}: zero-shot prompts, such as "[a dog barks, applause]".'),
@@ -90,23 +103,20 @@ class Settings(ClipSettings, AudioSettings, ResizeSettings, without=["crops", "f
     )
 
 
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
-
-
 class PeAudioVideo(TransformersModel):
     name = "pe_av"
     structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS
-    Settings = Settings
-    settings: _Settings
+    Settings = PeAudioVideoSettings
+    settings: PeAudioVideoSettings
     has_text_encoder = True
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
         return locate_weights(model_name, PUBLISHED)
 
-    def configure(self, settings: _Settings) -> _Settings:
+    def configure(self, settings: PeAudioVideoSettings) -> PeAudioVideoSettings:
         """Set the clip window and the preprocessing for the modality, and return the settings with their defaults."""
         self.info = info = self.checkpoint.inspect(_inspect_checkpoint)
         if settings.extraction_total is not None and settings.modality != "video":
@@ -116,7 +126,10 @@ class PeAudioVideo(TransformersModel):
             )
         frames_per_clip = settings.stack_size or 1
         fps = settings.extraction_fps or FPS
-        self.window = Window(frames_per_clip, settings.step_size or frames_per_clip, settings.tail)
+        has_tail = settings.extraction_total is None and "tail" not in list_unused_settings(settings)
+        tail = settings.tail or ("pad" if has_tail else "drop")
+        settings = replace(settings, tail=tail)
+        self.window = Window(frames_per_clip, settings.step_size or frames_per_clip, tail)
         self.samples_per_frame = info["rate"] / as_fraction(fps)
         if settings.modality == "video":  # `channels` then has no effect, so it must not change the metadata
             settings = replace(settings, channels="mean")
@@ -142,7 +155,7 @@ class PeAudioVideo(TransformersModel):
             return None
         samples = int(self.samples_per_frame)
         step = self.window.step / as_fraction(settings.extraction_fps or FPS)
-        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.tail)
+        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.shared.tail)
 
     def get_audio_rate(self) -> int | None:
         return self.info["rate"] if self.settings.modality == "both" else None
@@ -158,7 +171,7 @@ class PeAudioVideo(TransformersModel):
 
 
 def _get_input_functions(
-    checkpoint: TransformersCheckpoint, info: dict[str, Any], settings: Settings
+    checkpoint: TransformersCheckpoint, info: dict[str, Any], settings: PeAudioVideoSettings
 ) -> tuple[Callable[[Any], Floats], Callable[[Sequence[Floats]], Any]]:
     """Return the `preprocess` and `collate` functions of the stream."""
     transform = build_processor_transform(info["transform"], checkpoint.load_video_processor)

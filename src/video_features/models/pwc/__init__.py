@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, ClassVar
 import numpy as np
 import numpy.typing as npt
 
-from ...extraction import ModelCard, Paper, StreamFields, resize_bilinear
+from ...extraction import ModelCard, Paper, StreamFields, Training, resize_bilinear
 from ...weights import Weights
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
 
@@ -42,7 +42,13 @@ CARD = ModelCard(
     embedding=f"{FLOW_DESCRIPTION} The model upscales width and height to multiples of 64, and scales pixel values "
     "to [0, 1].",
     papers=(PAPER, IMPLEMENTATION),
-    colours={"tagged": "The model was trained on pairs of image files"},
+    training=(
+        Training(
+            range="0 to 1, as BGR",
+            rate="consecutive frames",
+            source="[the authors' `script_pwc.py`](https://github.com/NVlabs/PWC-Net)",
+        ),
+    ),
 )
 URL = (  # an older commit, because the reference tool has since removed the file
     "https://github.com/v-iashin/video_features/raw/bd827df5e543ef3270946bcf63e47e18abcdd9ab/"
@@ -61,11 +67,8 @@ FLOW_SCALE = 20.0  # PWC-Net was trained on flow divided by 20
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(FlowSettings):
+class PwcNetSettings(FlowSettings):
     pass
-
-
-_Settings = Settings  # for annotations in the class below, whose attribute `Settings` hides the type
 
 
 class PwcNet(FlowModel):
@@ -73,13 +76,13 @@ class PwcNet(FlowModel):
     card = CARD
     weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
     selects_model = False
-    Settings = Settings
-    settings: _Settings
+    Settings = PwcNetSettings
+    settings: PwcNetSettings
     align_corners = True  # see `modeling_pwc.warp`
 
     def __init__(
         self,
-        settings: _Settings,
+        settings: PwcNetSettings,
         resize: tuple[int, ...] | None = None,
         *,
         predict: bool = False,

@@ -2,7 +2,7 @@
 
 The 34-layer models were pretrained on IG-65M and converted from Caffe2 by
 https://github.com/moabitcoin/ig65m-pytorch (release v1.0.0). All models are built from torchvision's `VideoResNet`.
-Preprocessing follows the reference tool, v-iashin/video_features at a2f61b7a4cf0.
+Preprocessing follows the reference tool, v-iashin/video_features at a2f61b7a4cf0, except that it takes every frame.
 
     r21d   float32 (N, 512): the pooled features before `fc`
 """
@@ -13,10 +13,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
-from ...extraction import ImageTransform, ModelCard, Paper
+from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
-from ...settings import ClipSettings, ResizeSettings, setting
+from ...settings import setting
+from ...settings.trained_settings import TrainedRateSettings
 from ...weights import Weights, sha256_prefix_from_url
 from .._kinetics import get_kinetics_400_labels
 from ..base import ClipModel
@@ -73,15 +74,30 @@ class R2Plus1D(ClipModel):
     card = ModelCard(
         embedding="One clip: the pooled features before the classifier.",
         papers=(PAPER, IG65M_PAPER),
-        colours={
-            "bt601": "The authors' code reads videos with PyAV before version 17 ([torchvision](https://github.com/pytorch/"
-            "vision/blob/010984d4ad55/torchvision/io/video.py)) or with libswscale's defaults ([VMZ](https://github.com/"
-            "facebookresearch/VMZ/blob/4cc542d58c1c/ops/av_decoder.cc))",
-        },
+        bt601_decoder="The authors' code reads videos with PyAV before version 17 ([torchvision](https://github.com/"
+        "pytorch/vision/blob/010984d4ad55/torchvision/io/video.py)) or with libswscale's defaults ([VMZ](https://"
+        "github.com/facebookresearch/VMZ/blob/4cc542d58c1c/ops/av_decoder.cc))",
+        training=(
+            Training(
+                models="18 layers",
+                range="Kinetics' mean and std",
+                rate="15 fps",
+                source="[torchvision's metadata of the weights](https://pytorch.org/vision/stable/"
+                "models.html#video-classification)",
+            ),
+            Training(
+                models="34 layers",
+                range="Kinetics' mean and std",
+                rate="15 to 30 fps",
+                source="[VMZ](https://github.com/facebookresearch/VMZ)'s `kinetics_train.md`, and "
+                "[ig65m-pytorch](https://github.com/moabitcoin/ig65m-pytorch)",
+            ),
+        ),
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(ClipSettings, ResizeSettings):
+    class Settings(TrainedRateSettings):
+        feature = "r21d"
         is_small = True
         model_name: str = setting("r2plus1d_18_16_kinetics", f"Model: {', '.join(URLS)}.", metavar="NAME")
         stack_size: int | None = setting(

@@ -5,8 +5,8 @@ research/audioset/vggish). The weights were converted by https://github.com/harr
 in the reference tool, v-iashin/video_features at a2f61b7a4cf0, samples are reduced to 16 bits, and channels are
 averaged before resampling.
 
-    vggish   float32 (N, 128): the output of the last layer, after its ReLU; with `post_process`, whitened and
-             quantized to integers 0 … 255, the 8-bit format of AudioSet's published features
+    vggish   float32 (N, 128): the output of the last layer, after its ReLU; with `post_process`, the output before
+             the ReLU, whitened and quantized to integers 0 … 255, the 8-bit format of AudioSet's published features
 
 With `before_relu`, the last ReLU is left out, as for FAD: see the recipe `fad-vggish`.
 """
@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
@@ -24,12 +24,14 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError
-from ...extraction import AudioWindow, ModelCard, Paper, Stream, Window
+from ...extraction import AudioWindow, ModelCard, Paper, Stream, Training, Window
 from ...extraction.layers.selection import OutputSelection
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Message
 from ...settings import AudioSettings, Bounds, setting
+from ...settings.player_defaults import AUTO
 from ...settings.shared import Group
+from ...settings.validation import Switch
 from ...weights import Weights, select_weights, sha256_prefix_from_url
 from ..base import AudioModel
 
@@ -48,7 +50,18 @@ PAPER = Paper(
     year=2017,
     url="https://arxiv.org/abs/1609.09430",
 )
-CARD = ModelCard(embedding="0.96 s of audio: the output of the last layer, after its ReLU.", papers=(PAPER,))
+CARD = ModelCard(
+    embedding="0.96 s of audio: the output of the last layer, after its ReLU.",
+    papers=(PAPER,),
+    training=(
+        Training(
+            range="log-mel spectrogram of samples from −1 to 1",
+            rate="16 kHz",
+            source="[`vggish_input.py`](https://github.com/tensorflow/models/blob/245f66dd6304/research/audioset/"
+            "vggish/vggish_input.py)",
+        ),
+    ),
+)
 RELEASE = "https://github.com/harritaylor/torchvggish/releases/download/v0.1/"
 URLS = {"vggish": f"{RELEASE}vggish-10086976.pth", "pca": f"{RELEASE}vggish_pca_params-970ea276.pth"}
 
@@ -61,7 +74,7 @@ LOG_OFFSET = 0.01
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings(AudioSettings):
+class VGGishSettings(AudioSettings):
     is_small = True
     cpu_batch_size = 8  # its dense layers have 270 MB
     in_16_bits: ClassVar[bool] = True
@@ -82,7 +95,13 @@ class Settings(AudioSettings):
         metavar="SECONDS",
         bounds=Bounds(0.01, 24 * 3600, "from the hop of the spectrogram, 0.01 s, to one day"),
     )
-    before_relu: bool = setting(False, "Return the activations before the last ReLU, as FAD requires.")
+    before_relu: Switch = setting(
+        AUTO,
+        Message(
+            "Take the activations before the last ReLU, as FAD requires.  [default: only with {post_process}, whose "
+            "PCA was fitted to them]"
+        ),
+    )
     post_process: bool = setting(
         False, "Whiten and quantize the embeddings to 0 … 255, like AudioSet's published features."
     )
@@ -109,8 +128,13 @@ class VGGish(AudioModel):
         for name, url in URLS.items()
     }
     selects_model = False
-    settings: Settings
-    Settings = Settings
+    settings: VGGishSettings
+    Settings = VGGishSettings
+
+    def __init__(self, settings: VGGishSettings, *, predict: bool = False) -> None:
+        if settings.before_relu == AUTO:
+            settings = replace(settings, before_relu=settings.post_process)
+        super().__init__(settings, predict=predict)
 
     def select_checkpoint(self, part: str = "vggish") -> Weights:
         return select_weights((self.settings.weights or {}).get(part), self.published_weights(part))
@@ -147,7 +171,7 @@ class VGGish(AudioModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_vggish import load
 
-        return load(checkpoint, before_relu=self.settings.before_relu)
+        return load(checkpoint, before_relu=bool(self.settings.before_relu))
 
     def build_pca(self, checkpoint: Path) -> nn.Module:
         from .modeling_vggish import load_pca

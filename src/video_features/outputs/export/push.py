@@ -17,6 +17,7 @@ from ...results.vectors import is_flow
 from ...storage.atomic_write import short_hash
 from ...storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 from ...storage.paths.locations import glob_user_files, is_file, parse_location
+from ..comparability import get_common_settings
 from ..file_names import get_model_folder
 from ..provenance import OutputMetadata, Provenance
 from ..readers.index import OutputIndex, load_index
@@ -133,7 +134,7 @@ def _group_by_provenance(index: OutputIndex, folder: Path, paths: PublicPaths) -
     for output in [*index.outputs, *index.former_outputs]:
         metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
         provenance = metadata.provenance
-        key = provenance.feature, str(sorted(provenance.get_compared_settings().items()))
+        key = provenance.feature, str(sorted(get_common_settings(provenance.get_compared_settings()).items()))
         if key not in groups:
             groups[key] = FeatureGroup(Provenance.from_json(to_public_json(provenance.as_json(), paths)))
         group = groups[key]

@@ -19,7 +19,7 @@ from ...results.vectors import has_vector_shapes
 from ...results.video_means import average_video
 from ...settings import unknown_name_message
 from ..code_versions import find_differences
-from ..comparability import may_change_embedding_space, selects_region
+from ..comparability import SAME_COMMAND_HINT, Example, Mixture, find_common_provenance, selects_region
 from ..provenance import Provenance
 from .base import SavedOutput, choose_vector_key
 from .feature_set import describe_default_key, get_single_feature_set
@@ -73,7 +73,7 @@ def stack_features(
     Videos in memory are sorted by name, so unnamed ones keep their order. So do features that you pass yourself. Videos
     are read one at a time, so the memory needed is about that of the matrix and one video.
 
-    Logs a warning if videos have failed, or if they were sampled or decoded with different settings.
+    Logs a warning if videos have failed.
 
     Examples:
         ```python
@@ -93,7 +93,7 @@ def stack_features(
     Raises:
         SettingsError: Several models match, or there is no such array.
         OutputError: There are no embeddings, an output is damaged, the run was already iterated, or the videos differ
-            in their weights, in settings that change the model's output, or in the shape of a time step.
+            in their weights, in settings such as the rate or the scale, or in the shape of a time step.
     """
     if per not in get_args(Per):
         raise SettingsError(unknown_name_message("per", per, get_args(Per)))
@@ -131,7 +131,7 @@ def _stack_folder(index: OutputIndex, feature: str | None, key: str | None, per:
     outputs = [output for chosen in feature_set.videos for output in _list_outputs_by_id(index, chosen)]
     index.warn_about_changed()
     expected_rows = len(outputs) if per == "video" else sum(output.num_steps for output in outputs)
-    stacker = _Stacker(key, per, expected_rows)
+    stacker = _Stacker(key, per, expected_rows, in_one_folder=True)
     for output in outputs:  # in file order, which reads each shard once
         stacker.add(output.load().with_name(output.name), index.get_video(output).path)
     label = outputs[0].model_label
@@ -202,22 +202,23 @@ def _has_embeddings(features: Features[Any], key: str | None) -> bool:
 
 
 class _Stacker:
-    """Stacks one array of videos, and checks that all of them come from the first video's model."""
+    """Stacks one array of videos, and checks that all of them hold one kind of value."""
 
-    def __init__(self, key: str | None, per: Per, expected_rows: int = 0) -> None:
+    def __init__(self, key: str | None, per: Per, expected_rows: int = 0, *, in_one_folder: bool = False) -> None:
         self._per = per
+        self._in_one_folder = in_one_folder
         self._key = key
         self._builder = StackBuilder(expected_rows)
-        self._provenance: Provenance | None = None
-        self._warned_settings = set[str]()
+        self._provenances: list[Provenance] = []
+        self._examples: dict[tuple[int, float | None], Example] = {}  # by provenance and frame rate
         self._regions: dict[tuple[str, str], str] = {}  # by path and name
 
     def add(self, features: Features[Any], path: str) -> None:
         provenance = Provenance.from_json({"feature": "", "settings": {}, "weights": {}, **features.record})
-        if self._provenance is None:
-            self._provenance = provenance
-        else:
-            self._check_same_model(self._provenance, provenance, path)
+        is_new_kind = provenance not in self._provenances
+        self._add_example(path, provenance, features.record.get("source", {}).get("fps"))
+        if is_new_kind:  # before another shape fails with a less helpful error
+            self._check_one_kind()
         if self._key is None:
             self._key = choose_vector_key(features)
             for message in describe_default_key(features.shapes, self._key):
@@ -229,25 +230,27 @@ class _Stacker:
         self._builder.add(features, self._key, path)
         self._regions[path, features.name] = _describe_region(provenance)
 
-    def _check_same_model(self, first: Provenance, other: Provenance, path: str) -> None:
-        if first.model_label != other.model_label:
-            first_name, other_name = name_models([first.model_label, other.model_label])
+    def _add_example(self, path: str, provenance: Provenance, source_fps: float | None) -> None:
+        if provenance not in self._provenances:
+            self._provenances.append(provenance)
+        kind = self._provenances.index(provenance)
+        self._examples.setdefault((kind, source_fps), Example(path, self._provenances[kind], source_fps))
+        first_label = self._provenances[0].model_label
+        if provenance.model_label != first_label:
+            first_name, other_name = name_models([first_label, provenance.model_label])
             raise SettingsError(
                 f"cannot stack {first_name} and {other_name}, whose embeddings are not comparable",
                 hints=[Hint("choose one, such as {feature}", feature=first_name)],
             )
-        first_path = self._builder.videos[0].path
-        for name, (first_value, value) in find_differences(first, other).items():
-            difference = f"{name} is {first_value} for {first_path}, but {value} for {path}"
-            if may_change_embedding_space(name) or name == "normalize":
-                hint = "extract all videos with the same model and settings, into a new folder"
-                raise OutputError(f"cannot stack {name_model(first.model_label)}: {difference}", hints=[hint])
-            are_both_regions = selects_region(name) and first.settings.get(name) and other.settings.get(name)
-            if name not in self._warned_settings and not are_both_regions:
-                self._warned_settings.add(name)
-                log.warning("stacking features with different settings: %s", escape_unprintable(difference))
+
+    def _check_one_kind(self) -> None:
+        mixture = find_common_provenance(list(self._examples.values()), in_one_folder=self._in_one_folder)
+        if isinstance(mixture, Mixture):
+            model = name_model(mixture.first.provenance.model_label)
+            raise OutputError(f"cannot stack {model}: {mixture.describe()}", hints=[SAME_COMMAND_HINT])
 
     def finish(self, failed: dict[str, str], *, by_path: bool) -> StackedFeatures:
+        self._check_one_kind()
         videos = self._builder.videos
         if by_path:
             videos = sorted(videos, key=_get_sort_key)
