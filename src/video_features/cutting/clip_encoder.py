@@ -128,7 +128,7 @@ class VideoClipEncoder:
             has_shifted_fields=cropped_lines % 2 == 1,
             is_blended=is_transparent and self._settings.background is not None,
             box=box,
-            maps_tones=self._settings.tone_map is not None,
+            tone_map=self._settings.tone_map,
         )
         if formatter.is_hdr and (self._settings.size is not None or self._settings.fps is not None):
             self._source.warnings.add(

@@ -154,6 +154,11 @@ class ExtractorCore:
         extractor._check_settings()
         return extractor
 
+    def with_interpolation(self, interpolation: str) -> ExtractorCore:
+        """Return a copy that has this value of the setting `interpolation`."""
+        settings = replace(self.settings, interpolation=interpolation)  # type: ignore[call-arg]
+        return self.changed(settings=settings, streams=apply_pixel_settings(self.feature, settings, self.streams))
+
     @property
     def device(self) -> Device | None:
         """The device of the models, or None until they are loaded."""

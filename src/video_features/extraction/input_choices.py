@@ -14,9 +14,11 @@ from ..media import ReadOptions
 from ..messages import Hint, Message, Setting
 from ..settings import ClipSettings, FeatureSettings, FrameSettings
 from ..settings.conflicts import check_conflicts
+from ..settings.parsing import get_setting_names
 from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
 from ..settings.shared import Group, is_set, list_settings
 from .preprocessing.image_transform import FrameAndAudioTransform, ImageTransform, with_interpolation
+from .preprocessing.resizing import PYTORCH_KERNEL_FILTERS
 from .stream import Stream, flatten_streams, has_own_chain
 
 # The shape of a test frame. The size is unusual, so that every model that resizes has to resize it.
@@ -73,6 +75,24 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
         return stream.changed(preprocess=transform)
 
     return [apply(stream) for stream in streams]
+
+
+def find_pytorch_filter(settings: FeatureSettings, streams: Sequence[Stream]) -> str | None:
+    """Return the `interpolation` that replaces the model's Pillow filter with PyTorch's faster equivalent, if any."""
+    is_open = "interpolation" in get_setting_names(type(settings)) and settings.shared.interpolation is None
+    if not is_open or ReadOptions.from_settings(settings).shorter_side is not None:
+        return None
+    filters = set()
+    for stream in flatten_streams(streams):
+        if stream.over is not None:
+            continue
+        transform = _get_frame_transform(stream)
+        if not isinstance(transform, ImageTransform) or not transform.reads_lazily:
+            return None
+        if not transform.resize or transform.backend != "pil" or transform.interpolation not in PYTORCH_KERNEL_FILTERS:
+            return None
+        filters.add(transform.interpolation)
+    return f"torchvision-{filters.pop()}" if len(filters) == 1 else None
 
 
 def _get_frame_transform(stream: Stream) -> object:

@@ -75,8 +75,7 @@ class FirstFrames:
         track: Track = sampler.track
         if track not in self._frames:
             self._frames[track] = next(iter_samples(self._source, track))
-        height, width, _ = sampler.reframe(self._frames[track]).rgb.shape
-        return height, width
+        return sampler.reframe(self._frames[track]).shape
 
 
 class OutputSpec(ABC):

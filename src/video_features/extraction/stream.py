@@ -23,6 +23,7 @@ from ..weights import Weights
 from .layers.selection import ModelStructure
 from .predictions.zero_shot import ZeroShotPrompts, to_unit_length
 from .preprocessing.array_ops import repeat_last, single_item
+from .preprocessing.image_transform import ImageTransform
 from .sampling.audio_sampler import AudioSampler
 from .sampling.base import Sampler
 from .time_steps import StepJoiner, TimedEmbedding, TimeSteps
@@ -307,6 +308,8 @@ class Stream:
 
     def preprocess_frame(self, frame: Frame) -> Array:
         """Call `preprocess` on a frame. Override this to avoid converting the full-size frame to RGB."""
+        if isinstance(self.preprocess, ImageTransform):
+            return self.preprocess.transform_frame(frame)
         return self.preprocess(frame.rgb)
 
     def get_margin(self) -> int:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from fractions import Fraction
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from .rendering.narrow_band import ValueBand
+    from .rendering.render_plan import RenderPlan
 
 log = logging.getLogger(__name__)
 
@@ -64,18 +65,22 @@ class DecodedFrame(NamedTuple):
     pixels: VideoFrame
     is_transposed: bool = False
     mirrored: tuple[int, ...] = ()  # the axes to flip after transposing
-    is_hdr: bool = False
+    hdr_plan: RenderPlan | None = None  # of an HDR frame: it has the colors that tone mapping needs
 
 
 @dataclass(frozen=True)
 class LazyFrame:
-    """A decoded frame that is converted to RGB, uint8 (H, W, 3), when called."""
+    """A decoded frame that is converted to RGB, uint8 (H, W, 3), when called. `Frame` describes the fields."""
 
     to_rgb: Callable[[], RGB]
     # Returns None if converting the planes outside of FFmpeg would give different RGB values.
-    planes: Callable[[], YuvPlanes | None]
+    planes: Callable[[], YuvPlanes | None] = lambda: None
     decoded: Callable[[], DecodedFrame | None] = lambda: None
     is_transposed: bool = False
+    is_tone_mapped: bool = False
+    shape: tuple[int, int] | None = None  # None if only the conversion reveals it
+    region: Callable[[slice, slice], RGB] | None = None  # None if a region costs as much as the whole frame
+    draft: Callable[[tuple[int, int]], LazyFrame] | None = None
 
     def __call__(self) -> RGB:
         return self.to_rgb()
@@ -118,7 +123,7 @@ class Frame:
         self.size = size
         self.is_damaged = is_damaged
         self.is_keyframe = is_keyframe
-        self._to_rgb = to_rgb
+        self._pixels = to_rgb if isinstance(to_rgb, LazyFrame) else LazyFrame(to_rgb)
         self._rgb: RGB | None = None
         self._lock = threading.Lock()
 
@@ -126,27 +131,64 @@ class Frame:
     def rgb(self) -> RGB:
         with self._lock:
             if self._rgb is None:
-                self._rgb = self._to_rgb()
+                self._rgb = self._pixels.to_rgb()
             return self._rgb
 
     @property
     def is_transposed(self) -> bool:
         """Whether `rgb` swaps the axes of `size`, as for a video that is displayed rotated by 90°."""
-        return isinstance(self._to_rgb, LazyFrame) and self._to_rgb.is_transposed
+        return self._pixels.is_transposed
+
+    @property
+    def is_tone_mapped(self) -> bool:
+        return self._pixels.is_tone_mapped
+
+    @property
+    def shape(self) -> tuple[int, int]:
+        """The height and width of `rgb`. A video's frame is not converted for this."""
+        return self._pixels.shape or (self.rgb.shape[0], self.rgb.shape[1])
+
+    def region(self, rows: slice, columns: slice) -> RGB:
+        """Return exactly `rgb[rows, columns]`, if possible without converting the other pixels. May be a view."""
+        height, width = self.shape
+        rows, columns = slice(*rows.indices(height)[:2]), slice(*columns.indices(width)[:2])
+        is_whole = (rows, columns) == (slice(0, height), slice(0, width))
+        if is_whole or self._rgb is not None or self._pixels.region is None:
+            return self.rgb[rows, columns]
+        with self._lock:
+            return self._pixels.region(rows, columns)
+
+    @property
+    def has_draft(self) -> bool:
+        return self._pixels.draft is not None
+
+    def draft(self, shape: tuple[int, int]) -> Frame:
+        """Return a cheaper version of this frame, if there is one, for a caller that resizes it to (height, width).
+
+        The draft shows the same picture, but its pixels need not be square. An HDR frame is shrunk before it is
+        tone-mapped, and a frame with non-square pixels is not stretched. The result depends only on `shape`.
+        """
+        if self._pixels.draft is None:
+            return self
+        draft = Frame(self.seconds, self.end_seconds, self._pixels.draft(shape), self.size)
+        draft._lock = self._lock  # both convert the same decoded frame
+        return draft
 
     def planes(self) -> YuvPlanes | None:
         """Return the YUV planes, or None if only `rgb` is available. Reading `rgb` first does not change the result."""
         with self._lock:
-            return self._to_rgb.planes() if isinstance(self._to_rgb, LazyFrame) else None
+            return self._pixels.planes()
 
     def decoded(self) -> DecodedFrame | None:
         """Return FFmpeg's frame for encoding without a detour through RGB, or None if only `rgb` is available."""
         with self._lock:
-            return self._to_rgb.decoded() if isinstance(self._to_rgb, LazyFrame) else None
+            return self._pixels.decoded()
 
     def retimed(self, seconds: Fraction, end_seconds: Fraction) -> Frame:
         """Return a copy of this frame with new start and end times. Both frames share one RGB conversion."""
-        pixels = LazyFrame(lambda: self.rgb, self.planes, self.decoded, self.is_transposed)
+        pixels = replace(
+            self._pixels, to_rgb=lambda: self.rgb, planes=self.planes, decoded=self.decoded, region=self.region
+        )
         frame = Frame(seconds, end_seconds, pixels, self.size, is_keyframe=self.is_keyframe)
         frame.source_seconds = self.source_seconds
         return frame
@@ -311,7 +353,8 @@ class ReadOptions:
     Attributes:
         video_stream: Stream index or language, such as "eng". By default, the stream that ffmpeg would select.
         audio_stream: The audio stream, selected like `video_stream`.
-        as_stored: Warn instead of refusing if the frame rate is unknown, or the colors cannot be converted.
+        as_stored: Warn instead of refusing if the frame rate is unknown, or the colors cannot be converted. Frames have
+            no draft, so corrections apply to the whole frame.
         one_view: Keep only the left view of a stereo video.
         channels: How to mix the audio to mono.
         square_pixels: Resize frames to their display aspect ratio. "auto" leaves nearly square pixels alone.

@@ -335,7 +335,7 @@ class VideoReader:
         """Yield the frames of the file with these ascending indices."""
         with closing(self._locator.decode(wanted, self._on_sample)) as frames:
             for frame in frames:
-                yield frame.rgb if self._box is None else crop_rgb(frame.rgb, self._box)
+                yield frame.rgb if self._box is None else crop_rgb(frame, self._box)
 
     def _renumber_frames(self, mismatch: FrameMismatchError) -> None:
         self._locator.fall_back_to_sequential(mismatch)

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 from ..errors import SettingsError
 from ..extraction import AudioWindow, ExtractorCore, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.inference.fast_mode import FastChoices, select_formats, select_replaceable
+from ..extraction.input_choices import find_pytorch_filter
 from ..extraction.layers.selection import ModelStructure, OutputSelection
 from ..extraction.own_text_encoder import OwnTextLoader, find_embed_texts
 from ..extraction.stream import UNKNOWN_SHAPE
@@ -214,6 +215,11 @@ class ModelFamily(ABC):
         extractor = model.create_extractor()
         if _is_built_in(model) and model.name in list_cpu_tuned_features():
             extractor = extractor.changed(streams=[stream.changed(is_cpu_tuned=True) for stream in extractor.streams])
+        pytorch_filter = find_pytorch_filter(settings, extractor.streams) if _is_built_in(model) else None
+        if pytorch_filter is not None and "interpolation" not in given:
+            faster["interpolation"] = pytorch_filter
+            if is_fast(settings):
+                extractor = extractor.with_interpolation(pytorch_filter)
         # The number format depends on the device, so it is applied later, when the model is loaded.
         formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()), given)
         return extractor.changed(fast_choices=FastChoices(faster, formats))

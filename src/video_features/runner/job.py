@@ -112,7 +112,9 @@ class Job:
         if self._has_suggested_fast or not can_follow(hint):
             return
         for extractor in self.prepared.context.extractors:
-            if not is_fast(extractor.settings) and any(map(extractor.fast_choices.select_for, self.prepared.devices)):
+            changed = {name for device in self.prepared.devices for name in extractor.fast_choices.select_for(device)}
+            changed.discard("interpolation")  # saves little beside a model's own time
+            if changed and not is_fast(extractor.settings):
                 log.info(Message("{} {}", extractor.name, hint))
                 return
 

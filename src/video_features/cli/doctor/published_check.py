@@ -191,7 +191,7 @@ def _decode_as_on_x86(sample: Sample) -> tuple[Array, float]:
     images = []
     with open_source(sample.video) as source:
         for frame in iter_frames(source):
-            images.append(FrameBatch([frame.planes() or frame.rgb], torch.device("cpu")).to_tensor())
+            images.append(FrameBatch([frame.planes() or frame], torch.device("cpu")).to_tensor())
             if sample.end_seconds is not None and frame.seconds >= sample.end_seconds:
                 break
     return torch.cat(images).numpy(), float(len(images) / frame.end_seconds)

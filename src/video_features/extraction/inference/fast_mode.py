@@ -1,8 +1,9 @@
 """What the setting `fast` chooses for a model on a device, and how that is reported and recorded.
 
 A model family declares the speed-ups that barely change its results in `fast_settings` and `tolerates_bf16`. For
-examples, see `models/shots` and `models/hf_image.py`. Built-in models may also use TF32, and the model catalog says
-which may use fp16. `ModelFamily.build` applies `fast_settings`, and `ExtractorCore.placement` the number format.
+examples, see `models/shots` and `models/hf_image.py`. Built-in models may also use TF32 and PyTorch's resize filter,
+and the model catalog says which may use fp16. `ModelFamily.build` applies `fast_settings` and the filter, and
+`ExtractorCore.placement` the number format.
 """
 
 from __future__ import annotations

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Sequence
+from fractions import Fraction
 from functools import lru_cache, partial
 from itertools import groupby
 from types import EllipsisType
@@ -21,15 +22,15 @@ from av.video.reformatter import VideoReformatter
 from torch import Tensor
 
 from ...errors import MediaError
-from ...media import RGB, Frame
-from ...media.rendering.frame_converter import get_yuv_planes, to_rgb_bt601
+from ...media import Frame
+from ...media.rendering.frame_converter import get_yuv_planes, to_rgb_bt601, to_stored_region
 from ...media.rendering.render_plan import RenderPlan
 from ...media.source import YuvLayout, YuvPlanes
 from ...runtimes.devices import is_out_of_memory
 from ...runtimes.fallbacks import suggest_plain_pytorch
 from ...runtimes.gpu_allocator import retry_with_spilling
 from ...runtimes.pytorch import stack_on_device
-from .array_ops import crop_region
+from .array_ops import Size, crop_region
 from .image_transform import ImageTransform
 
 log = logging.getLogger(__name__)
@@ -57,28 +58,33 @@ class DeviceTransform:
     @suggest_plain_pytorch()
     def __call__(self, frames: Iterable[Frame]) -> list[Tensor]:
         use_yuv = retry_with_spilling(partial(matches_ffmpeg_colors, self._device))
-        images = [(frame.planes() if use_yuv else None) or frame.rgb for frame in frames]
+        inputs = []
+        for frame in frames:
+            source, displayed_size = self._transform.select_source(frame)
+            planes = source.planes() if use_yuv else None
+            inputs.append((planes or source, displayed_size))
         tensors: list[Tensor] = []
-        for _, batch in groupby(images, key=_batch_key):
-            tensors.extend(retry_with_spilling(partial(self._transform_batch, list(batch))))
+        for (_, displayed_size), batch in groupby(inputs, key=lambda pair: (_batch_key(pair[0]), pair[1])):
+            images = [image for image, _ in batch]
+            tensors.extend(retry_with_spilling(partial(self._transform_batch, images, displayed_size)))
         return tensors
 
-    def _transform_batch(self, images: Sequence[Any]) -> Tensor:
+    def _transform_batch(self, images: Sequence[YuvPlanes | Frame], displayed_size: Size | None) -> Tensor:
         """Transform images together or, if the device runs out of memory, in halves."""
         try:
-            return _apply_transform(self._transform, FrameBatch(images, self._device))
+            return _apply_transform(self._transform, FrameBatch(images, self._device), displayed_size)
         except RuntimeError as error:
             if len(images) == 1 or not is_out_of_memory(error):
                 raise
         half = len(images) // 2
-        return torch.cat([self._transform_batch(images[:half]), self._transform_batch(images[half:])])
+        return torch.cat([self._transform_batch(part, displayed_size) for part in (images[:half], images[half:])])
 
 
 class FrameBatch:
     """Frames as a lazy uint8 tensor (n, 3, H, W). `batch[..., rows, columns]` uploads and converts only that region."""
 
     def __init__(self, images: Sequence[Any], device: torch.device) -> None:
-        """Take either RGB arrays or `YuvPlanes`, all with the same `_batch_key`."""
+        """Take either `Frame`s or `YuvPlanes`, all with the same `_batch_key`."""
         self._images = images
         self._device = device
 
@@ -86,7 +92,7 @@ class FrameBatch:
     def shape(self) -> tuple[int, ...]:
         first = self._images[0]
         if not isinstance(first, YuvPlanes):
-            height, width, _ = first.shape
+            height, width = first.shape
         elif first.layout.is_transposed:
             width, height = first.y.shape
         else:
@@ -97,18 +103,16 @@ class FrameBatch:
         _, rows, columns = index
         if isinstance(self._images[0], YuvPlanes):
             return self._convert_region(rows, columns)
-        return stack_on_device(self._device, [rgb[rows, columns] for rgb in self._images]).permute(0, 3, 1, 2)
+        regions = [frame.region(rows, columns) for frame in self._images]
+        return stack_on_device(self._device, regions).permute(0, 3, 1, 2)
 
     def _convert_region(self, rows: slice, columns: slice) -> Tensor:
         """Return a region of the frames as RGB. `rows` and `columns` refer to the frames after rotation and flips."""
         layout = self._images[0].layout
-        height, width = self.shape[-2:]
-        rows = _to_stored_range(rows, height, is_mirrored=0 in layout.mirrored)
-        columns = _to_stored_range(columns, width, is_mirrored=1 in layout.mirrored)
+        rows, columns = to_stored_region(rows, columns, self.shape[-2:], (layout.is_transposed, layout.mirrored))
+        rgb = _yuv_to_rgb(self._images, rows, columns, self._device)
         if layout.is_transposed:
-            rgb = _yuv_to_rgb(self._images, columns, rows, self._device).transpose(-1, -2)
-        else:
-            rgb = _yuv_to_rgb(self._images, rows, columns, self._device)
+            rgb = rgb.transpose(-1, -2)
         # `layout.mirrored` has 0 for rows and 1 for columns, which are the tensor's axes -2 and -1.
         return rgb.flip([axis - 2 for axis in layout.mirrored]) if layout.mirrored else rgb
 
@@ -116,20 +120,16 @@ class FrameBatch:
         return self[..., :, :]
 
 
-def _to_stored_range(displayed: slice, length: int, *, is_mirrored: bool) -> slice:
-    start, stop, _ = displayed.indices(length)
-    return slice(length - stop, length - start) if is_mirrored else slice(start, stop)
-
-
-def _apply_transform(transform: ImageTransform, batch: FrameBatch) -> Tensor:
-    # A subclass that overrides these methods may read any pixel, so it gets whole frames instead of the lazy batch.
-    cls = type(transform)
-    is_overridden = cls.prepared is not ImageTransform.prepared or cls._resize is not ImageTransform._resize
-    result: Tensor = transform.prepared(batch.to_tensor() if is_overridden else batch)
+def _apply_transform(transform: ImageTransform, batch: FrameBatch, displayed_size: Size | None = None) -> Tensor:
+    result: Tensor
+    if transform.reads_lazily:
+        result = transform.prepare_lazily(batch, displayed_size)
+    else:
+        result = transform.prepared(batch.to_tensor())
     return result
 
 
-def _batch_key(image: YuvPlanes | RGB) -> object:
+def _batch_key(image: YuvPlanes | Frame) -> object:
     """Return what the images of a batch must have in common. Images in a folder may differ in size."""
     return (image.layout, image.y.shape) if isinstance(image, YuvPlanes) else image.shape
 
@@ -148,7 +148,8 @@ def matches_cpu(transform: ImageTransform, device: torch.device) -> bool:
             expected = transform(rgb)
         except MediaError:  # too small for the model
             continue
-        actual = _apply_transform(transform, FrameBatch([rgb], device))
+        frame = Frame(Fraction(0), Fraction(1), rgb.view)
+        actual = _apply_transform(transform, FrameBatch([frame], device))
         if not np.array_equal(actual[0].numpy(force=True), expected):
             return False
     return True

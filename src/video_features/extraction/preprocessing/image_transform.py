@@ -17,6 +17,7 @@ from ...messages import Hint, Message
 from ...settings import CropSettings, FeatureSettings, check_covers
 from ...settings.visual_settings import parse_resize
 from .array_ops import Size, center_offset, channels_first, crop_region, get_array_module, take_crops, to_same_device
+from .frame_view import FrameView
 from .resizing import ResizeBackend, resize_region
 
 UINT8_LEVELS = 256
@@ -87,6 +88,28 @@ class ImageTransform:
         result: npt.NDArray[Any] = self.prepared(channels_first(rgb))
         return result
 
+    def transform_frame(self, frame: Frame) -> npt.NDArray[Any]:
+        """Transform a frame, and convert no more of it than the result needs. See `select_source`."""
+        if not self.reads_lazily:
+            return self(frame.rgb)
+        source, displayed_size = self.select_source(frame)
+        result: npt.NDArray[Any] = self.prepare_lazily(FrameView(source), displayed_size)
+        return result
+
+    @property
+    def reads_lazily(self) -> bool:
+        """False for a subclass with its own way to read pixels, which needs whole frames as arrays or tensors."""
+        methods = "__call__", "prepared"
+        return all(getattr(type(self), name) is getattr(ImageTransform, name) for name in methods)
+
+    def select_source(self, frame: Frame) -> tuple[Frame, Size | None]:
+        """Return the frame to read. If that is a draft (see `Frame.draft`), also return the size that it stands for."""
+        if frame.has_draft and self.reads_lazily:
+            new_size = self.size(*frame.shape)
+            if new_size != frame.shape:
+                return frame.draft(new_size), frame.shape
+        return frame, None
+
     def with_settings(self, settings: CropSettings) -> ImageTransform:
         """Return a copy that applies the user's `crops`, `resize` and `crop_size` settings.
 
@@ -135,11 +158,15 @@ class ImageTransform:
         return None
 
     def prepared(self, pictures: Any) -> Any:
-        """Transform an array or a tensor: uint8 (…, 3, H, W) → (…, 3, h, w), or (…, crops, 3, h, w).
+        """Transform an array or a tensor: uint8 (…, 3, H, W) → (…, 3, h, w), or (…, crops, 3, h, w)."""
+        return self.prepare_lazily(pictures)
 
-        The pixels are read through a single slice, so a lazy `FrameBatch` works too.
+    def prepare_lazily(self, images: Any, displayed_size: Size | None = None) -> Any:
+        """Like `prepared`, but also for a `FrameView` or `FrameBatch`, as the pixels are read through a single slice.
+
+        Drafts are resized to the size that images of `displayed_size` would get.
         """
-        pixels = self._crop(self._resize(pictures))
+        pixels = self._crop(self._resize(images, displayed_size))
         if self.is_bgr:
             pixels = get_array_module(pixels).flip(pixels, (-3,))
         if self.keeps_levels:  # the model takes uint8 pixels, without normalization
@@ -160,17 +187,17 @@ class ImageTransform:
             return (size[0] - crop[0] + 1) // 2, (size[1] - crop[1] + 1) // 2
         return center_offset(size, crop)
 
-    def _resize(self, images: Any) -> Any:
+    def _resize(self, images: Any, displayed_size: Size | None) -> Any:
         """Resize images. For a single crop, only its region is computed."""
         height, width = images.shape[-2:]
-        new_size = self.size(height, width)
+        new_size = self.size(*(displayed_size or (height, width)))
         region_size = new_size
         if self.crop and self.crops == 1:
             region_size = min(self.crop[0], new_size[0]), min(self.crop[1], new_size[1])
         top_left = self.centre(new_size, region_size)
         if new_size == (height, width):
             return crop_region(images, top_left, region_size)
-        scale = self.scale(height, width)
+        scale = None if displayed_size else self.scale(height, width)
         pixels = resize_region(
             images, new_size, top_left, region_size, interpolation=self.interpolation, backend=self.backend, scale=scale
         )

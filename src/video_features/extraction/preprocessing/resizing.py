@@ -15,6 +15,7 @@ itself is called.
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Iterator
 from functools import cached_property, lru_cache, reduce
 from operator import iadd
@@ -27,6 +28,7 @@ import PIL.Image
 from ...media.checks.frame_size import check_enlarged_size
 from ...runtimes.thread_pools import single_threaded_opencv
 from .array_ops import Size, channels_first, crop_region, get_array_module
+from .frame_view import FrameView
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -47,14 +49,23 @@ PIL_MAY_RESIZE_HEIGHT_FIRST = int(PIL.__version__.partition(".")[0]) >= 13
 HEIGHT_FIRST_RATIO = 2
 
 # PIL is faster per pixel, but always resizes the whole image. Computing only the crop is faster if the image is large
-# and the crop is narrow: a square crop of a 1080p frame saves a third. These limits affect only speed.
+# and the crop is small: a square crop of a 1080p frame saves 40%. These limits affect only speed.
 MIN_REGION_SOURCE_SIDE = 720  # pixels
-MAX_REGION_WIDTH_FRACTION = 2 / 3  # of the resized image
+MAX_REGION_FRACTION = 2 / 3  # of the resized image's area
 
-# One matrix product computes `TILE_PIXELS` output pixels in each of `TILE_LINES` rows or columns. BLAS computes such
-# small products in the calling thread. BLAS's own threads would busy-wait and compete with decoding and inference.
-TILE_LINES = 64
+# PyTorch's own uint8 kernel is about three times as fast as `AxisFilter`. Importing PyTorch costs as much time as the
+# kernel saves on this many pixels (1,000 frames of 1080p), so a process that lacks PyTorch imports it only after them.
+PIXELS_WORTH_IMPORT = 2e9
+PYTORCH_KERNEL_FILTERS = ("bilinear", "bicubic")  # those that all supported versions have
+
+# One matrix product computes `TILE_PIXELS` output pixels in each row of a strip, which fits in the CPU cache.
 TILE_PIXELS = 8
+MAX_STRIP_ROWS = 64
+# BLAS computes a product with up to this many multiplications in the calling thread. BLAS's own threads would
+# busy-wait and compete with decoding and inference.
+MAX_PRODUCT_SIZE = 2**18
+
+_imitated_pixels = 0  # source pixels that PyTorch's kernel could have resized
 
 
 def resize_region(
@@ -75,14 +86,19 @@ def resize_region(
         scale: The factor from which PyTorch computes sample positions. By default, the ratio of the sizes.
     """
     if backend == "opencv":
-        return crop_region(_resize_with_opencv(images, size, interpolation), start, region)
-    is_array = isinstance(images, np.ndarray)
+        return crop_region(_resize_with_opencv(images[..., :, :], size, interpolation), start, region)
+    is_array = isinstance(images, (np.ndarray, FrameView))
     source = images.shape[-2:]
+    # Tone mapping the pixels outside the region would cost more than any library saves.
+    prefers_region = isinstance(images, FrameView) and images.frame.is_tone_mapped
     is_height_first = False
     if interpolation and backend == "pil":
         is_height_first = _pil_resizes_height_first(source, size)
-        if is_array and (is_height_first or not _is_region_faster(source, size, region)):
-            return crop_region(_resize_with_pil(images, size, interpolation), start, region)
+        if is_array and (is_height_first or not (prefers_region or _is_region_faster(source, size, region))):
+            return crop_region(_resize_with_pil(images[..., :, :], size, interpolation), start, region)
+    has_kernel = backend == "pytorch" and interpolation in PYTORCH_KERNEL_FILTERS
+    if has_kernel and is_array and not prefers_region and _choose_pytorch_kernel(source):
+        return crop_region(_resize_with_pytorch(images[..., :, :], size, interpolation), start, region)
     check_enlarged_size(source, region)
     vertical, horizontal = (
         _get_axis_filter(source[axis], size[axis], start[axis], region[axis], interpolation, backend, scale)
@@ -95,8 +111,7 @@ def resize_region(
         images = vertical.interpolate(images, axis=-2)
         return horizontal.interpolate(images, axis=-1)
     if is_array:
-        transposed = horizontal.multiply(images).swapaxes(-1, -2)
-        return vertical.multiply(transposed).swapaxes(-1, -2)
+        return vertical.multiply(horizontal.multiply(images))
     if is_height_first:
         images = vertical.accumulate(images, axis=-2)
         return horizontal.accumulate(images, axis=-1)
@@ -108,6 +123,26 @@ def _resize_with_pil(pixels: npt.NDArray[np.uint8], size: Size, interpolation: s
     check_enlarged_size(pixels.shape[-2:], size)
     image = PIL.Image.fromarray(pixels.transpose(1, 2, 0))
     return channels_first(np.asarray(image.resize(size[::-1], PIL.Image.Resampling[interpolation.upper()])))
+
+
+def _choose_pytorch_kernel(source: Size) -> bool:
+    """Return whether PyTorch is imported or, counting this image, worth importing. The values are the same."""
+    global _imitated_pixels
+    if "torch" in sys.modules:
+        return True
+    _imitated_pixels += source[0] * source[1]
+    return _imitated_pixels > PIXELS_WORTH_IMPORT
+
+
+def _resize_with_pytorch(pixels: npt.NDArray[np.uint8], size: Size, interpolation: str) -> npt.NDArray[np.uint8]:
+    import torch
+
+    check_enlarged_size(pixels.shape[-2:], size)
+    # The kernel is fastest with the channels last in memory. PyTorch warns about arrays that are not writable.
+    rgb = np.require(np.moveaxis(pixels, -3, -1), requirements=["C_CONTIGUOUS", "WRITEABLE"])
+    batch = torch.from_numpy(rgb.reshape(-1, *rgb.shape[-3:])).permute(0, 3, 1, 2)
+    resized = torch.nn.functional.interpolate(batch, size, mode=interpolation, antialias=True)
+    return resized.numpy().reshape(*pixels.shape[:-2], *size)
 
 
 def _resize_with_opencv(image: npt.NDArray[np.uint8], size: Size, interpolation: str) -> npt.NDArray[np.uint8]:
@@ -127,7 +162,7 @@ def _pil_resizes_height_first(source: Size, size: Size) -> bool:
 
 def _is_region_faster(source: Size, size: Size, region: Size) -> bool:
     """Whether computing only the region beats PIL, which resizes the whole image."""
-    return min(source) >= MIN_REGION_SOURCE_SIDE and region[1] / size[1] <= MAX_REGION_WIDTH_FRACTION
+    return min(source) >= MIN_REGION_SOURCE_SIDE and math.prod(region) <= MAX_REGION_FRACTION * math.prod(size)
 
 
 class Taps(NamedTuple):
@@ -256,7 +291,7 @@ class Band(NamedTuple):
 
     source: slice
     output: slice
-    weights: npt.NDArray[np.float64]  # (source pixels, output pixels)
+    weights: npt.NDArray[np.float64]  # (output pixels, source pixels)
 
 
 class AxisFilter:
@@ -300,22 +335,26 @@ class AxisFilter:
         return zip(pixels, weights, strict=True)
 
     def multiply(self, images: npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
-        """Resize the last axis by matrix products, which is much faster for the many taps of an antialiased filter.
+        """Resize the last axis by matrix products, and transpose: (…, rows, length) → (…, resized length, rows).
 
-        The fixed-point sums have up to 31 bits, so they are exact in float64, in any order.
+        This is much faster than `accumulate` for the many taps of an antialiased filter. The fixed-point sums have up
+        to 31 bits, so they are exact in float64, in any order.
         """
-        length = images.shape[-1]
-        num_lines = images.size // length
-        # Copy the lines into tiles of equal size. The last tile may be partly unused.
-        tiles = np.empty((math.ceil(num_lines / TILE_LINES), TILE_LINES, length), np.uint8)
-        tiles.reshape(-1)[: images.size].reshape(images.shape)[...] = images
-        sums = np.empty((*tiles.shape[:2], self._bands[-1].output.stop))
-        for band in self._bands:  # the nonzero blocks of the resize matrix
-            np.matmul(tiles[..., band.source].astype(np.float64), band.weights, out=sums[..., band.output])
-        sums += 0.5  # so that the cast, which truncates, rounds to the nearest integer
-        resized = sums.clip(0, 255, out=sums).astype(np.uint8)
-        used_lines = resized.reshape(-1, resized.shape[-1])[:num_lines]
-        return used_lines.reshape(*images.shape[:-1], -1)
+        *channels, num_rows, length = images.shape
+        size = self._bands[-1].output.stop
+        largest_product = math.prod(channels) * max(band.weights.size for band in self._bands)
+        strip_rows = min(MAX_STRIP_ROWS, max(1, MAX_PRODUCT_SIZE // largest_product))
+        resized = np.empty((*channels, size, num_rows), np.uint8)
+        for top in range(0, num_rows, strip_rows):
+            rows = slice(top, top + strip_rows)
+            lines = images[..., rows, :].astype(np.float64, order="C").reshape(-1, length).T
+            sums = np.empty((size, lines.shape[1]))
+            for band in self._bands:  # the nonzero blocks of the resize matrix
+                np.matmul(band.weights, lines[band.source], out=sums[band.output])
+            sums += 0.5  # so that the cast, which truncates, rounds to the nearest integer
+            sums.clip(0, 255, out=sums)
+            resized[..., rows] = np.moveaxis(sums.reshape(size, *channels, -1), 0, -2)
+        return resized
 
     @cached_property
     def _bands(self) -> list[Band]:
@@ -325,8 +364,8 @@ class AxisFilter:
             indices, weights = (array[:, start : start + TILE_PIXELS] for array in self._taps)
             first, end = indices.min(), indices.max() + 1
             count = indices.shape[1]
-            matrix = np.zeros((end - first, count))
-            np.add.at(matrix, (indices - first, np.arange(count)), weights / (1 << WEIGHT_BITS))
+            matrix = np.zeros((count, end - first))
+            np.add.at(matrix, (np.arange(count), indices - first), weights / (1 << WEIGHT_BITS))
             bands.append(Band(slice(first, end), slice(start, start + count), matrix))
         return bands
 

@@ -215,7 +215,7 @@ class MediaFile:
         start = Fraction(0) if self.segment is None else self.segment.start
         first_needed = start
         # "drop" and "fail" must see every frame.
-        can_skip_frames = track.options.damaged == "keep" and not track.needs_every_frame
+        can_skip_frames = track.options.damaged == "keep" and track.can_start_at_keyframes
         readers = []
         if isinstance(wants, FramesFrom):
             can_replay = track.kept_frames and not self._has_been_read  # which is faster than a seek

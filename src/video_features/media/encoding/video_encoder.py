@@ -21,10 +21,11 @@ from av.video.reformatter import ColorRange
 
 from ..rendering.box import Box
 from ..rendering.chroma_grid import ChromaUpsampler, is_on_chroma_grid
-from ..rendering.frame_filters import CENTERED_CHROMA
+from ..rendering.frame_filters import ACCURATE_SCALING, CENTERED_CHROMA, SHRUNK_HDR_FORMAT
 from ..rendering.render_plan import choose_pixel_aspect, stretch_width
+from ..rendering.renderer import tone_map
 from ..rendering.scaler_tags import YUV_MATRICES, FrameTags, create_hiding_filter
-from ..source import DecodedFrame, Frame
+from ..source import RGB, DecodedFrame, Frame
 
 if TYPE_CHECKING:
     from av.video.stream import VideoStream
@@ -48,6 +49,7 @@ MUXER_OPTIONS = {
 DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}  # a full or read-only disk, which affects every output
 
 Size = tuple[int, int]  # width, height
+Filter = tuple[str, str]  # FFmpeg's name, and the options
 
 # Color tags, as numbered in ITU-T H.273. BT.709 has the same number as a matrix, as primaries and as a transfer.
 BT601, BT709 = 6, 1
@@ -136,7 +138,7 @@ class FrameFormatter:
         has_shifted_fields: A crop has removed an odd number of lines at the top, so the declared field order is wrong.
         is_blended: Use the RGB frames, in which transparent pixels are blended with a background.
         box: The region to keep of each displayed frame, as for `extract`, before `size` applies.
-        maps_tones: Use the tone-mapped RGB frames in place of HDR frames, and tag them as BT.709.
+        tone_map: The curve that converts HDR frames to SDR, which is tagged as BT.709. It applies after `size`.
 
     Attributes:
         source_size: The size of the first frame after rotation and `box`.
@@ -155,11 +157,12 @@ class FrameFormatter:
         has_shifted_fields: bool = False,
         is_blended: bool = False,
         box: Box | None = None,
-        maps_tones: bool = False,
+        tone_map: str | None = None,
     ) -> None:
         """Choose the size, pixel format and interlacing of all converted frames from the `first` frame."""
         self._is_blended = is_blended
-        self._maps_tones = maps_tones
+        self._curve = tone_map
+        self._keeps_size = size is None
         decoded = self._get_decoded(first)
         self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
         self._box = None
@@ -167,23 +170,22 @@ class FrameFormatter:
             corrected = choose_pixel_aspect(pixel_aspect, square_pixels="auto")
             self._box = _to_stored_pixels(box, decoded, 1 / corrected if first.is_transposed else corrected)
         self.source_size = self._measure(decoded)
-        self.is_hdr = decoded.is_hdr
-        self._keeps_size = size is None
+        is_tone_mapped = self._is_tone_mapped(first.decoded())
+        self.is_hdr = decoded.hdr_plan is not None and not is_tone_mapped
         self._crops = isinstance(size, tuple)
         self.has_added_bars = False
         self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
         is_upside_down = 0 in decoded.mirrored  # `mirrored` lists the flipped axes
         # The two fields of an interlaced frame survive only if even lines stay even, and odd lines stay odd.
         are_lines_reordered = decoded.is_transposed or is_upside_down or has_shifted_fields
-        has_fields = bool(decoded.pixels.interlaced_frame) and not are_lines_reordered
+        has_fields = bool(decoded.pixels.interlaced_frame) and not are_lines_reordered and not is_tone_mapped
         self.size = self._choose_size(size, has_fields=has_fields)
         self.keeps_fields = has_fields and self._size_preserves_fields()
-        self._format = "yuv420p10le" if decoded.pixels.format.components[0].bits > 8 else "yuv420p"
-        is_tone_mapped = self._is_tone_mapped(first.decoded())
+        is_deep = decoded.pixels.format.components[0].bits > 8 and not is_tone_mapped
+        self._format = "yuv420p10le" if is_deep else "yuv420p"
         self._colors = _format_colors(BT709, ColorRange.MPEG) if is_tone_mapped else _choose_colors(decoded.pixels)
         self._upsampler = ChromaUpsampler()
-        self._graph: Graph | None = None
-        self._input: tuple[object, ...] = ()  # what the graph was built for
+        self._graphs: dict[str, tuple[object, Graph]] = {}  # by step: what its graph was built for, and the graph
 
     def _choose_size(self, requested: int | Size | None, *, has_fields: bool) -> Size:
         """Return the output's width and height. YUV 4:2:0 needs even sides."""
@@ -212,13 +214,22 @@ class FrameFormatter:
         if self._needs_full_chroma(decoded):
             decoded = decoded._replace(pixels=self._upsampler.upsample(decoded.pixels))
         pixels = decoded.pixels
-        orientation = decoded.is_transposed, decoded.mirrored
-        key = pixels.format.name, pixels.width, pixels.height, pixels.colorspace, pixels.color_range, orientation
-        if self._graph is None or key != self._input:
-            self._graph = self._build_graph(decoded)
-            self._input = key
-        self._graph.push(pixels)
-        converted = cast(VideoFrame, self._graph.pull())
+        width, height = self._choose_scaled_size(*self._measure(decoded))
+        has_bars = (width, height) != self.size
+        self.has_added_bars |= has_bars
+        filters = self._list_cropping_filters(decoded, has_bars=has_bars)
+        if self._curve is not None and decoded.hdr_plan is not None:
+            options = f"in_color_matrix={decoded.hdr_plan.matrix}:{ACCURATE_SCALING}"
+            filters += [("scale", f"{width}:{height}:{options}"), ("format", SHRUNK_HDR_FORMAT)]
+            hdr = self._run_filters("resize", pixels, filters).to_ndarray()
+            pixels = _to_bt709_frame(tone_map(hdr, decoded.hdr_plan.tags, self._curve))
+            filters = [create_hiding_filter()]
+        # interl=-1 converts the chroma of each field separately if the frame is interlaced.
+        options = f"interl=-1:flags=bicubic+accurate_rnd:{CENTERED_CHROMA}:{self._colors}"
+        filters += [("scale", f"{width}:{height}:{options}"), ("format", self._format)]
+        if has_bars:
+            filters.append(("pad", "{}:{}:(ow-iw)/2:(oh-ih)/2".format(*self.size)))
+        converted = self._run_filters("convert", pixels, filters)
         FrameTags.read(pixels).restore(converted)
         return converted
 
@@ -238,17 +249,18 @@ class FrameFormatter:
         return not is_on_chroma_grid(pixels.format, left, top, is_interlaced=is_interlaced)
 
     def _get_decoded(self, frame: Frame) -> DecodedFrame:
+        """Return the frame to convert. It is still HDR only if `convert` resizes it before tone mapping."""
         decoded = frame.decoded()
         is_tone_mapped = self._is_tone_mapped(decoded)
-        if decoded is not None and not is_tone_mapped and not self._is_blended:
+        needs_rgb = self._is_blended or (is_tone_mapped and self._keeps_size)
+        if decoded is not None and not needs_rgb:
             return decoded
-        pixels = VideoFrame.from_ndarray(frame.rgb, format="rgb24")
         if is_tone_mapped:
-            pixels.color_primaries = pixels.color_trc = BT709
-        return DecodedFrame(pixels)
+            return DecodedFrame(_to_bt709_frame(frame.rgb))
+        return DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
 
     def _is_tone_mapped(self, decoded: DecodedFrame | None) -> bool:
-        return self._maps_tones and decoded is not None and decoded.is_hdr
+        return self._curve is not None and decoded is not None and decoded.hdr_plan is not None
 
     def _measure(self, decoded: DecodedFrame) -> Size:
         """Return the size of a frame after rotation and `box`. Raises MediaError if the box does not fit."""
@@ -258,40 +270,30 @@ class FrameFormatter:
         self._box.check_fits(width, height)
         return self._box.width, self._box.height
 
-    def _build_graph(self, decoded: DecodedFrame) -> Graph:
-        """Build the filters that rotate, crop, resize and convert frames like this one."""
-        pixels = decoded.pixels
-        filters = [create_hiding_filter(hides_matrix=FrameTags.read(pixels).is_matrix_refused)]
+    def _list_cropping_filters(self, decoded: DecodedFrame, *, has_bars: bool) -> list[Filter]:
+        """Return the filters that rotate and crop a frame."""
+        filters = [create_hiding_filter(hides_matrix=FrameTags.read(decoded.pixels).is_matrix_refused)]
         if decoded.is_transposed:
             filters.append(("transpose", "cclock_flip"))
         for axis in decoded.mirrored:
             filters.append(("vflip" if axis == 0 else "hflip", ""))
-        source_size = self._measure(decoded)
         if self._box is not None:
             filters.append(("crop", "x={}:y={}:w={}:h={}:exact=1".format(*self._box)))
-        width, height = self._choose_scaled_size(*source_size)
-        has_bars = (width, height) != self.size
-        self.has_added_bars |= has_bars
         if not has_bars:
-            filters.append(("crop", self._choose_crop(*source_size)))
+            filters.append(("crop", self._choose_crop(*self._measure(decoded))))
         if not self.keeps_fields:
             filters.append(("setfield", "prog"))
-        # interl=-1 converts the chroma of each field separately if the frame is interlaced.
-        options = f"interl=-1:flags=bicubic+accurate_rnd:{CENTERED_CHROMA}:{self._colors}"
-        filters.append(("scale", f"{width}:{height}:{options}"))
-        filters.append(("format", self._format))
-        if has_bars:
-            filters.append(("pad", "{}:{}:(ow-iw)/2:(oh-ih)/2".format(*self.size)))
-        graph = Graph()
-        graph.threads = 1
-        source = graph.add(
-            "buffer",
-            f"video_size={pixels.width}x{pixels.height}:pix_fmt={pixels.format.name}:time_base=1/1000:pixel_aspect=1/1"
-            f":colorspace={pixels.colorspace:d}:range={pixels.color_range:d}",
-        )
-        nodes = [graph.add(name, options) for name, options in filters]
-        graph.link_nodes(source, *nodes, graph.add("buffersink")).configure()
-        return graph
+        return filters
+
+    def _run_filters(self, step: str, pixels: VideoFrame, filters: list[Filter]) -> VideoFrame:
+        """Filter a frame. Each step keeps its graph for as long as the frames and the filters stay the same."""
+        key = pixels.format.name, pixels.width, pixels.height, pixels.colorspace, pixels.color_range, filters
+        built_for, graph = self._graphs.get(step, (None, None))
+        if graph is None or built_for != key:
+            graph = _build_graph(pixels, filters)
+            self._graphs[step] = key, graph
+        graph.push(pixels)
+        return cast(VideoFrame, graph.pull())
 
     def _choose_scaled_size(self, width: int, height: int) -> Size:
         """Return the part of the output that a frame of this size fills: all of it, unless the shape has changed."""
@@ -311,6 +313,25 @@ class FrameFormatter:
             return f"{min(width, self.size[0])}:{min(height, self.size[1])}:0:0:exact=1"
         shape = Fraction(*self.size) * self.pixel_aspect / self._source_aspect  # in the source's pixels
         return f"{min(width, _round_to_even(height * shape))}:{min(height, _round_to_even(width / shape))}"
+
+
+def _build_graph(pixels: VideoFrame, filters: list[Filter]) -> Graph:
+    graph = Graph()
+    graph.threads = 1
+    source = graph.add(
+        "buffer",
+        f"video_size={pixels.width}x{pixels.height}:pix_fmt={pixels.format.name}:time_base=1/1000:pixel_aspect=1/1"
+        f":colorspace={pixels.colorspace:d}:range={pixels.color_range:d}",
+    )
+    nodes = [graph.add(name, options) for name, options in filters]
+    graph.link_nodes(source, *nodes, graph.add("buffersink")).configure()
+    return graph
+
+
+def _to_bt709_frame(rgb: RGB) -> VideoFrame:
+    pixels = VideoFrame.from_ndarray(rgb, format="rgb24")
+    pixels.color_primaries = pixels.color_trc = BT709
+    return pixels
 
 
 def _get_rotated_size(decoded: DecodedFrame) -> Size:

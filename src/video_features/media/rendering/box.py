@@ -33,17 +33,17 @@ def crop_to_box(frame: Frame, box: Box) -> Frame:
 
     Reading the result's pixels raises MediaError if the box extends beyond the frame.
     """
-    pixels = LazyFrame(lambda: crop_rgb(frame.rgb, box), lambda: _crop_planes(frame.planes(), box))
+    pixels = LazyFrame(lambda: crop_rgb(frame, box), lambda: _crop_planes(frame.planes(), box))
     cropped = Frame(frame.seconds, frame.end_seconds, pixels, frame.size, is_keyframe=frame.is_keyframe)
     cropped.source_seconds = frame.source_seconds
     return cropped
 
 
-def crop_rgb(rgb: RGB, box: Box) -> RGB:
+def crop_rgb(frame: Frame, box: Box) -> RGB:
     """Return a copy of the region. Raises MediaError if the box extends beyond the frame."""
-    height, width, _ = rgb.shape
+    height, width = frame.shape
     box.check_fits(width, height)
-    return rgb[box.y : box.y + box.height, box.x : box.x + box.width].copy()
+    return frame.region(slice(box.y, box.y + box.height), slice(box.x, box.x + box.width)).copy()
 
 
 def _crop_planes(planes: YuvPlanes | None, box: Box) -> YuvPlanes | None:

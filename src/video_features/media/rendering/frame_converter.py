@@ -26,11 +26,19 @@ from .alpha import (
     has_webm_alpha,
     may_have_alpha,
 )
-from .container_crop import NO_MARGINS
-from .frame_filters import ACCURATE_SCALING, CENTERED_CHROMA, CHROMA_BY_FIELD, Cropper, Scaler, deinterlace
+from .container_crop import NO_MARGINS, Margins
+from .frame_filters import (
+    ACCURATE_SCALING,
+    CENTERED_CHROMA,
+    CHROMA_BY_FIELD,
+    SHRUNK_HDR_FORMAT,
+    Cropper,
+    Scaler,
+    deinterlace,
+)
 from .gpu_frames import CUDA_FORMAT, frame_to_cpu, get_gpu_planes
 from .narrow_band import ColorModel, FfmpegInput, get_ffmpeg_path
-from .render_plan import BT601, RenderPlan, RenderPlanner
+from .render_plan import BT601, RenderPlan, RenderPlanner, get_cropped_size, plan_draft
 from .renderer import HDR_TRANSFERS, Renderer
 from .scaler_tags import UNSPECIFIED, FrameTags
 from .side_data import Orientation, read_display_layout
@@ -42,6 +50,8 @@ YUV420_FORMATS = ("yuv420p", "yuvj420p")
 MAX_SINGLE_THREAD_PIXELS = 640 * 480  # converting such a frame is quicker than handing it to threads
 PAIRWISE_FORMATS = ("yuv420p", "yuvj420p", "yuva420p", "yuv422p", "yuvj422p")  # see `_fill_odd_column`
 REFORMATTER_MATRICES = {BT601: Colorspace.ITU601, "bt709": Colorspace.ITU709}
+SIMD_PIXELS = 16  # FFmpeg converts this many pixels at once
+ALIGNED_PIXELS = 64  # a crop at a multiple of this keeps all planes aligned in memory
 
 
 class Neighbors(NamedTuple):
@@ -105,13 +115,38 @@ class FrameConverter:
         plan = self.planner.plan(decoded)
         alpha = None if self._heif_alpha is None else self._heif_alpha.get_frame(decoded)
         get_pixels = self._defer_filters(decoded, neighbors, plan)
+        return self._wrap(decoded, get_pixels, alpha, plan)
+
+    def _wrap(
+        self, decoded: VideoFrame, get_pixels: Callable[[], VideoFrame], alpha: VideoFrame | None, plan: RenderPlan
+    ) -> LazyFrame:
+        """`get_pixels` returns `decoded` after deinterlacing and cropping. `alpha` is a separate alpha channel."""
+        stored_size = get_cropped_size(decoded, plan.margins)
+        width, height = plan.size or stored_size
+        is_transposed, _ = plan.orientation
+        shape = (width, height) if is_transposed else (height, width)
         needs_cpu = plan.maps_tones or alpha is not None
-        is_hdr = plan.tags.transfer in HDR_TRANSFERS
+        hdr_plan = plan if plan.tags.transfer in HDR_TRANSFERS else None
+        # Compositing looks at the whole alpha channel. `bit_depth` rescales a frame in place, and so only once.
+        is_divisible = not self.may_composite(decoded) and self._options.bit_depth is None
+        has_regions = is_divisible and (plan.maps_tones or _can_convert_in_parts(decoded, plan))
+
+        def render_region(rows: slice, columns: slice) -> RGB:
+            stored_region = to_stored_region(rows, columns, shape, plan.orientation)
+            return _orient(self._render_region(frame_to_cpu(get_pixels()), plan, *stored_region), plan.orientation)
+
+        def wrap_draft(final_shape: tuple[int, int]) -> LazyFrame:
+            return self._wrap(decoded, get_pixels, alpha, plan_draft(plan, stored_size, final_shape))
+
         return LazyFrame(
             to_rgb=lambda: self._render(frame_to_cpu(get_pixels()), plan, alpha),
             planes=lambda: None if needs_cpu else get_yuv_planes(get_pixels(), plan),
-            decoded=lambda: DecodedFrame(frame_to_cpu(get_pixels()), *plan.orientation, is_hdr=is_hdr),
-            is_transposed=plan.orientation[0],
+            decoded=lambda: DecodedFrame(frame_to_cpu(get_pixels()), *plan.orientation, hdr_plan),
+            is_transposed=is_transposed,
+            is_tone_mapped=plan.maps_tones,
+            shape=shape,
+            region=render_region if has_regions else None,
+            draft=wrap_draft if is_divisible and plan.has_draft else None,
         )
 
     def _defer_filters(self, decoded: VideoFrame, neighbors: Neighbors, plan: RenderPlan) -> Callable[[], VideoFrame]:
@@ -132,15 +167,9 @@ class FrameConverter:
 
     def _render(self, decoded: VideoFrame, plan: RenderPlan, separate_alpha: VideoFrame | None) -> RGB:
         """Return a cropped frame as it is displayed: with size, bit depth, tone mapping, background and rotation."""
-        if _has_16_bits(decoded.format.name):
-            if self._options.bit_depth is not None:
-                decoded.make_writable()  # the decoder may still use its buffer as a reference
-            samples = _color_samples(decoded)
-            self._renderer.note_values(samples, _get_color_model(decoded.format.name), plan.tags)
-            self._renderer.apply_bit_depth(samples)  # modifies the frame in place
+        self._prepare_16_bits(decoded, plan)
         if plan.maps_tones:
-            rgb48 = self._scaler.to_rgb(decoded, plan.size, plan.matrix, "rgb48le", ACCURATE_SCALING)
-            rgb = self._renderer.render(rgb48.to_ndarray(), plan.tags)
+            rgb = self._renderer.render(self._to_hdr_rgb(decoded, plan), plan.tags)
         else:
             rgb = self._convert(decoded, "rgb24", plan)
         if separate_alpha is not None:  # a gray image
@@ -149,6 +178,31 @@ class FrameConverter:
         elif self._uses_alpha and may_have_alpha(decoded.format.name):
             rgb = self._renderer.composite(rgb, self._convert(decoded, "rgba", plan)[..., 3])
         return np.ascontiguousarray(_orient(rgb, plan.orientation))
+
+    def _render_region(self, decoded: VideoFrame, plan: RenderPlan, rows: slice, columns: slice) -> RGB:
+        """Return a region of an opaque frame before rotation, with the values that `_render` gives it."""
+        if plan.maps_tones:
+            self._prepare_16_bits(decoded, plan)
+            return self._renderer.render(self._to_hdr_rgb(decoded, plan)[rows, columns], plan.tags)
+        margins = _choose_aligned_margins(decoded, rows, columns)
+        rgb = self._convert(self._cropper.crop(decoded, margins), "rgb24", plan)
+        top, left = margins.top, margins.left
+        return rgb[rows.start - top : rows.stop - top, columns.start - left : columns.stop - left]
+
+    def _prepare_16_bits(self, decoded: VideoFrame, plan: RenderPlan) -> None:
+        """If the frame has 16 bits, note its range for the warnings, and apply `bit_depth` in place."""
+        if not _has_16_bits(decoded.format.name):
+            return
+        if self._options.bit_depth is not None:
+            decoded.make_writable()  # the decoder may still use its buffer as a reference
+        samples = _color_samples(decoded)
+        self._renderer.note_values(samples, _get_color_model(decoded.format.name), plan.tags)
+        self._renderer.apply_bit_depth(samples)
+
+    def _to_hdr_rgb(self, decoded: VideoFrame, plan: RenderPlan) -> npt.NDArray[Any]:
+        """Resize a frame and convert it to uint16 (H, W, 3), for tone mapping."""
+        format = SHRUNK_HDR_FORMAT if plan.is_draft else "rgb48le"
+        return self._scaler.to_rgb(decoded, plan.size, plan.matrix, format, ACCURATE_SCALING).to_ndarray()
 
     def _convert(self, decoded: VideoFrame, format: str, plan: RenderPlan) -> npt.NDArray[Any]:
         """Resize a frame and convert it to a packed RGB format."""
@@ -179,6 +233,42 @@ class FrameConverter:
             shares_row = chroma_rows % 2 == 1 and chroma_rows <= decoded.height // 2
             return CENTERED_CHROMA if shares_row else CHROMA_BY_FIELD
         return None
+
+
+def _can_convert_in_parts(decoded: VideoFrame, plan: RenderPlan) -> bool:
+    """Return whether converting a part of a frame saves time, and gives the same values as converting all of it."""
+    is_large = decoded.width * decoded.height > MAX_SINGLE_THREAD_PIXELS
+    return is_large and plan.margins == NO_MARGINS and _converts_by_block(decoded, plan)
+
+
+def _converts_by_block(decoded: VideoFrame, plan: RenderPlan) -> bool:
+    """Return whether the RGB values of each block of 2 × 2 pixels depend on that block alone.
+
+    FFmpeg interpolates chroma if the height is odd, and converts the fields of interlaced frames separately.
+    """
+    is_yuv420 = decoded.format.name in (*YUV420_FORMATS, CUDA_FORMAT)
+    return is_yuv420 and decoded.height % 2 == 0 and not decoded.interlaced_frame and plan.size is None
+
+
+def _choose_aligned_margins(decoded: VideoFrame, rows: slice, columns: slice) -> Margins:
+    """Return margins around a region, such that FFmpeg converts the rest with the same code as the whole frame."""
+    left = right = 0
+    if decoded.width % SIMD_PIXELS == 0:  # otherwise, ARM has other code, which rounds differently
+        left = columns.start // ALIGNED_PIXELS * ALIGNED_PIXELS
+        right = (decoded.width - columns.stop) // ALIGNED_PIXELS * ALIGNED_PIXELS
+    return Margins(left=left, top=rows.start // 2 * 2, right=right, bottom=(decoded.height - rows.stop) // 2 * 2)
+
+
+def to_stored_region(
+    rows: slice, columns: slice, shape: tuple[int, ...], orientation: Orientation
+) -> tuple[slice, slice]:
+    """Map a region of a displayed frame of `shape` (height, width) to its rows and columns before rotation."""
+    is_transposed, flipped_axes = orientation
+    stored = []
+    for axis, displayed in enumerate((rows, columns)):
+        start, stop, _ = displayed.indices(shape[axis])
+        stored.append(slice(shape[axis] - stop, shape[axis] - start) if axis in flipped_axes else slice(start, stop))
+    return (stored[1], stored[0]) if is_transposed else (stored[0], stored[1])
 
 
 def _is_image_file(container: Container) -> bool:
@@ -282,13 +372,8 @@ def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:
 
 
 def get_yuv_planes(decoded: VideoFrame, plan: RenderPlan) -> YuvPlanes | None:
-    """Return a frame's YUV planes, or None if applying a color matrix to them would not reproduce FFmpeg's RGB.
-
-    FFmpeg interpolates chroma if the height is odd, and converts the fields of interlaced frames separately.
-    """
-    if decoded.format.name not in (*YUV420_FORMATS, CUDA_FORMAT) or decoded.height % 2 or decoded.interlaced_frame:
-        return None
-    if plan.size is not None:
+    """Return a frame's YUV planes, or None if applying a color matrix to them would not reproduce FFmpeg's RGB."""
+    if not _converts_by_block(decoded, plan):
         return None
     planes: Any = get_gpu_planes(decoded)
     if planes is None:

@@ -36,6 +36,8 @@ MAX_PIXEL_ASPECT = 32  # a more extreme pixel aspect ratio, in either direction,
 NEARLY_SQUARE_TOLERANCE = Fraction(3, 100)
 ADAM7_CODECS = ("png", "apng")  # FFmpeg flags these as interlaced if their pixels are stored from coarse to fine
 MIN_YADIF_SIDE = 6  # the filter needs three rows and columns in each plane
+# An HDR frame is tone-mapped at this multiple of its final size, so that the model's own filter sets the sharpness.
+DRAFT_SCALE = 2
 
 
 class RenderPlan(NamedTuple):
@@ -48,6 +50,8 @@ class RenderPlan(NamedTuple):
     tags: ColorTags = ColorTags()
     maps_tones: bool = False
     orientation: Orientation = UPRIGHT
+    has_draft: bool = False  # see `Frame.draft`
+    is_draft: bool = False
 
 
 class RenderPlanner:
@@ -109,14 +113,18 @@ class RenderPlanner:
         if decoded.color_trc != UNSPECIFIED:
             tags = ColorTags(decoded.color_primaries, decoded.color_trc)
         maps_tones = self._options.tone_map is not None and tags.transfer in HDR_TRANSFERS
+        size = self._choose_size(decoded, margins, is_transposed=layout.orientation[0])
+        # Drafts change the values slightly, so they are not for options that reproduce other extractions.
+        allows_draft = not self._options.as_stored and self._options.shorter_side is None
         return RenderPlan(
             deinterlaces=self.needs_deinterlacing(decoded),
             margins=margins,
-            size=self._choose_size(decoded, margins, is_transposed=layout.orientation[0]),
+            size=size,
             matrix=self._choose_matrix(decoded, maps_tones=maps_tones),
             tags=tags,
             maps_tones=maps_tones,
             orientation=layout.orientation,
+            has_draft=allows_draft and (maps_tones or size is not None),
         )
 
     def _choose_matrix(self, decoded: VideoFrame, *, maps_tones: bool) -> str:
@@ -134,8 +142,7 @@ class RenderPlanner:
         shorter_side = self._options.shorter_side
         if aspect == 1 and shorter_side is None:
             return None
-        width = decoded.width - margins.left - margins.right
-        height = decoded.height - margins.top - margins.bottom
+        width, height = get_cropped_size(decoded, margins)
         if is_transposed:  # only the displayed width changes
             height = stretch_width(height, 1 / aspect)
         else:
@@ -153,6 +160,20 @@ class RenderPlanner:
                 hints=[Hint("{square_pixels} ignores it", square_pixels=False)],
             )
         return aspect
+
+
+def plan_draft(plan: RenderPlan, stored_size: Size, final_shape: tuple[int, int]) -> RenderPlan:
+    """Return the plan for a frame that is resized afterward, to the displayed `final_shape` (height, width)."""
+    size = None  # the later resize corrects the pixel shape too
+    if plan.maps_tones:
+        is_transposed, _ = plan.orientation
+        width, height = final_shape if is_transposed else final_shape[::-1]
+        size = min(stored_size[0], DRAFT_SCALE * width), min(stored_size[1], DRAFT_SCALE * height)
+    return plan._replace(size=size, has_draft=False, is_draft=True)
+
+
+def get_cropped_size(decoded: VideoFrame, margins: Margins) -> Size:
+    return decoded.width - margins.left - margins.right, decoded.height - margins.top - margins.bottom
 
 
 def get_pixel_aspect(stream: VideoStream) -> Fraction:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
-from PIL import ImageColor
+from PIL import Image, ImageColor
 
 from ...messages import Hint, Message
 from ..source import RGB, ReadOptions, SourceWarnings
@@ -117,11 +117,14 @@ class Renderer:
         if color == "auto":
             if alpha.min() >= MIN_OPAQUE_ALPHA or (not self.trusts_alpha and is_alpha_unused(rgb, alpha)):
                 return rgb
-            background = np.array(MIDDLE_GRAY, np.uint16)
+            background = MIDDLE_GRAY
         else:
-            background = np.array(ImageColor.getrgb(color)[:3], np.uint16)
-        weight = alpha[..., None].astype(np.uint16)
-        return ((rgb * weight + background * (255 - weight) + 127) // 255).astype(np.uint8)
+            background = ImageColor.getrgb(color)[:3]
+        # Blend at full size. Shrinking first would let hidden colors bleed into the edges, unless the frame is
+        # premultiplied, which costs as much as blending.
+        canvas = Image.new("RGB", alpha.shape[::-1], background)
+        canvas.paste(Image.fromarray(rgb), mask=Image.fromarray(alpha))
+        return np.array(canvas)
 
 
 def is_alpha_unused(rgb: RGB, alpha: npt.NDArray[np.uint8]) -> bool:

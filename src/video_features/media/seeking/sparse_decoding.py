@@ -7,6 +7,7 @@ from its keyframe to its last wanted frame. It skips all other GOPs, the rest of
     wanted             x                                 x
     decoded      d d n d                         d d n n d                            n: only if a frame refers to it
 
+A frame that is deinterlaced also needs the frames before and after it.
 The first keyframe is always decoded, because it sets some of the decoder's state.
 To verify the index, the first few frames and the last frame are also decoded, unless only keyframes are wanted.
 """
@@ -18,7 +19,7 @@ import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
@@ -56,14 +57,14 @@ class _PacketMismatch(Exception):
 
 
 class _InterlacedFrame(Exception):
-    """A frame is to be deinterlaced, which needs its neighbors."""
+    """A frame is to be deinterlaced, but its neighbors were skipped."""
 
 
 def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: FramePredicate) -> FramesOrError:
     """Yield a track's frames. Each run of unwanted frames is merged into one placeholder frame without pixels.
 
-    Yields nothing if the result might differ from a full decode. If a frame is interlaced or contradicts the packet
-    index after other frames were already yielded, all remaining frames are decoded without skipping.
+    Yields nothing if the result might differ from a full decode. If a frame contradicts the packet index, or the video
+    turns interlaced, after other frames were already yielded, all remaining frames are decoded without skipping.
     """
     wants_keyframes = isinstance(wants, KeyframePredicate)
     packets = _get_usable_index(track, segment, wants_keyframes=wants_keyframes)
@@ -76,7 +77,7 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
     reasons_to_stop = _PacketMismatch, _InterlacedFrame, *FFMPEG_ERRORS
     with log_and_ignore(reasons_to_stop, log, "Sparse decoding has stopped"), track.reopen() as reopened:
         try:
-            for frame in _SparseReader(reopened, packets, wants).frames():
+            for frame in _read_frames(reopened, packets, wants):
                 yield frame
                 end = frame.end_seconds
             # The sparse reader bypasses the track, so update the track before its end-of-stream checks.
@@ -104,6 +105,21 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
     if end is not None:
         with track.reopen() as reopened:
             yield from decode_after(reopened, end, may_seek=trusts_index)
+
+
+def _read_frames(track: VideoFileTrack, packets: PacketIndex, wants: FramePredicate) -> Iterator[Frame]:
+    """Yield a `_SparseReader`'s frames. If the first frame is to be deinterlaced, start over with the neighbors."""
+    frames = _SparseReader(track, packets, wants).frames()
+    try:
+        first = list(itertools.islice(frames, 1))
+    except _InterlacedFrame:
+        if isinstance(wants, KeyframePredicate):  # the frame before a keyframe needs its whole GOP
+            raise
+    else:
+        yield from itertools.chain(first, frames)
+        return
+    with track.reopen() as reopened:
+        yield from _SparseReader(reopened, packets, wants, decodes_neighbors=True).frames()
 
 
 def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_keyframes: bool) -> PacketIndex | None:
@@ -168,10 +184,31 @@ def plan_packet_runs(packets: PacketIndex, is_needed: bytearray) -> list[PacketR
     return runs[::-1]
 
 
+class _IndexedFrame(NamedTuple):
+    display_index: int
+    decoded: VideoFrame
+    neighbors: Neighbors = Neighbors()
+
+
+def _attach_neighbors(frames: Iterator[_IndexedFrame], count: int) -> Iterator[_IndexedFrame]:
+    """Yield those frames of a video of `count` frames whose neighbors are all among `frames`."""
+    recent: dict[int, VideoFrame] = {}  # by display index
+    for index, decoded, _ in frames:
+        recent = {earlier: recent[earlier] for earlier in (index - 2, index - 1) if earlier in recent}
+        recent[index] = decoded
+        if index - 1 in recent and (index - 2 in recent or index == 1):
+            yield _IndexedFrame(index - 1, recent[index - 1], Neighbors(recent.get(index - 2), decoded))
+        if index == count - 1 and (index - 1 in recent or index == 0):
+            yield _IndexedFrame(index, decoded, Neighbors(recent.get(index - 1)))
+
+
 class _SparseReader:
     """Reads a video once, and decodes only the packets that the wanted frames need."""
 
-    def __init__(self, track: VideoFileTrack, packets: PacketIndex, wants: FramePredicate) -> None:
+    def __init__(
+        self, track: VideoFileTrack, packets: PacketIndex, wants: FramePredicate, *, decodes_neighbors: bool = False
+    ) -> None:
+        self._decodes_neighbors = decodes_neighbors
         self._track = track
         self._handle = track.container.handle
         self._packets = packets
@@ -179,6 +216,8 @@ class _SparseReader:
         self._max_withheld = MAX_WITHHELD_FRAMES if isinstance(wants, ExactPredicate) else 0
         self._wanted = set(self._wanted_frames(wants))
         needed_indices = self._list_needed_frames(wants)
+        if decodes_neighbors:
+            needed_indices = self._add_neighbors(needed_indices)
         self._is_needed = bytearray(len(packets.pts))  # one flag per packet, in decoding order
         for index in needed_indices:
             self._is_needed[packets.display_order[index]] = 1
@@ -205,6 +244,15 @@ class _SparseReader:
             indices.append(last)
         return indices
 
+    def _may_be_used(self, index: int) -> bool:
+        return index in self._wanted or index in (0, len(self._packets.display_order) - 1)
+
+    def _add_neighbors(self, indices: list[int]) -> list[int]:
+        """Return the sorted display indices, with those before and after each frame that may be used."""
+        count = len(self._packets.display_order)
+        neighbors = {index + step for index in indices if self._may_be_used(index) for step in (-1, 1)}
+        return sorted({*indices, *neighbors} - {-1, count})
+
     def frames(self) -> Iterator[Frame]:
         """Yield the decoded frames, and a placeholder without pixels for each run of skipped frames.
 
@@ -212,34 +260,42 @@ class _SparseReader:
         """
         count = len(self._packets.display_order)
         next_index = 0  # display index of the next frame to yield
+        decoded_frames = self._decode_verified()
+        if self._decodes_neighbors:
+            decoded_frames = _attach_neighbors(decoded_frames, count)
+        for index, decoded, neighbors in decoded_frames:
+            if not self._may_be_used(index) and index - next_index < self._max_withheld:
+                continue
+            start = self._times.starts[index]
+            if index > next_index:
+                yield Frame(self._times.starts[next_index], start, self._fail_on_skipped_frame)
+            yield self._track.build_frame(decoded, start, self._times.start_of(index + 1), neighbors)
+            next_index = index + 1
+        if next_index < count:
+            yield Frame(self._times.starts[next_index], self._times.end, self._fail_on_skipped_frame)
+
+    def _decode_verified(self) -> Iterator[_IndexedFrame]:
+        """Yield the frames of all runs, after checking them against the packet index."""
+        count = len(self._packets.display_order)
         last_decoded = -1
         next_needed = next(self._needed, count)  # display index of the next needed frame
         planner = self._track.converter.planner
         self._decode_stream_start()
         for run in self._runs:
             for decoded in self._decode(run):
-                decoded_index = self._packets.find_frame(decoded.pts)
+                index = self._packets.find_frame(decoded.pts)
                 # Frames must arrive in display order, and the decoder must not skip a needed frame.
-                if decoded_index is None or not last_decoded < decoded_index <= next_needed or decoded.is_corrupt:
+                if index is None or not last_decoded < index <= next_needed or decoded.is_corrupt:
                     raise _PacketMismatch
                 planner.note_frame(decoded)
-                if planner.needs_deinterlacing(decoded):
+                if planner.needs_deinterlacing(decoded) and not self._decodes_neighbors:
                     raise _InterlacedFrame
-                last_decoded = decoded_index
-                if decoded_index == next_needed:
+                last_decoded = index
+                if index == next_needed:
                     next_needed = next(self._needed, count)
-                may_be_used = decoded_index in self._wanted or decoded_index in (0, count - 1)
-                if not may_be_used and decoded_index - next_index < self._max_withheld:
-                    continue
-                start = self._times.starts[decoded_index]
-                if decoded_index > next_index:
-                    yield Frame(self._times.starts[next_index], start, self._fail_on_skipped_frame)
-                yield self._track.build_frame(decoded, start, self._times.start_of(decoded_index + 1), Neighbors())
-                next_index = decoded_index + 1
+                yield _IndexedFrame(index, decoded)
         if next_needed < count:  # a needed frame never arrived
             raise _PacketMismatch
-        if next_index < count:
-            yield Frame(self._times.starts[next_index], self._times.end, self._fail_on_skipped_frame)
 
     def _decode_stream_start(self) -> None:
         """Decode the first keyframe even if no run has it. See `stream_start` for what the decoder keeps from it."""

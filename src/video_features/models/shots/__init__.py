@@ -137,6 +137,7 @@ class ShotStream(Stream):
     shrink_yuv: bool = False
 
     def preprocess_frame(self, frame: Frame) -> RGB:
+        frame = frame.draft((HEIGHT, WIDTH))
         small = shrink_to_rgb(frame, WIDTH, HEIGHT) if self.shrink_yuv else None
         return self.preprocess(frame.rgb) if small is None else small
 
