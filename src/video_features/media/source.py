@@ -80,7 +80,7 @@ class LazyFrame:
     is_tone_mapped: bool = False
     shape: tuple[int, int] | None = None  # None if only the conversion reveals it
     region: Callable[[slice, slice], RGB] | None = None  # None if a region costs as much as the whole frame
-    draft: Callable[[tuple[int, int]], LazyFrame] | None = None
+    draft: Callable[[tuple[int, int]], LazyFrame | None] | None = None
 
     def __call__(self) -> RGB:
         return self.to_rgb()
@@ -165,12 +165,13 @@ class Frame:
     def draft(self, shape: tuple[int, int]) -> Frame:
         """Return a cheaper version of this frame, if there is one, for a caller that resizes it to (height, width).
 
-        The draft shows the same picture, but its pixels need not be square. An HDR frame is shrunk before it is
-        tone-mapped, and a frame with non-square pixels is not stretched. The result depends only on `shape`.
+        FFmpeg shrinks an HDR frame, or one with non-square pixels, to twice that size, before any tone mapping and
+        instead of stretching it. The values depend only on `shape`, and not on other uses of this frame.
         """
-        if self._pixels.draft is None:
+        pixels = None if self._pixels.draft is None else self._pixels.draft(shape)
+        if pixels is None:
             return self
-        draft = Frame(self.seconds, self.end_seconds, self._pixels.draft(shape), self.size)
+        draft = Frame(self.seconds, self.end_seconds, pixels, self.size)
         draft._lock = self._lock  # both convert the same decoded frame
         return draft
 

@@ -104,11 +104,10 @@ class ImageTransform:
 
     def select_source(self, frame: Frame) -> tuple[Frame, Size | None]:
         """Return the frame to read. If that is a draft (see `Frame.draft`), also return the size that it stands for."""
-        if frame.has_draft and self.reads_lazily:
-            new_size = self.size(*frame.shape)
-            if new_size != frame.shape:
-                return frame.draft(new_size), frame.shape
-        return frame, None
+        if not frame.has_draft or not self.reads_lazily:
+            return frame, None
+        draft = frame.draft(self.size(*frame.shape))
+        return (frame, None) if draft is frame else (draft, frame.shape)
 
     def with_settings(self, settings: CropSettings) -> ImageTransform:
         """Return a copy that applies the user's `crops`, `resize` and `crop_size` settings.

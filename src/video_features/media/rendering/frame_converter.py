@@ -121,8 +121,7 @@ class FrameConverter:
         self, decoded: VideoFrame, get_pixels: Callable[[], VideoFrame], alpha: VideoFrame | None, plan: RenderPlan
     ) -> LazyFrame:
         """`get_pixels` returns `decoded` after deinterlacing and cropping. `alpha` is a separate alpha channel."""
-        stored_size = get_cropped_size(decoded, plan.margins)
-        width, height = plan.size or stored_size
+        width, height = plan.size or get_cropped_size(decoded, plan.margins)
         is_transposed, _ = plan.orientation
         shape = (width, height) if is_transposed else (height, width)
         needs_cpu = plan.maps_tones or alpha is not None
@@ -135,8 +134,9 @@ class FrameConverter:
             stored_region = to_stored_region(rows, columns, shape, plan.orientation)
             return _orient(self._render_region(frame_to_cpu(get_pixels()), plan, *stored_region), plan.orientation)
 
-        def wrap_draft(final_shape: tuple[int, int]) -> LazyFrame:
-            return self._wrap(decoded, get_pixels, alpha, plan_draft(plan, stored_size, final_shape))
+        def wrap_draft(final_shape: tuple[int, int]) -> LazyFrame | None:
+            draft_plan = plan_draft(plan, (width, height), final_shape)
+            return None if draft_plan is None else self._wrap(decoded, get_pixels, alpha, draft_plan)
 
         return LazyFrame(
             to_rgb=lambda: self._render(frame_to_cpu(get_pixels()), plan, alpha),
@@ -170,6 +170,8 @@ class FrameConverter:
         self._prepare_16_bits(decoded, plan)
         if plan.maps_tones:
             rgb = self._renderer.render(self._to_hdr_rgb(decoded, plan), plan.tags)
+        elif plan.is_draft:  # FFmpeg writes planar RGB faster
+            rgb = self._scaler.to_rgb(decoded, plan.size, plan.matrix, "gbrp", ACCURATE_SCALING).to_ndarray()
         else:
             rgb = self._convert(decoded, "rgb24", plan)
         if separate_alpha is not None:  # a gray image

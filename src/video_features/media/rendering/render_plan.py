@@ -36,8 +36,8 @@ MAX_PIXEL_ASPECT = 32  # a more extreme pixel aspect ratio, in either direction,
 NEARLY_SQUARE_TOLERANCE = Fraction(3, 100)
 ADAM7_CODECS = ("png", "apng")  # FFmpeg flags these as interlaced if their pixels are stored from coarse to fine
 MIN_YADIF_SIDE = 6  # the filter needs three rows and columns in each plane
-# An HDR frame is tone-mapped at this multiple of its final size, so that the model's own filter sets the sharpness.
-DRAFT_SCALE = 2
+DRAFT_SCALE = 2  # a draft's size over its final size, so that the model's own filter sets the sharpness
+MAX_SDR_DRAFT_AREA = 1 / 2  # of the displayed frame; a larger draft takes FFmpeg as long as stretching the frame
 
 
 class RenderPlan(NamedTuple):
@@ -162,14 +162,20 @@ class RenderPlanner:
         return aspect
 
 
-def plan_draft(plan: RenderPlan, stored_size: Size, final_shape: tuple[int, int]) -> RenderPlan:
-    """Return the plan for a frame that is resized afterward, to the displayed `final_shape` (height, width)."""
-    size = None  # the later resize corrects the pixel shape too
-    if plan.maps_tones:
-        is_transposed, _ = plan.orientation
-        width, height = final_shape if is_transposed else final_shape[::-1]
-        size = min(stored_size[0], DRAFT_SCALE * width), min(stored_size[1], DRAFT_SCALE * height)
-    return plan._replace(size=size, has_draft=False, is_draft=True)
+def plan_draft(plan: RenderPlan, size: Size, final_shape: tuple[int, int]) -> RenderPlan | None:
+    """Return the plan for a frame that is resized afterward, or None if a draft would save nothing.
+
+    Args:
+        size: The size that `plan` gives the frame, before rotation.
+        final_shape: The height and width to which the displayed frame is resized.
+    """
+    is_transposed, _ = plan.orientation
+    final_width, final_height = final_shape if is_transposed else final_shape[::-1]
+    width, height = min(size[0], DRAFT_SCALE * final_width), min(size[1], DRAFT_SCALE * final_height)
+    area = width * height / (size[0] * size[1])
+    if area == 1 or (area > MAX_SDR_DRAFT_AREA and not plan.maps_tones):
+        return None
+    return plan._replace(size=(width, height), has_draft=False, is_draft=True)
 
 
 def get_cropped_size(decoded: VideoFrame, margins: Margins) -> Size:
