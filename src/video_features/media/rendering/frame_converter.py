@@ -170,8 +170,6 @@ class FrameConverter:
         self._prepare_16_bits(decoded, plan)
         if plan.maps_tones:
             rgb = self._renderer.render(self._to_hdr_rgb(decoded, plan), plan.tags)
-        elif plan.is_draft:  # FFmpeg writes planar RGB faster
-            rgb = self._scaler.to_rgb(decoded, plan.size, plan.matrix, "gbrp", ACCURATE_SCALING).to_ndarray()
         else:
             rgb = self._convert(decoded, "rgb24", plan)
         if separate_alpha is not None:  # a gray image
