@@ -19,7 +19,7 @@ import pytest
 from support.media.media_files import gray_frames, write_video
 from support.mocks.chat_server import send_error, send_json, serving_chats
 from support.mocks.servers import Clock, serving, set_proxies
-from support.running import check_line, extract_all
+from support.running import check_line, extract_all, extract_refused
 from support.waiting import wait_until
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import MediaError, ServerError, SettingsError, extract, iter_features, load, load_features, plan
@@ -239,10 +239,10 @@ def test_served_name_that_is_a_relative_path_is_read_and_repeated(server, name):
 
 def test_other_questions_or_order_name_only_real_options(server):
     def ask(**questions):
-        (outcome,) = extract_all("a.mkv", "ask", "out", server=server.address, stack_size=1, questions=questions)
-        return outcome.reason
+        return extract_refused("a.mkv", "ask", server=server.address, stack_size=1, questions=questions)
 
-    ask(dark="Is it dark?", wet="Is it wet?")
+    questions = {"dark": "Is it dark?", "wet": "Is it wet?"}
+    extract_all("a.mkv", "ask", server=server.address, stack_size=1, questions=questions)
 
     assert "questions in another order (dark,wet)" in ask(wet="Is it wet?", dark="Is it dark?")
     assert "order" not in ask(dark="Is it dark?")

@@ -12,6 +12,7 @@ from unittest import mock
 
 import numpy as np
 import pytest
+from torch import nn
 
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.mocks.chat_server import serving_chats
@@ -31,7 +32,9 @@ from video_features import (
     status,
 )
 from video_features.errors import ServerError
+from video_features.extraction import WithHead
 from video_features.media import decoding_differences
+from video_features.models import registry
 from video_features.outputs.comparability import Example, Mixture, find_common_provenance
 from video_features.outputs.provenance import Provenance
 from video_features.outputs.readers.layouts import sidecar_outputs
@@ -41,9 +44,13 @@ OLD_DEFAULTS: dict[str, Any] = {"as_stored": True, "colors": "bt601"}
 RUN = "extract pixels v -o out --runtime torch"
 
 
+class Second(transparent_models.Pixels):
+    name = "second"
+
+
 @pytest.fixture(autouse=True)
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    transparent_models.register(monkeypatch)
+    transparent_models.register(monkeypatch, Second)
     monkeypatch.chdir(tmp_path)
     Path("v").mkdir()
 
@@ -183,6 +190,33 @@ def test_hint_keeps_the_corrections_if_they_touch_no_video() -> None:
     write("a")
     run_as_old_release(fps=2)
     assert follow_hint(check_line(RUN, exit_code=1)) == "--fps 2"
+
+
+def test_hint_continues_all_models_of_a_run() -> None:
+    write("a", is_tagged=True)
+    run_as_old_release()
+    extract_all("v", "second", runtime="torch", fps=2, **OLD_DEFAULTS)
+    write("b")
+    command = RUN.replace("pixels", "pixels,second")
+    options = follow_hint(check_line(command, exit_code=1))
+    assert options == "--as-stored --colors bt601 --second.fps 2"
+    check_line(f"{command} {options}")
+
+
+@pytest.mark.parametrize(("fps", "given"), [(15, ""), (60, ""), (60, "--fps 30")])
+def test_hint_restores_the_range_and_rate(fps: int, given: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    model = WithHead(nn.Sequential(nn.AdaptiveAvgPool3d(1), nn.Flatten(), nn.Linear(3, 2048)), head=None)
+    monkeypatch.setattr(registry.family("i3d_resnet50"), "build_model", lambda self, path: model)
+    ffmpeg("-f", "lavfi", "-i", f"testsrc2=s=32x32:r={fps}", "-frames:v", 16, "-pix_fmt", "yuv420p", "v/a.mp4")
+    Path("weights.pt").write_text("unused")
+    command = "extract i3d_resnet50 v -o out --runtime torch --weights weights.pt"
+    extract_all("v", "i3d_resnet50", runtime="torch", weights="weights.pt", mean=None, std=None, frame_step=None)
+    error = check_line(f"{command} {given}", exit_code=1)
+    options = follow_hint(error).removesuffix(" remove --fps")
+    assert options == "--frame-step 1 --mean 0.5,0.5,0.5 --std 0.5,0.5,0.5"
+    assert "skipped" in check_line(f"{command} {options}")
+    # The model was trained at 15 fps, so only faster videos get other frames by default.
+    check_line(f"{command} --mean 0.5 --std 0.5", exit_code=int(fps > 15))
 
 
 def test_old_output_of_a_gone_video_counts_as_touched() -> None:

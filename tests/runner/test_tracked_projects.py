@@ -25,7 +25,7 @@ from support.outputs.tracked_projects import (
     write_gray_video,
 )
 from support.platforms import require, skip_on_windows
-from support.running import check_line, extract_colour, run_line
+from support.running import check_line, extract_colour, extract_refused, run_line
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import OutputError, iter_features, load_features, open_index, stack_features, status
 from video_features.outputs.readers.index import _warn_once
@@ -428,7 +428,7 @@ def test_output_in_another_format_is_not_deleted() -> None:
     extract_colour(format="pickle")
     saved = {path: path.read_bytes() for path in Path("out/colour").iterdir()}
     assert Path("out/colour/a_colour.pkl") in saved
-    assert get_statuses(fps=1) == ["failed"]
+    assert "fps was not set" in extract_refused("v", "colour", fps=1)
     assert {path: path.read_bytes() for path in Path("out/colour").iterdir()} == saved
 
 
