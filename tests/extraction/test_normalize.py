@@ -1,5 +1,6 @@
 """The shared setting `normalize`, for built-in models, plug-ins and users' modules."""
 
+from contextlib import nullcontext
 from pathlib import Path
 
 import numpy as np
@@ -13,7 +14,7 @@ from support.models.custom_project import CPU, FRAMES, MEANS, assert_close, embe
 from support.models.family_cases import LITE0
 from support.running import check_line
 from support.warning_lists import get_warnings
-from video_features import SettingsError, extract, load, load_features, search
+from video_features import OutputError, SettingsError, extract, load, load_features, search
 from video_features.models import registry
 from video_features.outputs.provenance import get_library_versions
 from video_features.settings.parsing import get_setting_names
@@ -119,10 +120,9 @@ def test_numbers_that_an_older_release_has_scaled_are_reported(settings, is_outd
     with monkeypatch.context() as older:
         older.setitem(get_library_versions(), "video_features_revision", "7")
         save(MODULES["ColorAndPeak"](), normalize=True, **settings)
-    Path("out/outcomes.jsonl").unlink()  # it has the current revision
-    (outcome,) = save(MODULES["ColorAndPeak"](), normalize=True, **settings)
-    assert outcome.status == "skipped"
-    assert ["single numbers" in warning for warning in outcome.warnings] == [True] * is_outdated
+    with pytest.raises(OutputError, match="single numbers") if is_outdated else nullcontext():
+        (outcome,) = save(MODULES["ColorAndPeak"](), normalize=True, **settings)
+        assert outcome.status == "skipped"
 
 
 def test_outputs_without_it_are_done_and_are_not_mixed_with_normalized_ones(installed_families):

@@ -30,7 +30,7 @@ from support.models import tiny_hf_image, tiny_vlm
 from support.models.tiny_vlm import NOISE, NOISE_FPS, QUESTIONS, PlainScript, transformers, write_noise
 from support.running import check_line, extract_all, extract_as_planned
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import SettingsError, Video, VideoFeaturesError, WeightsError, load, load_features
+from video_features import OutputError, SettingsError, Video, VideoFeaturesError, WeightsError, load, load_features
 from video_features.cli.runs.config import load_config_file
 
 checkpoint, hf_image = tiny_vlm.checkpoint, tiny_hf_image.checkpoint
@@ -477,8 +477,8 @@ def test_other_settings_are_not_taken_for_done(change):
     settings = {"model": "tiny", "questions": QUESTIONS}
     extract_all("a.mov", "ask", **settings)
     assert [outcome.status for outcome in extract_all("a.mov", "ask", **settings)] == ["skipped"]
-    (outcome,) = extract_all("a.mov", "ask", **{**settings, **change})
-    assert outcome.status == "failed" and "overwrite" in outcome.reason, outcome.reason
+    with pytest.raises(OutputError, match="overwrite"):
+        extract_all("a.mov", "ask", **{**settings, **change})
 
 
 @slow

@@ -20,7 +20,7 @@ from support.media.media_files import gray_frames, write_video
 from support.models import synthetic_weights
 from support.models.cores import get_core
 from support.models.published_forms import CheckpointFactory
-from video_features import SettingsError, WeightsError, extract, load
+from video_features import OutputError, SettingsError, WeightsError, extract, load
 from video_features.media import iter_frames, open_source
 from video_features.models import i3d, r21d, s3d, torchvision_video
 from video_features.models._kinetics import get_kinetics_400_labels
@@ -92,8 +92,8 @@ def test_padded_frame_counts_are_saved_and_reloaded(tmp_path: Path, small_r21d: 
     saved.unlink()
     (again,) = extract(video, "r21d", tail="pad", **settings)
     assert again.status == "done" and saved.exists()
-    (refused,) = extract(video, "r21d", **settings)
-    assert "tail was pad and is drop" in refused.reason
+    with pytest.raises(OutputError, match="tail was pad and is drop"):
+        extract(video, "r21d", **settings)
     (replaced,) = extract(video, "r21d", overwrite=True, **settings)
     assert replaced.status == "done" and not saved.exists()
 

@@ -20,7 +20,7 @@ from support.models.hub_models import download_or_skip
 from support.models.tiny_hf_audio import IGNORE_EMPTY_MEL_FILTER, checkpoint
 from support.running import check_line, extract_all, extract_as_planned
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import SettingsError, Video, align, load, plan
+from video_features import OutputError, SettingsError, Video, align, load, plan
 from video_features.models.base import AudioModel
 from video_features.settings import AudioSettings, setting
 from video_features.weights import Weights
@@ -276,8 +276,8 @@ def test_saved_outputs_differ_only_with_the_option(checkpoint, tmp_path, monkeyp
     settings = {"model": str(checkpoint("wavlm")), "every": "0.5s"}
     (alone,) = extract_all(audio, "hf_audio", **settings)
     assert alone.features.record["settings"]["continuous"] is False
-    (refused,) = extract_all(audio, "hf_audio", continuous=True, **settings)
-    assert refused.status == "failed" and "continuous" in refused.reason
+    with pytest.raises(OutputError, match="continuous"):
+        extract_all(audio, "hf_audio", continuous=True, **settings)
     (replaced,) = extract_all(audio, "hf_audio", continuous=True, overwrite=True, **settings)
     assert replaced.status == "done"
 

@@ -30,7 +30,7 @@ from support.models.custom_project import (
 )
 from support.running import run_cli
 from support.warning_lists import get_warnings
-from video_features import MediaError, SettingsError, extract, load, load_features, plan
+from video_features import MediaError, OutputError, SettingsError, extract, load, load_features, plan
 
 pytestmark = pytest.mark.slow
 
@@ -257,7 +257,8 @@ def test_edited_config_file_is_another_model(runtime):
     Path("pool.txt").write_text("AdaptiveAvgPool2d")
     assert_close(save("color.py", runtime=runtime).features.embeddings, MEANS)
     Path("pool.txt").write_text("AdaptiveMaxPool2d")
-    assert "other results" in save("color.py", runtime=runtime).reason
+    with pytest.raises(OutputError, match="other results"):
+        save("color.py", runtime=runtime)
     assert_close(embed("color.py", runtime=runtime), FRAMES.max((1, 2)) / 255)
 
 
@@ -404,9 +405,12 @@ def test_conflict_names_what_differs():
         return model
 
     save(build())
-    assert "changed: args.job)" in save(build(job=1)).reason
-    assert "changed: net.1.running_mean)" in save(build(shift=1)).reason
-    assert "changed: transform)" in save(build(), transform=v2.Resize(8)).reason
+    with pytest.raises(OutputError, match=r"changed: args.job\)"):
+        save(build(job=1))
+    with pytest.raises(OutputError, match=r"changed: net.1.running_mean\)"):
+        save(build(shift=1))
+    with pytest.raises(OutputError, match=r"changed: transform\)"):
+        save(build(), transform=v2.Resize(8))
 
 
 @pytest.mark.skipif(not hasattr(torch.jit, "freeze"), reason="this PyTorch has no TorchScript")

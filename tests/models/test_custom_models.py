@@ -240,7 +240,8 @@ def test_outputs_are_tied_to_weights_structure_and_transform():
         save(make_module().append(nn.ReLU()), transform=rotate(90))
     trained = make_module()
     trained[1].running_mean += 1
-    assert "other weights" in save(trained, transform=rotate(90)).reason
+    with pytest.raises(OutputError, match="other weights"):
+        save(trained, transform=rotate(90))
     assert save(trained, name="trained").features.shapes == {"trained": (8, 4)}
 
 

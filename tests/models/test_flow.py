@@ -577,7 +577,8 @@ def test_float16_halves_the_files(run: Callable[..., Outcome], on_extraction: st
     values = half.features.values["pwc"]
     assert values.dtype == np.float16 and np.array_equal(values, full.values["pwc"].astype(np.float16))
     assert half.files[0].stat().st_size < full.values["pwc"].nbytes / 2 + 300
-    assert "flow_dtype was float16 and is float32" in run(format=on_extraction).reason
+    with pytest.raises(OutputError, match="flow_dtype was float16 and is float32"):
+        run(format=on_extraction)
 
 
 def test_truncated_video_leaves_no_files(

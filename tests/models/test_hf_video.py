@@ -22,7 +22,7 @@ from support.models.cores import get_core, get_runner
 from support.models.pooling import check_pooled_norm
 from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from support.models.tiny_hf_video import CROP, IMAGENET, MODELS, MODELS_WITH_TEXT, checkpoint
-from video_features import SettingsError, WeightsError, embed_text, extract, load
+from video_features import OutputError, SettingsError, WeightsError, embed_text, extract, load
 from video_features.extraction import ImageTransform
 from video_features.model_info import model_catalog
 from video_features.models import hf_video
@@ -333,8 +333,8 @@ def test_sharded_checkpoint_matches_single_file(
     ]
     shard = next(shards.glob("model-*.safetensors"))
     save_file({name: tensor * 2 for name, tensor in load_file(shard).items()}, shard)
-    (changed,) = extract(video, "hf_video", **options)
-    assert changed.status == "failed" and "with other settings (other weights)" in changed.reason
+    with pytest.raises(OutputError, match=r"with other settings \(other weights\)"):
+        extract(video, "hf_video", **options)
 
 
 @pytest.mark.parametrize("is_split", [False, True])
@@ -495,8 +495,8 @@ def test_changed_config_conflicts_with_existing_output(
     ]
     config = json.loads((folder / "config.json").read_text())
     (folder / "config.json").write_text(json.dumps({**config, "hidden_act": "relu"}))
-    (changed,) = extract(video, "hf_video", **options)
-    assert changed.status == "failed" and "with other settings (another configuration" in changed.reason
+    with pytest.raises(OutputError, match=r"with other settings \(another configuration"):
+        extract(video, "hf_video", **options)
 
 
 def test_remote_code_is_never_run(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:

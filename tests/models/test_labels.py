@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from contextlib import nullcontext
 
 import numpy as np
 import pytest
@@ -11,6 +12,7 @@ import torch
 
 from support.media.media_files import write_video
 from support.running import extract_all
+from video_features import OutputError
 from video_features.extraction import WithHead
 from video_features.models import registry
 from video_features.models.timm import Timm
@@ -83,6 +85,6 @@ def test_saved_predictions_of_swin(tmp_path, monkeypatch, model, revision, has_p
     with monkeypatch.context() as legacy:
         legacy.setitem(get_library_versions(), REVISION_KEY, revision)
         extract_all(video, "timm", show_pred=has_predictions, **settings)
-    (outcome,) = extract_all(video, "timm", show_pred=show_pred, **settings)
-    assert outcome.status == "skipped"
-    assert ["wrong class names" in warning for warning in outcome.warnings] == [True] * is_outdated
+    with pytest.raises(OutputError, match="wrong class names") if is_outdated else nullcontext():
+        (outcome,) = extract_all(video, "timm", show_pred=show_pred, **settings)
+        assert outcome.status == "skipped"

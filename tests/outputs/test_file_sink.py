@@ -284,8 +284,8 @@ def test_extract_writes_then_skips_then_repairs(tmp_path: Path) -> None:
 def test_other_settings_are_refused_or_replaced_never_skipped(tmp_path: Path) -> None:
     video = write_video(tmp_path / "grey.mp4", gray_frames(6))
     extract_lite0(video, tmp_path / "out")
-    (refused,) = extract_lite0(video, tmp_path / "out", fps=5)
-    assert refused.status == "failed" and "fps was not set and is 5)" in refused.reason
+    with pytest.raises(OutputError, match=r"fps was not set and is 5\)"):
+        extract_lite0(video, tmp_path / "out", fps=5)
     (replaced,) = extract_lite0(video, tmp_path / "out", fps=5, overwrite=True)
     assert replaced.status == "done"
     assert len(np.load(tmp_path / "out" / FOLDER / "grey_timm.npy")) == 1

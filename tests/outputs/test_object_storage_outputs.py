@@ -145,9 +145,8 @@ def test_incomplete_output_is_recomputed(videos: list[Path], out: str) -> None:
 
 def test_conflicting_output_is_refused_or_replaced(videos: list[Path], out: str) -> None:
     extract_colour(videos[0], out, format="save_pickle")
-    (refused,) = extract_colour(videos[0], out, fps=5)
-    assert refused.status == "failed"
-    assert "fps was not set and is 5)" in refused.reason
+    with pytest.raises(OutputError, match=r"fps was not set and is 5\)"):
+        extract_colour(videos[0], out, fps=5)
     (replaced,) = extract_colour(videos[0], out, fps=5, overwrite=True)
     assert replaced.status == "done"
     assert not [name for name in objects(out) if name.endswith(".pkl")], "arrays of the earlier run must be removed"
@@ -159,8 +158,8 @@ def test_copied_outputs_are_compared_too(videos: list[Path], tmp_path: Path, out
     for path in local.files:
         assert isinstance(path, Path)
         put(f"{out}/{path.relative_to(tmp_path / 'out').as_posix()}", path.read_bytes())
-    (refused,) = extract_colour(videos[0], out, fps=5)
-    assert "fps was not set and is 5)" in refused.reason
+    with pytest.raises(OutputError, match=r"fps was not set and is 5\)"):
+        extract_colour(videos[0], out, fps=5)
     assert statuses(extract_colour(videos[0], out)) == ["skipped"]
     put(f"{out}/colour/a_colour.npy", b"half")
     assert statuses(extract_colour(videos[0], out)) == ["done"]

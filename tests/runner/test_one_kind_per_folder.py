@@ -99,7 +99,7 @@ def follow_hint(output: str) -> str:
     """Return the options that an error says to set."""
     match = re.search(r"; set (.*?) to resume", output)
     assert match, output
-    return match[1].replace(" and ", " ")
+    return match[1].replace(" and set ", " ")
 
 
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
@@ -174,7 +174,7 @@ def test_overwrite_computes_only_the_touched_outputs() -> None:
     assert run(overwrite=True) == {"a": "skipped", "b": "done"}
     run(output="new")
     assert np.array_equal(stack_features("out").embeddings, stack_features("new").embeddings)
-    assert "remove as_stored and colors to resume" in refuse(**OLD_DEFAULTS)
+    assert "remove as_stored and remove colors to resume" in refuse(**OLD_DEFAULTS)
 
 
 def test_hint_restores_a_single_correction() -> None:
@@ -212,7 +212,7 @@ def test_hint_restores_the_range_and_rate(fps: int, given: str, monkeypatch: pyt
     command = "extract i3d_resnet50 v -o out --runtime torch --weights weights.pt"
     extract_all("v", "i3d_resnet50", runtime="torch", weights="weights.pt", mean=None, std=None, frame_step=None)
     error = check_line(f"{command} {given}", exit_code=1)
-    options = follow_hint(error).removesuffix(" remove --fps")
+    options = follow_hint(error).removesuffix(" and remove --fps")
     assert options == "--frame-step 1 --mean 0.5,0.5,0.5 --std 0.5,0.5,0.5"
     assert "skipped" in check_line(f"{command} {options}")
     # The model was trained at 15 fps, so only faster videos get other frames by default.
@@ -331,7 +331,7 @@ def test_reference_arrays_count_as_old_outputs() -> None:
         path.unlink()
     write("c", is_tagged=True)
     error = extract_refused("v", "timm", **lite)
-    assert "'b' has no metadata" in error and 'set as_stored=True and colors="bt601" to resume' in error
+    assert "'b' has no metadata" in error and 'set as_stored=True and set colors="bt601" to resume' in error
     assert "only if their video is an input" in extract_refused("v/c.mp4", "timm", **lite)
     for path in Path("out/timm").rglob("b_*"):
         path.unlink()

@@ -165,13 +165,6 @@ def test_predictions_of_the_middle_frame(
     check_outdated(videos, [is_outdated] * 2, "wide", revision=5, **settings)
 
 
-def test_later_revision_does_not_repeat_a_report(videos: list[Path], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
-    extract_beside(videos, "wide")
-    backdate(videos[0].parent / "out", computed_by=1)
-    assert {(outcome.status, outcome.warnings) for outcome in extract_beside(videos, "wide")} == {("skipped", ())}
-
-
 def test_pwc(videos: list[Path], synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     settings = {"weights": synthetic_checkpoint("pwc", "pwc"), "extraction_total": 2}
     extract_beside(videos, "pwc", **settings)

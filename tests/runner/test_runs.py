@@ -162,10 +162,14 @@ def test_rerun_and_status_report_conflicts(
     (before,) = status(tmp_path / "out")
     assert (before.videos, before.done, before.left) == (3, 3, 0) and not before.conflicting and not before.notes
     settings = change(videos[1], weights)
-    again = extract_trouble(videos, tmp_path, weights=weights, **settings)
     changes_all = change in (change_settings, change_weights)
-    assert statuses(again) == ["failed" if changes_all or k == 1 else "skipped" for k in range(3)]
-    assert re.search(message, again[1].reason), again[1].reason
+    if changes_all:
+        with pytest.raises(OutputError, match=message):
+            extract_trouble(videos, tmp_path, weights=weights, **settings)
+    else:
+        again = extract_trouble(videos, tmp_path, weights=weights, **settings)
+        assert statuses(again) == ["skipped", "failed", "skipped"]
+        assert re.search(message, again[1].reason), again[1].reason
     (after,) = status(tmp_path / "out")
     expected = {change_settings: (3, 0), change_weights: (0, 3), change_content: (2, 1)}[change]
     assert (after.done, after.conflicting.total()) == expected

@@ -25,7 +25,7 @@ from torch import Tensor, nn
 from support.media.media_files import write_video
 from support.models.cores import get_runner
 from support.platforms import is_older
-from video_features import SettingsError, WeightsError, extract, load
+from video_features import OutputError, SettingsError, WeightsError, extract, load
 from video_features.extraction import WithHead
 from video_features.runtimes import openvino, openvino_export
 from video_features.runtimes.base import ModelSpec, Placement
@@ -511,8 +511,8 @@ def test_precision_changes_the_numbers_a_little_and_is_recorded(runtime: str, pr
         assert re.fullmatch(rf"{library} \S+ {name} on cpu", features.record["runtime"]["timm"])
     for then, now in (("fp32", precision), (precision, "fp32")):
         settings = {**LITE0, "precision": now, "output": tmp_path / then, "device": "cpu"}
-        (outcome,) = extract(video, "timm", **settings)
-        assert outcome.status == "failed" and f"(precision was {then} and is {now}" in outcome.reason
+        with pytest.raises(OutputError, match=rf"\(precision was {then} and is {now}"):
+            extract(video, "timm", **settings)
         (outcome,) = extract(video, "timm", **{**settings, "precision": then})
         assert outcome.status == "skipped"
 

@@ -116,16 +116,8 @@ def suggest_resuming(all_options: Sequence[ResumeOptions], others: Collection[Fe
             prefix = "" if suits_all and not has_own_option else options.requested.prefix
             to_set.append(Setting(prefix + setting.name, setting.value))
     to_remove = [setting for options in all_options for setting in options.to_remove]
-    steps = []
-    if to_set:
-        steps.append(Message("set {}", _join_distinct(to_set)))
-    if to_remove:
-        steps.append(Message("remove {}", _join_distinct(to_remove)))
-    return Hint("{} to resume", join_messages(" and ", steps)) if steps else None
-
-
-def _join_distinct(settings: Sequence[Setting]) -> Message:
-    return join_messages(" and ", {str(setting): setting for setting in settings}.values())
+    steps = [Message("set {}", setting) for setting in to_set] + [Message("remove {}", one) for one in to_remove]
+    return Hint("{} to resume", join_messages(" and ", dict.fromkeys(steps))) if steps else None
 
 
 def _spell_value(value: Any) -> Any:
