@@ -1,9 +1,10 @@
-"""Opens the viewer in Chromium, if it is installed (`apt install chromium`)."""
+"""Opens the viewer in Chromium, if it is installed (`apt install chromium`). Playback is also tested in Firefox."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,13 @@ SIZES = {
     "phone": {"width": 390, "height": 800},
 }
 HERE = ("http://127.0.0.1", "blob:", "file:", "data:")
+FIREFOX_PREFERENCES = {
+    "app.update.disabledForTesting": True,
+    "datareporting.healthreport.uploadEnabled": False,
+    "media.autoplay.default": 0,  # allowed, as in Playwright's Chromium
+    "network.dns.disabled": True,  # the tests use 127.0.0.1
+    "toolkit.telemetry.enabled": False,
+}
 TIMEOUT_SECONDS = 120
 playwright.expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
 
@@ -61,14 +69,38 @@ def check_accessibility(page: Any) -> None:
     assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "nothing is cut off"
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Any]:
-    is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
+@contextmanager
+def launch_browser(name: str) -> Iterator[Any]:
+    """Launch the system's "chromium" or "firefox-esr", or skip the test."""
+    program = require_program(name)
     with playwright.sync_playwright() as started:
-        arguments = ["--no-sandbox"] if is_root else []
-        browser = started.chromium.launch(executable_path=require_program("chromium"), args=arguments)
+        if name == "firefox-esr":
+            browser = launch_firefox(started, program)
+        else:
+            is_root = hasattr(os, "geteuid") and os.geteuid() == 0  # Chromium's sandbox does not work as root
+            browser = started.chromium.launch(executable_path=program, args=["--no-sandbox"] if is_root else [])
         yield browser
         browser.close()
+
+
+def launch_firefox(started: Any, program: str) -> Any:
+    """The channel `moz-firefox` uses WebDriver BiDi, so it needs no patched build, but one that has all its commands."""
+    browser = started.firefox.launch(
+        executable_path=program, channel="moz-firefox", firefox_user_prefs=FIREFOX_PREFERENCES
+    )
+    try:
+        browser.new_context().close()
+    except playwright.Error as error:
+        if "unknown command" not in error.message:
+            raise
+        pytest.skip("this Playwright needs a newer Firefox; see tests/README.md")
+    return browser
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Any]:
+    with launch_browser("chromium") as launched:
+        yield launched
 
 
 @pytest.fixture

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -11,21 +12,15 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from support.chromium import (
-    browser,
-    needs_chromium,
-    open_page,
-    playwright,
-    wait_for,
-)
+from support.chromium import launch_browser, open_page, playwright, wait_for
 from support.media.ffmpeg_cli import ffmpeg
-from support.outputs.painted_boxes import extract_painted, find_red
+from support.outputs.painted_boxes import SOURCE, Painted, extract_painted, find_red
 from support.outputs.viewer_run import address, run, serving, serving_export, text_encoder, write_features
 from video_features import Video, extract
 from video_features.viewer.static_export import export_viewer
 
-__all__ = ["address", "browser", "open_page", "run", "text_encoder"]
-pytestmark = [pytest.mark.slow, needs_chromium]
+__all__ = ["address", "open_page", "run", "text_encoder"]
+pytestmark = pytest.mark.slow
 expect = playwright.expect
 # The red value at t seconds is 20 t + 10.
 RAMP = "-f lavfi -i color=s=64x48:r=10:d=10,format=gbrp,geq=r=20*T+10:g=128:b=128 -pix_fmt yuv420p -g 10"
@@ -35,6 +30,12 @@ READ_RED = """video => {
     context.drawImage(video, 0, 0);
     return context.getImageData(8, 8, 1, 1).data[0];
 }"""
+
+
+@pytest.fixture(scope="module", params=["chromium", "firefox-esr"])
+def browser(request: pytest.FixtureRequest) -> Iterator[Any]:
+    with launch_browser(request.param) as launched:
+        yield launched
 
 
 def click_timeline(page: Any, share: float) -> None:
@@ -50,6 +51,17 @@ def wait_for_player(page: Any) -> Any:
 
 def get_state(player: Any) -> list[Any]:
     return player.evaluate("video => [video.paused, video.currentTime]")
+
+
+def is_box_on_rectangle(page: Any, player: Any) -> bool:
+    """Return whether the screen shows a green outline around the painted red rectangle."""
+    image = Image.open(io.BytesIO(player.screenshot(caret="initial"))).convert("RGB")
+    box, frame = page.locator(".detections rect").first.bounding_box(), player.bounding_box()
+    left, top = box["x"] - frame["x"], box["y"] - frame["y"]
+    if [left, top, left + box["width"], top + box["height"]] != pytest.approx(find_red(image), abs=8):
+        return False
+    across_edge = np.asarray(image)[round(top + 10), round(left) - 2 : round(left) + 4]
+    return bool(across_edge[:, 1].max() > 200)
 
 
 def write_recording(name: str, folder: Path) -> tuple[Path, float]:
@@ -80,6 +92,21 @@ def test_timeline_counts_from_the_start_of_the_file(name: str, open_page: Any, t
             assert get_state(wait_for_player(page)) == [True, pytest.approx(2.05, abs=0.05)]
             assert player.evaluate(READ_RED) == pytest.approx(20 * (first_seconds + 2) + 10, abs=8)
             page.close()
+
+
+@pytest.mark.parametrize("name", ["a.mp4", "a.webm"])
+def test_boxes_count_from_the_start_of_the_file(name: str, open_page: Any, tmp_path: Path) -> None:
+    ffmpeg(SOURCE, "-pix_fmt yuv420p -output_ts_offset 3", tmp_path / name)
+    list(extract(tmp_path / name, Painted, output=tmp_path / "out", device="cpu"))
+    with serving(tmp_path / "out") as served:
+        page = open_page(f"{served}#/videos/{name}")
+        player = wait_for_player(page)
+        for share, label in [(0.75, "moved"), (0.25, "img")]:
+            click_timeline(page, share)
+            expect(page.locator(".detections")).to_contain_text(label)
+            wait_for_player(page)
+            wait_for(page, lambda: is_box_on_rectangle(page, player))
+        page.close()
 
 
 def test_shared_page_plays_its_time_ranges_at_their_times(open_page: Any, tmp_path: Path) -> None:
@@ -147,11 +174,7 @@ def test_boxes_stay_in_fullscreen(open_page: Any, tmp_path: Path) -> None:
             player.evaluate(script)
             expect(page.locator(":popover-open")).to_have_count(is_fullscreen)
             page.evaluate("() => new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
-            image = Image.open(io.BytesIO(player.screenshot())).convert("RGB")
-            box, frame = page.locator(".detections rect").first.bounding_box(), player.bounding_box()
-            left, top = box["x"] - frame["x"], box["y"] - frame["y"]
-            assert [left, top, left + box["width"], top + box["height"]] == pytest.approx(find_red(image), abs=8)
-            assert image.getpixel((round(left) + 1, round(top + box["height"] / 2)))[1] > 200, "the outline is green"
+            assert is_box_on_rectangle(page, player)
         page.close()
 
 

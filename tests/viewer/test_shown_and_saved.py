@@ -22,6 +22,7 @@ from support.chromium import (
 from support.media.ffmpeg_cli import ffmpeg
 from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import address, run, serving, text_encoder, write_features
+from support.running import run_cli
 from video_features import Video, extract, read_list, read_segment_table, search
 
 __all__ = ["address", "browser", "open_page", "run", "text_encoder"]
@@ -207,6 +208,9 @@ def test_edl_of_mixed_frame_rates_is_refused(browser: Any, tmp_path: Path, text_
         page.goto(served + SEARCH)
         page.get_by_role("button", name="EDL").click()
         page.get_by_text("ntsc.mp4 has 29.97 fps and pal.mp4 has 25 fps").wait_for()
+    result = run_cli("search", tmp_path, "0", "-o", tmp_path / "hits.edl")
+    assert result.exit_code != 0 and "an EDL has one frame rate" in result.output
+    assert not (tmp_path / "hits.edl").exists()
 
 
 def test_tables_are_told_apart_and_name_the_column_map(open_page: Any, run: Path, tmp_path: Path) -> None:
