@@ -28,6 +28,8 @@ FIREFOX_PREFERENCES = {
     "network.dns.disabled": True,  # the tests use 127.0.0.1
     "toolkit.telemetry.enabled": False,
 }
+# The hash of `body {}`, which Playwright injects for a screenshot in Firefox, and the viewer's CSP blocks.
+SCREENSHOT_STYLE = "sha256-YjaKGiklmzC6wjXA513HAMmzus8VE61XCOT+SmwNZWA="
 TIMEOUT_SECONDS = 120
 playwright.expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
 
@@ -84,7 +86,7 @@ def launch_browser(name: str) -> Iterator[Any]:
 
 
 def launch_firefox(started: Any, program: str) -> Any:
-    """The channel `moz-firefox` uses WebDriver BiDi, so it needs no patched build, but one that has all its commands."""
+    """The channel `moz-firefox` uses WebDriver BiDi, so it needs no patched build, only a recent one."""
     browser = started.firefox.launch(
         executable_path=program, channel="moz-firefox", firefox_user_prefs=FIREFOX_PREFERENCES
     )
@@ -108,11 +110,15 @@ def open_page(browser: Any, address: str) -> Iterator[Any]:
     """Open the viewer. On teardown, check that there were no browser errors and no external requests."""
     problems: list[str] = []
 
+    def note_error(message: Any) -> None:
+        if message.type == "error" and SCREENSHOT_STYLE not in message.text:
+            problems.append(message.text)
+
     def opened(path: str = "", size: str = "desktop", scheme: str = "light", **options: Any) -> Any:
         context = browser.new_context(viewport=SIZES[size], color_scheme=scheme, accept_downloads=True, **options)
         page = context.new_page()
         page.set_default_timeout(TIMEOUT_SECONDS * 1000)
-        page.on("console", lambda message: problems.append(message.text) if message.type == "error" else None)
+        page.on("console", note_error)
         page.on("pageerror", lambda error: problems.append(str(error)))
         page.on("dialog", lambda dialog: problems.append(f"a name was executed: {dialog.message}"))
         page.on("request", lambda request: problems.extend(url for url in [request.url] if not url.startswith(HERE)))
