@@ -412,7 +412,8 @@ def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **extra_
     end = hit.video.limit_end(hit.start_seconds, hit.end_seconds + options.pad_seconds)
     best = round(hit.best_seconds, 6)
     columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **extra_columns}
-    row = Hit(hit.video.location, round(start, 6), round(end, 6), columns)
+    fps = hit.video.fps if hit.video.path is None else None  # an EDL cannot probe a remote or missing file
+    row = Hit(hit.video.location, round(start, 6), round(end, 6), columns, fps)
     if hit.source is not None and hit.step is not None and BOX in hit.source.detection_keys:
         options.boxes[identify_hit(row)] = hit.source, hit.step
     return row
