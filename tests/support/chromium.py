@@ -110,15 +110,11 @@ def open_page(browser: Any, address: str) -> Iterator[Any]:
     """Open the viewer. On teardown, check that there were no browser errors and no external requests."""
     problems: list[str] = []
 
-    def note_error(message: Any) -> None:
-        if message.type == "error" and SCREENSHOT_STYLE not in message.text:
-            problems.append(message.text)
-
     def opened(path: str = "", size: str = "desktop", scheme: str = "light", **options: Any) -> Any:
         context = browser.new_context(viewport=SIZES[size], color_scheme=scheme, accept_downloads=True, **options)
         page = context.new_page()
         page.set_default_timeout(TIMEOUT_SECONDS * 1000)
-        page.on("console", note_error)
+        page.on("console", lambda message: problems.append(message.text) if message.type == "error" else None)
         page.on("pageerror", lambda error: problems.append(str(error)))
         page.on("dialog", lambda dialog: problems.append(f"a name was executed: {dialog.message}"))
         page.on("request", lambda request: problems.extend(url for url in [request.url] if not url.startswith(HERE)))
@@ -128,4 +124,5 @@ def open_page(browser: Any, address: str) -> Iterator[Any]:
     yield opened
     for context in browser.contexts:
         context.close()
-    assert not problems, problems
+    unexpected = [problem for problem in problems if SCREENSHOT_STYLE not in problem]
+    assert not unexpected, unexpected
