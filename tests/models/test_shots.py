@@ -18,7 +18,7 @@ from support.media.media_files import tones, write_audio, write_video
 from support.models import tiny_embeddinggemma, tiny_hf_video, tiny_pe_av
 from support.models.memoized_models import memoize_by_input
 from support.platforms import require
-from video_features import convert, extract, load, load_features, plan, read_list
+from video_features import OutputError, convert, extract, load, load_features, plan, read_list
 from video_features.cli.demo import packaged_video
 from video_features.extraction.inference.model_host import ModelHost
 from video_features.media import ReadOptions, open_source
@@ -143,13 +143,15 @@ def test_per_shot_gives_one_embedding_per_shot(format: str, film: Path, tmp_path
     for features in (saved, shots.features):
         assert np.ravel(LaneBuilder(features).build(9)[-1].layers) * saved.fps == pytest.approx([0, 20, 20, 49])
     assert {outcome.status for outcome in extract(film, "colour", **run)} == {"skipped"}
-    _, other = extract(film, "shots,colour", threshold=0.4, **run)
-    assert "shots.threshold was 0.5 and is 0.4" in other.reason
+    with pytest.raises(OutputError, match=r"threshold was 0\.5 and is 0\.4"):
+        extract(film, "shots,colour", threshold=0.4, **run)
     shots, _ = extract(film, "colour", video_stream="0", **run)
     assert "video_stream was not set and is 0" in shots.reason
     (planned,) = plan(film, "colour", per="shot")
     assert planned.is_estimate and planned.shapes == {"shots": {"shots": (1, 2)}, "colour": {"colour": (1, 5)}}
-    assert next(plan(film, "colour", **run)).shapes == {"shots": {"shots": (2, 2)}, "colour": {"colour": (2, 5)}}
+    (planned,) = plan(film, "colour", **run)
+    assert planned.shapes == {"shots": {"shots": (2, 2)}, "colour": {"colour": (2, 5)}}
+    assert planned.actions == {"shots": "skip", "colour": "skip"}
 
 
 def test_loaded_extractor_detects_shots_itself(film: Path) -> None:

@@ -34,7 +34,7 @@ from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.load_features import load_features
 from ..results import Change, Features
 from ..results.selectors import format_output_title
-from ..results.vectors import SENTENCES
+from ..results.vectors import SEGMENTING_FEATURES, SENTENCES
 from ..settings import RunSettings
 from ..settings.feature_settings import get_segmentation_settings
 from ..settings.recipes import Recipe
@@ -348,7 +348,11 @@ def _build_extractors(request: Request) -> tuple[list[ExtractorCore], dict[str, 
     features = request.features
     for name, settings in features.items():
         try:
-            (extractor,) = replace(request, features={name: settings}).build_extractors(is_dry_run=True)
+            # The settings of the run's segmenter, such as `shots`, are part of this extractor's.
+            segmenter = SEGMENTING_FEATURES.get(get_segmentation_settings(settings)[0] or "")
+            needed = {key: one for key, one in features.items() if request.get_feature_name(key) == segmenter}
+            needed.pop(name, None)
+            *_, extractor = replace(request, features=needed | {name: settings}).build_extractors(is_dry_run=True)
             extractor.check_files()
             extractors.append(extractor)
         except WeightsError as error:

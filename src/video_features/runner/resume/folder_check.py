@@ -231,9 +231,10 @@ class FolderCheck:
     def _find_reference_conflict(self, model: _ModelFolder) -> _Conflict | None:
         """Check the reference tool's arrays. They name no video, so only a run's inputs can show their effects."""
         question = f"arrays {model.provenance.get_fingerprint()}"
-        matching = self._decider.verdicts.get_answers(question)
         arrays = [output for output in model.outputs if isinstance(output, ReferenceOutput)]
-        arrays = [output for output in arrays if output.version not in matching and not self._is_replaced(output)]
+        if arrays:
+            matching = self._decider.verdicts.get_answers(question)
+            arrays = [output for output in arrays if output.version not in matching and not self._is_replaced(output)]
         if not arrays:
             return None
         foreign = find_foreign_setting(model.extractor)

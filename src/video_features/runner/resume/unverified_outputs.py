@@ -19,13 +19,18 @@ class UnverifiedOutputsNotice:
     def __init__(self, context: RunContext, recipe: Recipe | None) -> None:
         self._pending = {extractor.name: extractor for extractor in context.extractors}
         self._recipe = recipe
+        self._has_given_colors = any(key.rpartition(".")[2] == "colours" for key in context.origins.given)
 
     def add(self, decision: Decision) -> None:
         for name, action in decision.actions.items():
             if name not in self._pending or action.verb is not Verb.SKIP or not action.lacks_metadata:
                 continue
             extractor = self._pending.pop(name)
-            settings = join_messages(", ", iter_unverifiable_settings(extractor))
+            unverified = list(iter_unverifiable_settings(extractor))
+            # The reference tool follows color tags with a newer OpenCV than it pins. A run takes the user's word.
+            if self._has_given_colors and getattr(extractor.settings, "colours", None) == "tagged":
+                unverified.append(Setting("colours", "tagged"))
+            settings = join_messages(", ", unverified)
             problems = [Message("it is unknown whether they were extracted with {}", settings)] if settings else []
             if extractor.predicts:
                 problems.append(Message("they have no predictions for {}", Setting("show_pred")))
