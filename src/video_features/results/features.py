@@ -420,7 +420,6 @@ class Outcome:
             or in the "model" and its device. In the last two cases, another machine may succeed.
         worker: With `engine="ray"`, the host and process that handled the video, such as "node7:4021".
         dropped_share: The share of the sampled frames that follow the last full clip, and so have no embedding.
-        ignored_color_matrix: The matrix that the video declares, such as "bt709", if it was read as BT.601 instead.
         num_truncated: How many of the new captions were cut off at `max_tokens`.
     """
 
@@ -439,7 +438,6 @@ class Outcome:
     fault: Fault = field(default="", kw_only=True)
     worker: str = field(default="", kw_only=True)
     dropped_share: float = field(default=0.0, kw_only=True)
-    ignored_color_matrix: str = field(default="", kw_only=True)
     num_truncated: int = field(default=0, kw_only=True)
 
     def __post_init__(self) -> None:

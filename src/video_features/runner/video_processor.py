@@ -470,7 +470,6 @@ class VideoInProgress:
                     done,
                     extractor_name=name,
                     dropped_share=pipeline.dropped_share,
-                    ignored_color_matrix=pipeline.ignored_color_matrix,
                     num_truncated=num_truncated,
                 )
             except OutputError as error:

@@ -65,8 +65,3 @@ class Pipeline(ABC):
     def dropped_share(self) -> float:
         """After `read`, the fraction of the selected frames that were dropped because they did not fill a clip."""
         return 0.0
-
-    @property
-    def ignored_color_matrix(self) -> str:
-        """The video's color tag, such as "bt709", if a default setting has overridden the tag. Otherwise, ""."""
-        return ""

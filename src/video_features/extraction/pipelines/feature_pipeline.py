@@ -261,10 +261,6 @@ class FeaturePipeline(Pipeline):
         dropped = sum(count_dropped_frames(self._streams, self.sampler, count) for count in counts)
         return dropped / max(1, sum(counts))
 
-    @property
-    def ignored_color_matrix(self) -> str:
-        return getattr(self.sampler.track, "ignored_matrix", "")  # only tracks of video files have this attribute
-
     def get_joiner(self, key: str) -> StepJoiner | None:
         """Return the object that `Stream.join` has created for a stream, unless the source is segmented."""
         return self._processor.joiners.get(key) if isinstance(self._processor, SegmentProcessor) else None

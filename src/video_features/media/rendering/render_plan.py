@@ -176,14 +176,6 @@ def has_chroma(format: VideoFormat | None) -> bool:
     return format is not None and not format.is_rgb and len(format.components) >= 3
 
 
-def find_ignored_matrix(stream: VideoStream, options: ReadOptions) -> str:
-    """Return the name of an SDR stream's color matrix, such as "bt709", if BT.601 is used instead. Else ""."""
-    context = stream.codec_context
-    if _follows_matrix_tag(options) or not has_chroma(context.format) or context.color_trc in HDR_TRANSFERS:
-        return ""
-    return COLOR_MATRICES.get(int(context.colorspace), "")
-
-
 def _follows_matrix_tag(options: ReadOptions) -> bool:
     """Resizing as ffmpeg does implies its colors, unless it imitates frames that were saved as JPEG files."""
     return options.colours == "tagged" or (options.shorter_side is not None and not options.through_jpeg)
