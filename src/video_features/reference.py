@@ -29,6 +29,7 @@ from ._utils.logs import log_and_ignore
 from .api import Features, load, open_video
 from .errors import DamagedError, MediaError, SettingsError, TooShortError, WriteError, failure_reason, iter_causes
 from .extraction.stream import list_outputs
+from .inputs.tables.table_readers import read_limited_text
 from .media.video_spec import Video
 from .messages import Message
 from .models import registry
@@ -51,7 +52,6 @@ from .storage.caches.disk_cache import cache_folder
 from .storage.journal import UnsavedJournal
 from .storage.owned_files import OwnedFiles, Policy
 from .storage.paths.locations import is_remote, parse_location
-from .storage.text_files import read_text_file
 from .storage.write_guard import PathLike, WriteGuard
 
 __all__ = [
@@ -153,7 +153,7 @@ def _read_video_paths(video_paths: PathLike | Iterable[PathLike] | None, file: P
     reject_data_frame("video_paths", video_paths, f"{COLUMN_HINT}, or save that column for file_with_video_paths")
     reject_data_frame("file_with_video_paths", file, "save its paths as a text file, with one path per line")
     if file:
-        lines = read_text_file(str(file), str(file)).split("\n")
+        lines = read_limited_text(str(file)).split("\n")
         return [line for line in lines if line.strip()]
     if video_paths is None:
         raise SettingsError("no videos: set video_paths or file_with_video_paths")

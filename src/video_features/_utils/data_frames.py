@@ -14,7 +14,7 @@ SAVE_HINT = "save it as a Parquet or CSV file, and pass the file's path"
 COLUMN_HINT = "pass one of its columns as a list"
 
 
-class DataFrame(Protocol):
+class _Table(Protocol):
     """A pandas DataFrame, a Polars DataFrame or LazyFrame, or an Arrow table or record batch."""
 
     @property
@@ -23,9 +23,18 @@ class DataFrame(Protocol):
     def filter(self, *arguments: Any, **keywords: Any) -> Any: ...
 
 
+class _RecordBatchReader(Protocol):
+    def read_next_batch(self) -> Any: ...
+
+
+DataFrame = _Table | _RecordBatchReader
+
+
 def is_data_frame(value: object) -> TypeIs[DataFrame]:
     """Return whether a value is a table of any DataFrame library, including those that we cannot read, such as Dask."""
     cls = type(value)  # an instance may compute its properties, or offer its columns as attributes
+    if hasattr(cls, "read_next_batch"):  # Arrow's RecordBatchReader, which DuckDB's `arrow()` returns
+        return True
     if not hasattr(cls, "columns") or hasattr(cls, "dtype"):  # a single column has a `dtype`
         return False
     return hasattr(cls, "dtypes") or hasattr(cls, "schema")

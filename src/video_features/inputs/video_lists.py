@@ -72,7 +72,7 @@ from .tables.columns import (
 from .tables.data_frame_rows import TableSource, name_table, read_data_frame_rows
 from .tables.label_files import video_stems
 from .tables.lerobot import EpisodeCells, EpisodeSelector, convert_episodes, read_episode_tables, to_absolute_location
-from .tables.limits import check_path_length
+from .tables.limits import check_path_length, iter_limited_lines
 from .tables.nested_ranges import NestedRanges, find_nested_column, match_nested_case, suggest_ranges
 from .tables.parquet_videos import read_embedded_rows, reject_embedded_files
 from .tables.path_resolution import (
@@ -147,7 +147,7 @@ def read_list(
 
     Args:
         file: The path or URL of the list or of a LeRobot dataset's folder, or `-` for standard input. A pandas or
-            Polars DataFrame or an Arrow table is read as its Parquet file in the working directory would be.
+            Polars DataFrame, or an Arrow table or reader, is read like its Parquet file in the working directory.
         video_root: The folder or URL that contains the videos, or a pattern with column names, such as
             `videos/{youtube_id}.mp4`.
         source_fps: The frame rate, for a table that uses frame numbers and has no `fps` column.
@@ -360,7 +360,8 @@ def _read_rows(opened: Any, reader: _ListReader) -> Iterable[TableRow]:
     for signature, message in UNSUPPORTED_SIGNATURES.items():
         if first_bytes.startswith(signature):
             raise SettingsError(message)
-    return read_text_rows(open_as_text(opened, newline=""), is_name, fields=fields, column_map=column_map)
+    lines = iter_limited_lines(open_as_text(opened, newline=""))
+    return read_text_rows(lines, is_name, fields=fields, column_map=column_map)
 
 
 class _ListReader:

@@ -176,14 +176,21 @@ def shorten_stem(stem: str) -> str:
     return f"{start}-{short_hash(stem, DIGEST_DIGITS)}"
 
 
-def list_qualified_names(name: str, address: str) -> list[str]:
+def list_qualified_names(name: str, address: str, max_depth: int) -> list[str]:
     """Return the output names to try for a video, in order of preference, in case other videos have the same name.
 
     For the path `/2024/day1/a.mp4`, these are `a`, `day1/a`, `2024/day1/a`, and `a-` followed by a hash of the path.
     """
+    qualified = dict.fromkeys(qualify_name(name, address, depth) for depth in range(max_depth + 1))
+    return [*qualified, f"{name}-{short_hash(address, DIGEST_DIGITS)}"]
+
+
+def qualify_name(name: str, address: str, depth: int) -> str:
+    """Return an output name that starts with up to `depth` parent folders of its video."""
+    if depth == 0:
+        return name
     folders = [folder.lstrip(".") or "_" for folder in PureWindowsPath(address).parts[1:-1]]  # with both separators
-    qualified = [posixpath.join(*folders[-depth:], name) for depth in (1, 2) if depth <= len(folders)]
-    return [name, *qualified, f"{name}-{short_hash(address, DIGEST_DIGITS)}"]
+    return posixpath.join(*folders[-depth:], name)
 
 
 def get_colliding_names(name: str, keys: Sequence[str] = TIME_KEYS) -> list[str]:

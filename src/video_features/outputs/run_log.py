@@ -219,13 +219,14 @@ class RunLog:
         probe = f"{RUNS_FOLDER}/{uuid.uuid4().hex}.tmp"
         try:
             self._storage.write(probe, bytes(PROBE_BYTES))
-            self._storage.remove([probe])
         except WriteError as error:
             cause = describe_os_error(error.__cause__ or error)
             raise WriteError(
                 f"{display_location(self._storage.root)}: nothing can be written there any more ({cause}), so the run "
                 "stops; finished outputs are kept, and the same command continues with the rest"
             ) from error
+        with log_and_ignore(WriteError, log, "Leaving %s in place", probe):  # a bucket may deny only deletes
+            self._storage.remove([probe])
 
     def get_latest_outcome(
         self, feature: str, model: str, video: Video, *, reread: bool = True

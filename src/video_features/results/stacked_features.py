@@ -35,8 +35,8 @@ class StackedFeatures:
     """
 
     embeddings: npt.NDArray[Any]
-    paths: npt.NDArray[np.object_]
-    names: npt.NDArray[np.object_]
+    paths: npt.NDArray[np.str_]
+    names: npt.NDArray[np.str_]
     start_seconds: npt.NDArray[np.float64]
     end_seconds: npt.NDArray[np.float64]
     failed: dict[str, str] = field(default_factory=dict)
@@ -140,8 +140,8 @@ class StackBuilder:
         lengths = [len(video) for video in videos]
         return StackedFeatures(
             embeddings=matrix,
-            paths=np.repeat(np.array([video.path for video in videos], object), lengths),
-            names=np.repeat(np.array([video.name for video in videos], object), lengths),
+            paths=np.repeat(np.array([video.path for video in videos], str), lengths),
+            names=np.repeat(np.array([video.name for video in videos], str), lengths),
             start_seconds=np.concatenate([video.start_seconds for video in videos]),
             end_seconds=np.concatenate([video.end_seconds for video in videos]),
             failed=failed,

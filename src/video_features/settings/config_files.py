@@ -11,12 +11,12 @@ import textwrap
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TextIO
 
 from .._utils.hints import ConfigKeys, render
 from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, one_line_message, redact_location
-from ..messages import shell_quote
+from ..messages import Hint, shell_quote
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path
 from ..storage.text_files import read_text_file
@@ -39,6 +39,7 @@ SAVED_RUN_SETTINGS = (
 )
 MAPPING_SETTINGS = ("column_map", "model_kwargs")  # a mapping under these keys is a value, and not a section
 LINE_WIDTH = 110
+MAX_CONFIG_CHARACTERS = 10_000_000  # PyYAML needs up to several hundred times as much memory
 SNAPSHOT_NAME = re.compile(r".+-[0-9a-f]{8}\.yaml")
 SNAPSHOT_COMMENT = "# The settings of a run."
 OUTPUT_FOLDER_MARKS = ("outcomes.jsonl", ".video_features")
@@ -54,7 +55,7 @@ def read_config(file: str, where: str) -> dict[str, Any]:
 
     from .yaml_loader import AliasLimitError, StringLoader
 
-    text = read_text_file(file, where)
+    text = read_text_file(file, where, read=_read_limited)
     try:
         loader = StringLoader(text)
         root = loader.get_single_node()
@@ -79,6 +80,14 @@ def read_config(file: str, where: str) -> dict[str, Any]:
         document = _upgrade_snapshot(document)
     document = _follow_moved_folder(document, absolute_path(Path(file).expanduser()), text)
     return {key: mark_unquoted_question(key, value) for key, value in _flatten(document, where)}
+
+
+def _read_limited(file: TextIO) -> str:
+    text = file.read(MAX_CONFIG_CHARACTERS + 1)
+    if len(text) > MAX_CONFIG_CHARACTERS:
+        hint = Hint("if it lists videos, move them into a text file for {file_with_video_paths}")
+        raise SettingsError(f"longer than the limit of {MAX_CONFIG_CHARACTERS:,} characters", hints=[hint])
+    return text
 
 
 def _upgrade_snapshot(document: dict[Any, Any]) -> dict[Any, Any]:

@@ -163,24 +163,39 @@ class ObjectStorage(Storage):
             self._update_listing(name, None)
 
     def remove(self, names: Iterable[str]) -> None:
-        def remove(path: str) -> None:
-            with suppress(FileNotFoundError):
-                self._fs.rm_file(path)
-
         # Leave out files that do not exist, if that is cheap to check.
-        names = [name for name in names if not self.has_fast_size or self.size(name) is not None]
-        for name in names:
-            self._update_listing(name, None)  # drop the file from the cached listing
-        paths = {self._address(name) for name in names}
-        # The bulk `rm` expands wildcards, so paths with such characters are removed one by one.
-        bulk_paths = {path for path in paths if not GLOB_CHARACTERS & set(path)}
-        with self._translate_errors("", "removed", WriteError):
-            if len(bulk_paths) > 1:
-                # A missing file may abort the bulk removal. All files are then removed one by one below.
-                with suppress(FileNotFoundError):
-                    self._fs.rm(list(bulk_paths))  # a single request, where supported
-                    paths -= bulk_paths
-            list(self.map(remove, paths))  # `list` waits for all removals
+        names = [name for name in dict.fromkeys(names) if not self.has_fast_size or self.size(name) is not None]
+        if len(names) > 1:
+            with self._translate_errors("", "removed", WriteError):
+                names = self._remove_in_bulk(names)
+        list(self.map(self._remove_file, names))  # `list` waits for all removals
+
+    def _remove_file(self, name: str) -> None:
+        with self._translate_errors(name, "removed", WriteError), suppress(FileNotFoundError):
+            try:
+                self._fs.rm_file(self._address(name))
+            except PermissionError:
+                if self.size(name) is not None:  # S3 also denies the delete of a file that does not exist
+                    raise
+        self._update_listing(name, None)
+
+    def _remove_in_bulk(self, names: list[str]) -> list[str]:
+        """Remove files with few requests, where supported. Return the names that must be removed one by one."""
+        if hasattr(self._fs, "call_s3"):  # `rm` of s3fs 2026.7 ignores the errors of single files
+            remaining: list[str] = []
+            for start in range(0, len(names), MAX_S3_DELETE_KEYS):
+                remaining += self._delete_s3_objects({name: {} for name in names[start : start + MAX_S3_DELETE_KEYS]})
+            return remaining
+        plain_names = [name for name in names if GLOB_CHARACTERS.isdisjoint(self._address(name))]
+        if not plain_names:
+            return names
+        try:
+            self._fs.rm([self._address(name) for name in plain_names])
+        except FileNotFoundError:  # a missing file may abort the removal of the others
+            return names
+        for name in plain_names:
+            self._update_listing(name, None)
+        return list(set(names).difference(plain_names))
 
     def remove_unchanged(self, stats: Mapping[str, FileStat]) -> None:
         if not stats:
@@ -200,28 +215,35 @@ class ObjectStorage(Storage):
             return list(etags)
         from botocore.exceptions import ParamValidationError
 
-        bucket = self._base.partition("/")[0]
-        names = {self._address(name).partition("/")[2]: name for name in etags}  # by S3 object key
-        objects = [{"Key": key, "ETag": etags[name]} for key, name in names.items()]
         try:
-            response = self._fs.call_s3("delete_objects", Bucket=bucket, Delete={"Objects": objects, "Quiet": True})
+            error_codes = self._delete_s3_objects({name: {"ETag": etag} for name, etag in etags.items()})
         except (ParamValidationError, OSError) as error:  # an old botocore, or an S3-compatible server
             if isinstance(error, OSError) and error.errno not in (errno.ENOSYS, errno.EINVAL):
                 raise
             log.debug("%s has no conditional deletes: %s", display_location(self.root), error)
             return list(etags)
-        error_codes = {names[failure["Key"]]: failure["Code"] for failure in response.get("Errors", ())}
-        self._update_after_removal(etags, error_codes)
+        for name, code in error_codes.items():
+            if code == "AccessDenied":
+                raise WriteError(f"{display_location(self.location(name))}: cannot be removed (Access Denied)")
         return [name for name, code in error_codes.items() if code == "NotImplemented"]
 
-    def _update_after_removal(self, names: Iterable[str], error_codes: Mapping[str, str]) -> None:
-        """Update the cached listings after a bulk delete, and log the files that S3 did not remove."""
-        for name in names:
+    def _delete_s3_objects(self, conditions: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
+        """Delete files in one request, and return {name: error code} for those that remain.
+
+        S3 reports these errors, including a denial, inside a response with the status 200.
+        """
+        bucket = self._base.partition("/")[0]
+        names = {self._address(name).partition("/")[2]: name for name in conditions}  # by S3 object key
+        objects = [{"Key": key, **conditions[name]} for key, name in names.items()]
+        response = self._fs.call_s3("delete_objects", Bucket=bucket, Delete={"Objects": objects, "Quiet": True})
+        error_codes = {names[failure["Key"]]: failure["Code"] for failure in response.get("Errors", ())}
+        for name in conditions:
             self._fs.invalidate_cache(self._address(name))
             if name in error_codes:
                 log.debug("%s was not removed: %s", display_location(self.location(name)), error_codes[name])
             else:
                 self._update_listing(name, None)
+        return error_codes
 
     @contextmanager
     def _translate_errors(self, name: str, verb: str = "read", cls: type[OutputError] = OutputError) -> Iterator[None]:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import codecs
 import io
+from collections.abc import Callable
 from pathlib import Path
 from typing import TextIO
 
 from ..errors import MissingInputError, SettingsError, describe_os_error
+from ..messages import Message
 from .paths.locations import NOT_UTF8, why_not_a_file
 
 # UTF-32 comes first, because its byte order mark starts with the UTF-16 mark.
@@ -32,15 +34,21 @@ def open_as_text(file: io.BufferedReader, *, newline: str | None = None) -> Text
     return io.TextIOWrapper(file, encoding, "strict", newline)
 
 
-def read_text_file(file: str, where: str) -> str:
-    """Read a text file with universal newlines. Failures raise SettingsError, prefixed with `where`."""
+def read_text_file(file: str, where: str, *, read: Callable[[TextIO], str]) -> str:
+    """Read a text file with universal newlines. Failures raise SettingsError, prefixed with `where`.
+
+    `read` returns the text of the open file, or raises SettingsError as soon as that exceeds a size limit.
+    """
     try:
         path = Path(file).expanduser()
         if reason := why_not_a_file(path):
             error_type = SettingsError if path.exists() else MissingInputError
             raise error_type(f"{where}: {reason}")
         with open_as_text(path.open("rb")) as opened:
-            text = opened.read()
+            try:
+                text = read(opened)
+            except SettingsError as error:
+                raise SettingsError(Message("{}: {}", where, error)) from None
     except UnicodeError as error:
         raise SettingsError(f"{where}: not valid text ({error})", hints=[SAVE_AS_UTF8_HINT]) from None
     except (OSError, RuntimeError) as error:  # RuntimeError: an unknown `~user`

@@ -14,14 +14,13 @@ import numpy as np
 
 from ...errors import SettingsError, short_repr
 from ...inputs.tables.cells import cell_text
-from ...inputs.tables.table_readers import read_text_rows
+from ...inputs.tables.table_readers import read_limited_text, read_text_rows
 from ...messages import Hint
 from ...models.loading import build_extractor
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import split_path
 from ...results.vectors import Vectors, l2_normalize
-from ...storage.text_files import read_text_file
 from ..saved_model import restore_model_settings
 from ..search.text_embeddings import TEXT_BATCH_SIZE, TextEmbedder
 from .base import MetricContext, PerVideoMetric
@@ -95,7 +94,7 @@ def match_texts(index: OutputIndex, texts: Mapping[str, str]) -> dict[SavedOutpu
 
 def read_texts(file: str) -> dict[str, str]:
     """Read {video: text} from CSV, JSON or JSON Lines. Raises SettingsError if the file is malformed."""
-    content = read_text_file(file, file)
+    content = read_limited_text(file)
     # A JSON object maps videos to texts, unless it has a text column: then it is a single row of JSON Lines.
     with suppress(ValueError, RecursionError, AttributeError):
         mapping = json.loads(content)

@@ -20,13 +20,12 @@ from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import parse_names, type_columns
 from ...inputs.tables.cells import TableRow, has_media_suffix, parse_time_pair, try_parse_time
 from ...inputs.tables.column_mapping import format_columns
-from ...inputs.tables.table_readers import read_text_table
+from ...inputs.tables.table_readers import read_limited_text, read_text_table
 from ...inputs.tables.table_summary import log_query_table
 from ...media.video_spec import Video
 from ...messages import Message, Setting
 from ...outputs.segments import SegmentRow
 from ...storage.paths.locations import display_location
-from ...storage.text_files import read_text_file
 
 ImageInput = str | PathLike[str] | Image.Image | npt.NDArray[np.uint8]
 MomentInput = str | PathLike[str] | Video | SegmentRow
@@ -159,7 +158,7 @@ def _iter_rows(file: str) -> Iterator[TableRow]:
     if file.lower().endswith(TABLE_SUFFIXES):
         yield from read_text_table(file, FILE_KEYS, strict=False)
         return
-    for number, line in enumerate(read_text_file(file, file).split("\n"), start=1):
+    for number, line in enumerate(read_limited_text(file).split("\n"), start=1):
         text = line.strip("\ufeff \t")
         if text:
             yield TableRow(f"line {number}", {"query": text})

@@ -40,11 +40,52 @@ def read_parquet_rows(content: bytes, *, skipped_prefix: str | None = None) -> I
             columns = [name for name in table.schema_arrow.names if not name.startswith(skipped_prefix)]
         batches = table.iter_batches(columns=columns)
         index = read_range_index(table.schema_arrow, table.metadata.num_rows)
-        for position, cells in enumerate(chain.from_iterable(batch.to_pylist() for batch in batches)):
+        for position, cells in enumerate(iter_arrow_rows(batches)):
             cells.update((name, values[position]) for name, values in index.items())
             yield TableRow(f"row {position + 1}", cells)
     except (pa.ArrowException, OSError) as error:
         raise SettingsError(f"a damaged Parquet file ({one_line_message(error)})") from None
+
+
+def iter_arrow_rows(batches: Iterable[Any]) -> Iterator[dict[str, Any]]:
+    for batch in batches:
+        columns = [convert_arrow_column(column) for column in batch.columns]
+        names = batch.schema.names
+        for position in range(batch.num_rows):
+            yield {name: column[position] for name, column in zip(names, columns, strict=True)}
+
+
+def convert_arrow_column(column: Any) -> list[Any]:
+    """Return a column's cells. Without pandas, which has the only types for nanoseconds, times have microseconds."""
+    try:
+        try:
+            return list(column.to_pylist())
+        except ValueError:
+            return list(column.cast(_to_microsecond_type(column.type), safe=False).to_pylist())
+    except (ValueError, OverflowError) as error:  # such as a date after the year 9999
+        cause = f"a column of the type {column.type} cannot be read ({one_line_message(error)})"
+        raise SettingsError(cause, hints=["remove it, or convert it to text"]) from None
+
+
+def _to_microsecond_type(data_type: Any) -> Any:
+    """Return an Arrow type with microseconds in place of nanoseconds, at any depth."""
+    import pyarrow as pa
+
+    if pa.types.is_struct(data_type):
+        return pa.struct([field.with_type(_to_microsecond_type(field.type)) for field in data_type])
+    if pa.types.is_map(data_type):
+        return pa.map_(_to_microsecond_type(data_type.key_type), _to_microsecond_type(data_type.item_type))
+    if pa.types.is_dictionary(data_type):
+        return _to_microsecond_type(data_type.value_type)
+    if pa.types.is_fixed_size_list(data_type):
+        return pa.list_(_to_microsecond_type(data_type.value_type), data_type.list_size)
+    if pa.types.is_list(data_type) or pa.types.is_large_list(data_type):
+        return pa.large_list(_to_microsecond_type(data_type.value_type))
+    if getattr(data_type, "unit", None) != "ns":
+        return data_type
+    if pa.types.is_timestamp(data_type):
+        return pa.timestamp("us", data_type.tz)
+    return pa.duration("us") if pa.types.is_duration(data_type) else pa.time64("us")
 
 
 def read_range_index(schema: Any, num_rows: int) -> dict[str, range]:

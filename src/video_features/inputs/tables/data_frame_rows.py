@@ -14,12 +14,12 @@ from typing import Any
 import numpy as np
 
 from ..._utils.data_frames import SAVE_HINT, DataFrame, is_data_frame
-from ...errors import SettingsError
+from ...errors import SettingsError, one_line_message
 from ...messages import Message
-from .binary_tables import read_range_index
+from .binary_tables import convert_arrow_column, read_range_index
 from .cells import TableRow
 from .columns import column_role
-from .limits import check_column_count
+from .limits import check_column_count, check_depth
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +37,8 @@ def read_data_frame_rows(frame: Any) -> Iterator[TableRow]:
     """Yield the rows with plain Python values. Raises SettingsError for an unknown library or a repeated column."""
     if _is_instance(frame, "polars", "LazyFrame"):
         frame = frame.collect()
+    elif _is_instance(frame, "pyarrow", "RecordBatchReader"):
+        frame = _read_all_batches(frame)
     if _is_instance(frame, "pandas", "DataFrame"):
         names, series = _list_pandas_columns(frame)
         columns = [_convert_pandas_column(column) for column in series]
@@ -47,7 +49,7 @@ def read_data_frame_rows(frame: Any) -> Iterator[TableRow]:
         index = read_range_index(frame.schema, frame.num_rows)
         _warn_about_unstored_index(index)
         names = [*frame.schema.names, *index]
-        columns = [*map(_convert_arrow_column, frame.columns), *map(list, index.values())]
+        columns = [*map(_convert_pyarrow_column, frame.columns), *map(list, index.values())]
     else:
         found = f"{type(frame).__module__.partition('.')[0]}'s {type(frame).__name__}"
         raise SettingsError(f"expected a table of pandas, Polars or Arrow, found {found}", hints=[SAVE_HINT])
@@ -57,6 +59,19 @@ def read_data_frame_rows(frame: Any) -> Iterator[TableRow]:
             raise SettingsError(f"two columns are called {name!r}", hints=["rename or remove one"])
     for number, cells in enumerate(zip(*columns, strict=True), 1):
         yield TableRow(f"row {number}", dict(zip(names, cells, strict=True)))
+
+
+def _read_all_batches(reader: Any) -> Any:
+    """Return an Arrow table. A reader that was read before has no rows left, which must not pass for an empty table."""
+    pa = sys.modules["pyarrow"]
+    try:
+        table = reader.read_all()
+    except (pa.ArrowException, OSError) as error:  # DuckDB runs the query only now
+        raise SettingsError(f"its batches cannot be read ({one_line_message(error)})") from None
+    if not table.num_rows:
+        hint = "a RecordBatchReader can be read only once, so pass the table from its read_all()"
+        raise SettingsError("the reader has no rows left", hints=[hint])
+    return table
 
 
 def _warn_about_unstored_index(names: Iterable[str]) -> None:
@@ -91,16 +106,21 @@ def _name_column(label: object) -> str:
 
 
 def _convert_pandas_column(column: Any) -> list[Any]:
-    return _unify_types([_to_plain_value(cell) for cell in column.tolist()])
+    cells = column.tolist()
+    check_depth(cells)
+    return _unify_types([_to_plain_value(cell) for cell in cells])
 
 
 def _convert_polars_column(column: Any) -> list[Any]:
     cells: list[Any] = column.to_list()
-    return list(map(_to_plain_value, cells)) if _is_instance(column.dtype, "polars", "Object") else cells
+    if not _is_instance(column.dtype, "polars", "Object"):
+        return cells
+    check_depth(cells)
+    return list(map(_to_plain_value, cells))
 
 
-def _convert_arrow_column(column: Any) -> list[Any]:
-    cells: list[Any] = column.to_pylist()
+def _convert_pyarrow_column(column: Any) -> list[Any]:
+    cells: list[Any] = convert_arrow_column(column)
     return list(map(_convert_interval, cells)) if str(column.type) == "month_day_nano_interval" else cells
 
 

@@ -14,7 +14,7 @@ from ...settings.column_map import ColumnMap
 from .cells import NumberedLines, TableRow, cell_text, has_media_suffix
 from .columns import column_role, column_words, flatten_known_cells
 from .label_files import CONVERT_HINT
-from .limits import check_column_count
+from .limits import TOO_DEEP, check_column_count, is_too_deep
 
 
 class _KeyedRow(dict[str, Any]):
@@ -63,12 +63,15 @@ def _iter_json_values(lines: NumberedLines) -> Iterator[tuple[int, Any]]:
 
 def _parse_json(text: str, line_number: int) -> Any:
     try:
-        return json.loads(text.strip())
+        value = json.loads(text.strip())
     except json.JSONDecodeError as error:
         place = f"line {line_number + error.lineno - 1}"
         raise SettingsError(f"{place}: invalid JSON ({error.msg}, column {error.colno})") from None
     except RecursionError:
-        raise SettingsError(f"line {line_number}: this JSON is nested too deeply") from None
+        raise SettingsError(f"line {line_number}: this JSON is {TOO_DEEP}") from None
+    if is_too_deep(value):
+        raise SettingsError(f"line {line_number}: this JSON is {TOO_DEEP}")
+    return value
 
 
 def _list_json_items(value: Any, line_number: int, column_map: ColumnMap) -> list[dict[str, Any]]:

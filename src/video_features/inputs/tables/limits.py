@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sized
+import re
+from collections.abc import Iterator, Sized
+from itertools import count
+from typing import IO, Any
 
 from ..._utils.csv_parser import MAX_CELL_CHARACTERS
 from ...errors import SettingsError
@@ -12,12 +15,34 @@ MAX_LINE_CHARACTERS = MAX_CELL_CHARACTERS  # except in JSON, where a whole datas
 MAX_LITERAL_CHARACTERS = 1_000_000  # Python's parser needs over 100 times as much memory
 MAX_PATH_CHARACTERS = 16_384  # leaves room for signed URLs
 MAX_COLUMNS = 16_384  # as in Excel
+MAX_DEPTH = 100  # of lists and objects. Code that formats or copies a cell is recursive.
+
+CONTAINER_TYPES = (list, tuple, dict)
+TOO_DEEP = f"nested too deeply: the limit is {MAX_DEPTH} levels"
+JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file named `{a} b` or `[1] a`
+
+
+def iter_limited_lines(file: IO[str]) -> Iterator[str]:
+    """Yield a file's lines, and refuse an overlong line without reading the rest of it."""
+    may_be_json = False
+    for number in count(1):
+        line = file.readline(MAX_LINE_CHARACTERS + 1)
+        if not line:
+            return
+        if not may_be_json:
+            may_be_json = JSON_START.match(line.lstrip("\ufeff \t")) is not None
+        if len(line) > MAX_LINE_CHARACTERS:
+            if not may_be_json or "\0" in line:  # JSON has no NUL, but an unfinished download has
+                check_line_length(number, line)
+            if not line.endswith(("\n", "\r")):
+                line += file.readline()
+        yield line
 
 
 def check_line_length(number: int, line: str) -> None:
     if len(line) > MAX_LINE_CHARACTERS:
         raise SettingsError(
-            f"line {number} has {len(line):,} characters, and the limit is {MAX_LINE_CHARACTERS:,}",
+            f"line {number} is longer than the limit of {MAX_LINE_CHARACTERS:,} characters",
             hints=["write one path or row per line"],
         )
 
@@ -34,6 +59,24 @@ def check_path_length(path: str) -> None:
             f"a path has {len(path):,} characters, and the limit is {MAX_PATH_CHARACTERS:,}",
             hints=["write one path per line"],
         )
+
+
+def is_too_deep(value: Any) -> bool:
+    containers = [value] if isinstance(value, CONTAINER_TYPES) else []
+    for _ in range(MAX_DEPTH):
+        inner = {}  # by identity, because a Python object may contain itself
+        for container in containers:
+            items = container.values() if isinstance(container, dict) else container
+            inner.update({id(item): item for item in items if isinstance(item, CONTAINER_TYPES)})
+        containers = list(inner.values())
+        if not containers:
+            return False
+    return True
+
+
+def check_depth(value: Any) -> None:
+    if is_too_deep(value):
+        raise SettingsError(f"a cell is {TOO_DEEP}")
 
 
 def check_column_count(names: Sized) -> None:

@@ -25,7 +25,7 @@ from .cells import TableRow, cell_value, parse_time_pair, to_plain_items, try_pa
 from .column_mapping import MAX_SEARCHED_ROWS
 from .columns import PATH_ROLES, SAMPLE_ROWS, column_role, column_unit, flatten_known_cells
 from .label_files import CONVERT_HINT
-from .limits import MAX_LITERAL_CHARACTERS, check_column_count
+from .limits import MAX_LITERAL_CHARACTERS, check_column_count, is_too_deep
 
 KEYS_BY_MEANING = {meaning: key for key, meaning in KEYS.items()}  # {Meaning("start", "ms"): "start_ms", …}
 OUTER_ID = "parent_id"  # a column `id` would give all ranges of a row the same output name
@@ -176,7 +176,7 @@ def parse_list(cell: Any) -> list[Any] | None:
         if len(cell) <= MAX_LITERAL_CHARACTERS:
             with suppress(ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
                 cell = ast.literal_eval(cell.strip())  # only parses, and runs no code
-    return list(cell) if isinstance(cell, list | tuple) else None
+    return list(cell) if isinstance(cell, list | tuple) and not is_too_deep(cell) else None
 
 
 def _list_ranges(cell: Any) -> list[Any] | None:

@@ -15,7 +15,7 @@ from ...media.file_kinds import AUDIO_SUFFIXES, VIDEO_SIGNATURE, classify_file
 from ...messages import Hint, Message
 from ...storage.paths.locations import display_location, is_remote, parse_location
 from ..scanning.archive_scan import get_member_location, warn_skipped_columns
-from .binary_tables import read_range_index
+from .binary_tables import iter_arrow_rows, read_range_index
 from .cells import TableRow, has_media_suffix, path_exists
 from .columns import column_role
 
@@ -104,7 +104,7 @@ def _sample_path_cells(table: Any) -> list[str]:
     names = [name for name in names if name not in list_file_columns(table.schema_arrow)]
     if not names:
         return []
-    rows = next(table.iter_batches(SAMPLE_ROWS, columns=names, use_threads=False)).to_pylist()
+    rows = iter_arrow_rows(islice(table.iter_batches(SAMPLE_ROWS, columns=names, use_threads=False), 1))
     return [cell for row in rows for cell in row.values() if isinstance(cell, str)]
 
 
@@ -114,7 +114,7 @@ def _iter_rows(archive: Archive, table: Any, location: str, has_root: bool) -> I
     # Pass on all columns except the embedded files and their paths.
     columns = [name for name in table.schema_arrow.names if name not in file_columns and column_role(name) != "file"]
     batches = table.iter_batches(columns=columns, use_threads=False) if columns else ()
-    other_cells = chain.from_iterable(batch.to_pylist() for batch in batches)
+    other_cells = iter_arrow_rows(batches)
     index = read_range_index(table.schema_arrow, table.metadata.num_rows)
     index = {name: values for name, values in index.items() if column_role(name) != "file"}
     with translate_damage():

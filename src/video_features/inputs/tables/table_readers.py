@@ -36,13 +36,19 @@ from .column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, format_columns
 from .columns import MAX_PREAMBLE_LINES, PATH_ROLES, column_role, column_words, is_excluded, is_header, looks_like_data
 from .json_tables import read_json_objects, read_json_rows
 from .label_files import CONVERT_HINT, CUT_LIST, is_edl_line, read_edl_rows, read_label_rows
-from .limits import MAX_LINE_CHARACTERS, check_column_count, check_line_length, limit_line_length
+from .limits import (
+    JSON_START,
+    MAX_LINE_CHARACTERS,
+    check_column_count,
+    check_line_length,
+    iter_limited_lines,
+    limit_line_length,
+)
 from .path_resolution import suggest_pattern
 
 log = logging.getLogger(__name__)
 
 SEPARATORS = ",;\t|"
-JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file named `{a} b` or `[1] a`
 LABEL_FRAGMENT = re.compile(r"\t\d|>")  # the second time of an Audacity label, or a subtitle's arrow
 LIST_COMMENT = re.compile(r"#EXT[A-Z-]+:|(# |#EXT)(?!.*\.\w{2,5}$)")  # includes M3U directives, but not `# a.mp4`
 NUMBER = r"\d+(?:\.\d+)?"
@@ -97,7 +103,7 @@ def read_text_table(file: str, columns: Collection[str], *, strict: bool = True)
         strict: Whether to refuse CSV with misplaced quotes, or with cells after the last named column.
     """
     content = _read_if_binary_table(file)
-    text = "" if content else read_text_file(file, file)
+    text = "" if content else read_limited_text(file)
     try:
         if content.startswith(PARQUET_SIGNATURE):
             yield from read_parquet_rows(content)
@@ -112,6 +118,11 @@ def read_text_table(file: str, columns: Collection[str], *, strict: bool = True)
             yield from _read_below_header(_number_lines(io.StringIO(text)), separators, columns, strict=strict)
     except SettingsError as error:
         raise SettingsError(Message("{}: {}", file, error)) from None
+
+
+def read_limited_text(file: str) -> str:
+    """Read a list or a table whole. Any failure, including an overlong line, raises SettingsError."""
+    return read_text_file(file, file, read=lambda opened: "".join(iter_limited_lines(opened)))
 
 
 def _is_json_table(file: str, text: str) -> bool:

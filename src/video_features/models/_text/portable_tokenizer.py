@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import html
+import json
 import string
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
@@ -42,7 +43,7 @@ class PortableTokenizer:
             padding. For `sentencepiece`, it is the model file in Base64.
         cleaning: The keys of the `CLEANING_STEPS` to apply first, in order.
         prompt: Text to prepend.
-        length: For `sentencepiece`, the number of tokens returned. Shorter texts are padded with the end-of-text token.
+        length: The most tokens that are returned. `sentencepiece` pads shorter texts with the end-of-text token.
         has_mask: Whether to return the attention mask too.
     """
 
@@ -50,7 +51,7 @@ class PortableTokenizer:
     model: str
     cleaning: Sequence[str] = ()
     prompt: str = ""
-    length: int = 0
+    length: int
     has_mask: bool = False
 
     def tokenize(self, text: str) -> Tokens:
@@ -66,9 +67,8 @@ class PortableTokenizer:
         text = self._clean(text)
         if self.library == "sentencepiece":
             return len(self._backend.encode(text)) + 1 > self.length  # + 1 for the end-of-text token
-        limit = self._backend.truncation["max_length"]
-        is_full = sum(self._backend.encode(text).attention_mask) == limit
-        return is_full and len(self._unlimited_backend.encode(text).ids) > limit
+        is_full = sum(self._backend.encode(text).attention_mask) == self.length
+        return is_full and len(self._unlimited_backend.encode(text).ids) > self.length
 
     def _clean(self, text: str) -> str:
         text = self.prompt + text
@@ -82,11 +82,7 @@ class PortableTokenizer:
 
         It is a separate copy, because another thread may be using `_backend`.
         """
-        from tokenizers import Tokenizer
-
-        backend = Tokenizer.from_str(self.model)
-        backend.no_truncation()
-        return backend
+        return _load_tokenizer(json.dumps(json.loads(self.model) | {"truncation": None}))
 
     @cached_property
     def _backend(self) -> Any:
@@ -94,9 +90,15 @@ class PortableTokenizer:
             from sentencepiece import SentencePieceProcessor
 
             return SentencePieceProcessor(model_proto=base64.b64decode(self.model))
-        from tokenizers import Tokenizer
+        return _load_tokenizer(self.model)
 
-        return Tokenizer.from_str(self.model)
+
+def _load_tokenizer(document: str) -> Any:
+    """Load a `tokenizer.json`. tokenizers 1.0 has another API for building a tokenizer, but reads the same files."""
+    from tokenizers import Tokenizer
+
+    tokenizer = Tokenizer.from_str(document)
+    return tokenizer.compile() if hasattr(tokenizer, "compile") else tokenizer  # since 1.0
 
 
 @cacheable_conversion
@@ -104,9 +106,10 @@ def describe_tokenizer(convert: Callable[[], PortableTokenizer], original: Calla
     """Return the fields of the converted tokenizer if it matches `original` on test texts."""
     try:
         converted = convert()
-    except (AttributeError, LookupError) as error:
+        tokens = [converted.tokenize(text) for text in PROBE_TEXTS]
+    except (AttributeError, LookupError, ValueError) as error:
         raise ConversionError(f"its tokenizer is not supported ({one_line_message(error)})") from error
-    if any(converted.tokenize(text) != original(text) for text in PROBE_TEXTS):
+    if tokens != [original(text) for text in PROBE_TEXTS]:
         raise ConversionError("its tokenizer could not be reproduced on test texts")
     return asdict(converted)
 
@@ -121,14 +124,10 @@ def convert_transformers_tokenizer(
         model = base64.b64encode(tokenizer.sp_model.serialized_model_proto()).decode()
         steps = (*cleaning, "punctuation", "whitespace")
         return PortableTokenizer(library="sentencepiece", model=model, cleaning=steps, length=length)
-    from tokenizers import Tokenizer
-
-    backend = Tokenizer.from_str(tokenizer.backend_tokenizer.to_str())
-    backend.enable_truncation(length, direction=tokenizer.truncation_side)
-    backend.no_padding()
-    if pads:
-        backend.enable_padding(direction=tokenizer.padding_side, pad_id=tokenizer.pad_token_id, length=length)
-    return PortableTokenizer(model=backend.to_str(), cleaning=cleaning, has_mask=has_mask)
+    document = json.loads(tokenizer.backend_tokenizer.to_str())
+    document["truncation"] = _describe_truncation(length, tokenizer.truncation_side)
+    document["padding"] = _describe_padding(length, tokenizer.padding_side, tokenizer.pad_token_id) if pads else None
+    return PortableTokenizer(model=json.dumps(document), cleaning=cleaning, length=length, has_mask=has_mask)
 
 
 def convert_open_clip_tokenizer(tokenizer: Any) -> PortableTokenizer:
@@ -137,18 +136,47 @@ def convert_open_clip_tokenizer(tokenizer: Any) -> PortableTokenizer:
     cleaning = OPEN_CLIP_CLEANING[tokenizer.clean_fn.__name__]
     if not hasattr(tokenizer, "bpe_ranks"):  # a wrapper of a transformers tokenizer
         return convert_transformers_tokenizer(tokenizer.tokenizer, length, pads=True, cleaning=cleaning)
-    from tokenizers import Regex, Tokenizer, models, pre_tokenizers, processors
+    pattern = f"(?i:{tokenizer.pat.pattern})"  # open_clip compiles it with IGNORECASE
+    words = {"type": "Split", "pattern": {"Regex": pattern}, "behavior": "Removed", "invert": True}
+    to_bytes = {"type": "ByteLevel", "add_prefix_space": False, "trim_offsets": True, "use_regex": False}
+    flags = {"single_word": False, "lstrip": False, "rstrip": False, "normalized": False, "special": True}
+    start_id, end_id = tokenizer.sot_token_id, tokenizer.eot_token_id
+    document = {
+        "version": "1.0",
+        "added_tokens": [
+            {"id": token_id, "content": tokenizer.decoder[token_id], **flags} for token_id in tokenizer.all_special_ids
+        ],
+        "pre_tokenizer": {"type": "Sequence", "pretokenizers": [words, to_bytes]},
+        "model": {
+            "type": "BPE",
+            "vocab": tokenizer.encoder,
+            "merges": list(tokenizer.bpe_ranks),
+            "end_of_word_suffix": "</w>",
+        },
+        "post_processor": {  # puts `cls` before the text, and `sep` after it
+            "type": "BertProcessing",
+            "cls": [tokenizer.decoder[start_id], start_id],
+            "sep": [tokenizer.decoder[end_id], end_id],
+        },
+        "truncation": _describe_truncation(length, "right"),
+        "padding": _describe_padding(length, "right", pad_id=0),
+    }
+    return PortableTokenizer(model=json.dumps(document), cleaning=cleaning, length=length)
 
-    backend = Tokenizer(models.BPE(tokenizer.encoder, list(tokenizer.bpe_ranks), end_of_word_suffix="</w>"))
-    words = pre_tokenizers.Split(Regex(tokenizer.pat.pattern), "removed", invert=True)
-    to_bytes = pre_tokenizers.ByteLevel(add_prefix_space=False, use_regex=False)
-    backend.pre_tokenizer = pre_tokenizers.Sequence([words, to_bytes])
-    backend.add_special_tokens([tokenizer.decoder[token] for token in tokenizer.all_special_ids])
-    markers = [("start", tokenizer.sot_token_id), ("end", tokenizer.eot_token_id)]
-    backend.post_processor = processors.TemplateProcessing(single="start $A end", special_tokens=markers)
-    backend.enable_truncation(length)
-    backend.enable_padding(pad_id=0, length=length)
-    return PortableTokenizer(model=backend.to_str(), cleaning=cleaning)
+
+def _describe_truncation(length: int, side: str) -> dict[str, Any]:
+    return {"direction": side.capitalize(), "max_length": length, "strategy": "LongestFirst", "stride": 0}
+
+
+def _describe_padding(length: int, side: str, pad_id: int) -> dict[str, Any]:
+    return {
+        "strategy": {"Fixed": length},
+        "direction": side.capitalize(),
+        "pad_to_multiple_of": None,
+        "pad_id": pad_id,
+        "pad_type_id": 0,
+        "pad_token": "[PAD]",
+    }
 
 
 def _fix_encoding(text: str) -> str:

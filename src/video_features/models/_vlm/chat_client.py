@@ -18,22 +18,26 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from PIL import Image
-
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped
 from ...errors import MediaError, ServerError
 from ...messages import AnyHint, Hint, Message, to_message
 from ...storage.http.retries import RetryableError
 from .base import RefusedClipError
-from .chat_protocol import Completion, Content, parse_completion, to_image_part, to_text_part
+from .chat_protocol import (
+    COMPLETIONS_PATH,
+    REFUSAL_STATUSES,
+    Completion,
+    Content,
+    build_request_body,
+    create_gray_frames,
+    parse_completion,
+)
 from .request_form import LIMIT_FIELDS, ReplySpec, RequestForm, find_accepted_form
 from .served_model import ServedModel
 from .server_connection import ServerConnection, StatusError
 
 log = logging.getLogger(__name__)
 
-COMPLETIONS_PATH = "chat/completions"
-REFUSAL_STATUSES = (400, 403, 413, 422)
 SHARED_FAILURE_SECONDS = 1.0  # the requests that have queued behind a failure do not wait for the server again
 LOGPROBS_HINT = "use a server that does, such as vLLM, llama-server or a recent Ollama"
 
@@ -80,7 +84,7 @@ class ChatClient:
 
     def request_reply_name(self) -> str:
         """Return the model that the server's replies name now, from a request with a small gray image."""
-        self.complete(_create_gray_frames(), "Describe the image.", ReplySpec(max_tokens=1))
+        self.complete(create_gray_frames(), "Describe the image.", ReplySpec(max_tokens=1))
         return self.model.reply_name
 
     def count_prompt_tokens(self, frames: Content, prompt: str, accepted_spec: ReplySpec) -> int | None:
@@ -131,7 +135,7 @@ class ChatClient:
 
     def _answers_at_once(self, prompt: str, spec: ReplySpec, form: RequestForm) -> bool:
         try:
-            self.connection.send_once(COMPLETIONS_PATH, self._build_body(_create_gray_frames(), prompt, spec, form))
+            self.connection.send_once(COMPLETIONS_PATH, self._build_body(create_gray_frames(), prompt, spec, form))
         except (RetryableError, StatusError, MediaError, ServerError) as error:
             log.debug("The gray image fails too: %s", error)
             return False
@@ -164,7 +168,7 @@ class ChatClient:
     def _send_gray_image(self, prompt: str, spec: ReplySpec, form: RequestForm) -> Exception | None:
         """Return the server's refusal, or None if it answers."""
         try:
-            self._send(_create_gray_frames(), prompt, spec, form)
+            self._send(create_gray_frames(), prompt, spec, form)
         except (StatusError, MediaError) as refusal:
             return refusal
         except RetryableError as failure:
@@ -206,9 +210,4 @@ class ChatClient:
         return replace(completion, num_reconnects=reply.num_reconnects)
 
     def _build_body(self, frames: Content, prompt: str, spec: ReplySpec, form: RequestForm) -> bytes:
-        messages = [{"role": "user", "content": [*frames, to_text_part(prompt)]}]
-        return json.dumps({"model": self.model.name, "messages": messages, **form.build_fields(spec)}).encode()
-
-
-def _create_gray_frames() -> Content:
-    return [to_image_part(Image.new("RGB", (64, 64), "gray"))]
+        return build_request_body(self.model.name, frames, prompt, form.build_fields(spec))

@@ -13,6 +13,8 @@ from typing import Any
 
 from PIL import Image
 
+COMPLETIONS_PATH = "chat/completions"
+REFUSAL_STATUSES = (400, 403, 413, 422)
 JPEG_QUALITY = 90
 
 Content = Sequence[Mapping[str, Any]]  # the parts of one message
@@ -52,6 +54,15 @@ def to_image_part(image: Image.Image) -> dict[str, Any]:
     return {"type": "image_url", "image_url": {"url": url}}
 
 
+def create_gray_frames() -> Content:
+    return [to_image_part(Image.new("RGB", (64, 64), "gray"))]
+
+
+def build_request_body(model_name: str, frames: Content, prompt: str, fields: Mapping[str, Any]) -> bytes:
+    messages = [{"role": "user", "content": [*frames, to_text_part(prompt)]}]
+    return json.dumps({"model": model_name, "messages": messages, **fields}).encode()
+
+
 def parse_completion(document: Any, quote: Callable[[str], str]) -> Completion:
     """Raises LookupError, TypeError, ValueError, AttributeError or OverflowError if the reply is malformed."""
     choice = document["choices"][0]
@@ -60,19 +71,28 @@ def parse_completion(document: Any, quote: Callable[[str], str]) -> Completion:
     message = choice.get("message")
     if message is None and (is_filtered or finish_reason == "length"):  # some services omit an empty message
         message = {}
-    refusal = message.get("refusal") or (finish_reason if is_filtered else "")
+    content = message.get("content") or ""
+    parts = content if isinstance(content, list) else [to_text_part(content)]
+    text = _join_parts(parts, "text")
+    refusal = message.get("refusal") or _join_parts(parts, "refusal") or (finish_reason if is_filtered else "")
     usage = document.get("usage") or {}
     thought_tokens = (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
     thoughts = str(message.get("reasoning") or message.get("reasoning_content") or "").strip()
+    has_thinking_part = any(part["type"] in ("thinking", "reasoning") for part in parts)
     return Completion(
         model=quote(str(document.get("model") or "")),
-        text=(message.get("content") or "").encode(errors="replace").decode(),  # JSON allows half of a surrogate pair
+        text=text.encode(errors="replace").decode(),  # JSON allows half of a surrogate pair
         finish_reason=finish_reason,
         refusal=quote(refusal),
-        has_thoughts=bool(thought_tokens or thoughts),
+        has_thoughts=bool(thought_tokens or thoughts or has_thinking_part),
         top_tokens=_parse_top_tokens(choice),
         prompt_tokens=int(usage.get("prompt_tokens") or 0) or None,
     )
+
+
+def _join_parts(parts: Content, kind: str) -> str:
+    """Return the text of the parts of one type. A part keeps its text under the name of its type."""
+    return "".join(part[kind] for part in parts if part["type"] == kind)
 
 
 def _parse_top_tokens(choice: Any) -> list[tuple[str, float]]:

@@ -5,32 +5,32 @@ from __future__ import annotations
 import difflib
 import logging
 import threading
-from pathlib import Path
+from http import HTTPStatus
 
 from ...errors import MediaError, ServerError, SettingsError
 from ...messages import Hint, either
 from ...storage.atomic_write import short_hash
 from ...storage.http.retries import RetryableError
+from .chat_protocol import COMPLETIONS_PATH, REFUSAL_STATUSES, build_request_body, create_gray_frames
+from .request_form import LIMIT_FIELDS, MIN_TOKEN_LIMIT
 from .server_connection import ADDRESS_HINT, ServerConnection, ServerReply, StatusError
 
 log = logging.getLogger(__name__)
 
 NO_LIST_STATUSES = (404, 405, 501)
 MAX_SHOWN_NAMES = 5
+ABSENT_NAME = "video-features-no-such-model"
 
 
 class ServedModel:
-    """The listed model of the requested name or, for "", the server's only model.
+    """The model of the requested name or, for "", the server's only model.
 
     Attributes:
-        name: The listed name, which requests and outputs use. Replies may have another, such as one with a date.
+        name: The name that requests and outputs use. Replies may have another, such as one with a date.
         reply_name: The name in the replies. Empty before the first reply, and if the server sends none.
-        shared_folder: Where the workers of a run agree on the name in the replies. A worker that starts after a change
-            of the model could not notice it by itself.
     """
 
     def __init__(self, connection: ServerConnection, requested: str) -> None:
-        self.shared_folder: Path | None = None
         self._connection = connection
         self._requested = requested
         self._lock = threading.Lock()
@@ -38,6 +38,7 @@ class ServedModel:
         self._other_reply_name = ""
         self._has_saved_outputs = False
         self._num_checked_reconnects = 0
+        self._is_unlisted = False
         self.name = self._select()
 
     def check_is_listed(self, reply: ServerReply) -> None:
@@ -52,7 +53,8 @@ class ServedModel:
         if was_sent_before_the_loss and self._is_server_down():  # it has finished its requests while shutting down
             return
         names = self._list_names()
-        if names is not None and self.name not in names:
+        is_missing = names is not None and self.name not in names
+        if is_missing and not (self._is_unlisted and self._serves_unlisted_name(names or [])):
             cause = f"{self._connection.address} no longer serves {self.name}"
             raise ServerError(cause, hints=["restart it with that model"])
         self._num_checked_reconnects = num_reconnects
@@ -100,10 +102,14 @@ class ServedModel:
         return False
 
     def _agree_with_workers(self, model_name: str, reply_name: str) -> str:
-        """Return the name in the first reply for this model in any worker. Each worker appends a line to one file."""
-        if self.shared_folder is None:
+        """Return the name in the first reply for this model in any worker. Each worker appends a line to one file.
+
+        A worker that starts after a change of the model could not notice it by itself.
+        """
+        folder = self._connection.shared_folder
+        if folder is None:
             return reply_name
-        path = self.shared_folder / short_hash(f"{self._connection.address} {model_name}", 16)
+        path = folder / short_hash(f"{self._connection.address} {model_name}", 16)
         try:
             with path.open("a", encoding="utf-8") as file:
                 file.write(f"{reply_name}\n")
@@ -117,18 +123,55 @@ class ServedModel:
         if names is None or self._requested in names:
             return self._requested
         address, quote = self._connection.address, self._connection.quote
-        if not names:
-            raise ServerError(f"{address} lists no model", hints=["load one into the server"])
         if not self._requested and len(names) == 1:
             return names[0]
         if f"{self._requested}:latest" in names:  # Ollama's default tag
             return f"{self._requested}:latest"
+        if self._requested and self._serves_unlisted_name(names):
+            self._is_unlisted = True
+            return self._requested
+        if not names:
+            raise ServerError(f"{address} lists no model", hints=["load one into the server"])
         problem = "has several models; it lists"
         if self._requested:
             problem = f"has no model named {self._requested}; the closest that it lists:"
             names = _find_closest(self._requested, names)
         hint = Hint("choose one, as in {model_name}", model_name=quote(names[0]))
         raise SettingsError(f"{address} {problem} {quote(', '.join(names))}", hints=[hint])
+
+    def _serves_unlisted_name(self, listed: list[str]) -> bool:
+        """Return whether the requested name selects a model, as `NAME:nitro` on OpenRouter or a deployment on Azure.
+
+        An answer alone proves nothing: llama-server answers to any name with its only model, and may repeat the name.
+        """
+        reply_name = self._request_reply_name(self._requested)
+        if reply_name is None:
+            return False
+        base_name = self._requested.rpartition(":")[0] or self._requested
+        is_confirmed = reply_name in (self._requested, base_name)
+        if is_confirmed and (len(listed) > 1 or base_name in listed):
+            return True
+        return self._request_reply_name(ABSENT_NAME) is None
+
+    def _request_reply_name(self, name: str) -> str | None:
+        """Send the gray image under a name. Return the reply's `model`, or None if the server refuses the request."""
+        connection = self._connection
+        for limit_field in LIMIT_FIELDS:
+            body = build_request_body(name, create_gray_frames(), "Say OK.", {limit_field: MIN_TOKEN_LIMIT})
+            try:
+                reply = connection.send(COMPLETIONS_PATH, body).document
+            except StatusError as error:
+                if error.status not in (*REFUSAL_STATUSES, HTTPStatus.NOT_FOUND):
+                    raise connection.explain_status(error) from None
+                log.debug("A request for %s with %s is refused: %s", name, limit_field, error)
+            except RetryableError as error:
+                raise connection.explain_outage(error) from None
+            except MediaError as error:
+                raise ServerError(error, hints=[ADDRESS_HINT]) from None
+            else:
+                is_completion = isinstance(reply, dict) and "choices" in reply
+                return str(reply.get("model") or "") if is_completion else None
+        return None
 
     def _list_names(self) -> list[str] | None:
         """Return None if the server has no list, and the user has named the model."""

@@ -219,7 +219,7 @@ def get_client(extractor: ExtractorCore) -> ChatClient | None:
 def share_folder(extractors: Sequence[ExtractorCore], folder: Path) -> None:
     """Give the served models of a run the temporary folder that all its workers share."""
     for client in filter(None, map(get_client, extractors)):
-        client.model.shared_folder = folder
+        client.connection.shared_folder = folder
 
 
 def _stop_with_clip(clip: Clip) -> None:

@@ -10,15 +10,21 @@ import math
 import os
 import time
 import urllib.parse
+from http import HTTPStatus
+from pathlib import Path
 from typing import Any, NamedTuple
 
+from ... import __version__
+from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError, ServerError, SettingsError, describe_os_error, escape_unprintable, shorten
 from ...messages import AnyHint, Hint, Message
 from ...settings import RunSettings
+from ...storage.atomic_write import short_hash
 from ...storage.http.connection import CERTIFICATE_ADVICE, is_certificate_error
 from ...storage.http.json_endpoint import MAX_REPLY_BYTES, HttpReply, send_request
 from ...storage.http.retries import (
+    Deadline,
     RetryableError,
     call_with_retries,
     format_http_status,
@@ -60,14 +66,20 @@ class ServerConnection:
         address: The server's URL without credentials, for messages.
         max_silence_seconds: How long to wait while the server answers no request at all.
         num_reconnects: Grows whenever the connection is lost. The server may have restarted with other options.
+        shared_folder: A temporary folder that all workers of a run share.
     """
 
     def __init__(self, address: str) -> None:
         self.address = display_location(address)
         self.max_silence_seconds = RunSettings.stall_limit_seconds
         self.num_reconnects = 0
+        self.shared_folder: Path | None = None
         self._url = urllib.parse.urlsplit(address)
-        self._headers = {"Content-Type": "application/json", "Accept": "application/json"}
+        self._headers = {
+            "Content-Type": "application/json",
+            "Accept": "application/json",
+            "User-Agent": f"video_features/{__version__}",  # firewalls turn away requests without one
+        }
         self._secrets: list[str] = []
         self._authorize()
         self._was_reached = False
@@ -78,7 +90,7 @@ class ServerConnection:
         """POST a body, or GET without one.
 
         Raises:
-            RetryableError: The request has failed for `MAX_FAILING_SECONDS`.
+            RetryableError: The request has failed for `MAX_FAILING_SECONDS`. Under a rate limit, so have all others.
             StatusError: The server has rejected the request.
             MediaError: The reply is malformed.
             ServerError: The server cannot be reached, or stays silent.
@@ -97,13 +109,12 @@ class ServerConnection:
                     was_disconnected = True
                     self.num_reconnects += 1  # at once, because other requests are answered during the pause
                 failing_since = min(failing_since, time.monotonic())
-                if time.monotonic() - failing_since > WARN_AFTER_SECONDS and not self._has_warned:
-                    self._has_warned = True
-                    log.warning("%s: %s; retrying for up to %g s", self.address, error, MAX_FAILING_SECONDS)
+                self._warn_about_wait(error, time.monotonic() - failing_since)
                 raise
 
+        deadline = Deadline(MAX_FAILING_SECONDS, self._find_last_answer)
         try:
-            reply = call_with_retries(attempt, self.address, PAUSES_SECONDS, deadline_seconds=MAX_FAILING_SECONDS)
+            reply = call_with_retries(attempt, self.address, PAUSES_SECONDS, max_wait=math.inf, deadline=deadline)
         finally:
             if was_disconnected:  # again, because a check during the pause may still have reached the old server
                 self.num_reconnects += 1
@@ -129,7 +140,7 @@ class ServerConnection:
             raise self._explain_connection_error(error) from None
         self._was_reached = True
         document = self._read_reply(reply)
-        self._answered_at = time.monotonic()
+        self._record_answer()
         return document
 
     def quote(self, text: str) -> str:
@@ -159,6 +170,41 @@ class ServerConnection:
         if self._url.username is None:
             return hint
         return Hint("correct the login in {server}, or remove it and {}", hint)
+
+    def _warn_about_wait(self, error: RetryableError, failing_seconds: float) -> None:
+        retry_after = error.retry_after or 0.0
+        is_brief = failing_seconds + retry_after <= WARN_AFTER_SECONDS
+        if self._has_warned or is_brief or retry_after >= MAX_FAILING_SECONDS:  # the last ends the run with an error
+            return
+        self._has_warned = True
+        if error.status == HTTPStatus.TOO_MANY_REQUESTS:
+            log.warning("%s: %s; the run slows down to the server's quota", self.address, error)
+        else:
+            log.warning("%s: %s; retrying for up to %g s", self.address, error, MAX_FAILING_SECONDS)
+
+    @property
+    def _answer_marker(self) -> Path | None:
+        """A file that every worker touches after an answer, because the workers share the server's quota."""
+        if self.shared_folder is None:
+            return None
+        return self.shared_folder / f"{short_hash(self.address, 16)}.answered"
+
+    def _record_answer(self) -> None:
+        self._answered_at = time.monotonic()
+        marker = self._answer_marker
+        if marker is not None:
+            with log_and_ignore(OSError, log, "Cannot write %s", marker):  # as on another machine of a Ray cluster
+                marker.touch()
+                os.utime(marker, (time.time(), time.time()))  # the file system may have another clock
+
+    def _find_last_answer(self) -> float:
+        """Return the `time.monotonic()` of the last answer that any worker of the run has received."""
+        marker = self._answer_marker
+        if marker is not None:
+            with log_and_ignore(OSError, log, "No other worker's answer is known"):
+                age_seconds = time.time() - marker.stat().st_mtime
+                return max(self._answered_at, time.monotonic() - age_seconds)
+        return self._answered_at
 
     def _read_reply(self, reply: HttpReply) -> Any:
         if reply.status != 200:

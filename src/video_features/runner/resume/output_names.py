@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
-from pathlib import Path, PurePosixPath
+from pathlib import Path, PurePosixPath, PureWindowsPath
 
 from ...errors import escape_unprintable
 from ...inputs.tasks import Task, get_output_name, list_member_names
@@ -17,7 +17,7 @@ from ...media.sources.image_folders import is_series_path
 from ...media.sources.image_series import NUMBER_FIELD
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either
-from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names
+from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names, qualify_name
 from ...outputs.readers.videos.name_origins import find_given_id
 from ...outputs.readers.videos.saved_videos import SavedSource
 from ...settings import RunSettings
@@ -34,6 +34,8 @@ from ...storage.paths.member_paths import get_holding_file, join_member_path
 from .known_videos import KnownVideos
 
 log = logging.getLogger(__name__)
+
+USUAL_MAX_DEPTH = 2  # the parent folders in a listed video's name, unless its list needs more
 
 
 class OutputNames:
@@ -108,12 +110,42 @@ class OutputNames:
         A symlink whose outputs an older release saved keeps the name of those outputs.
         """
         name = self._find_legacy_link_name(task, candidates)
-        if name is None:
-            free_names = (candidate for candidate in candidates if self._is_free(candidate, task))
-            name = next(free_names, candidates[-1])
-        if self._may_lengthen_names and name != candidates[0]:
-            self._warn_about_taken_name(task, candidates[0], name)
+        if name is not None:
+            return name
+        depth = 0
+        if self._is_named_by_list(task):
+            depth = min(self._list_depth, len(candidates) - 2)  # the last candidate has a hash instead of folders
+        # A shorter name is only for a moved video whose outputs already have that name.
+        usable = [*filter(self._known.list_holders, candidates[:depth]), *candidates[depth:]]
+        free_names = (candidate for candidate in usable if self._is_free(candidate, task))
+        name = next(free_names, candidates[-1])
+        if self._may_lengthen_names and name in candidates[depth + 1 :]:
+            self._warn_about_taken_name(task, candidates[depth], name)
         return name
+
+    def _is_named_by_list(self, task: Task) -> bool:
+        """Return whether a task's candidates are those of `list_qualified_names`."""
+        if not self._may_lengthen_names or task.packed is not None or is_series_path(task.video.path):
+            return False
+        return self._find_parent(task.video.path) is None
+
+    @cached_property
+    def _list_depth(self) -> int:
+        """The fewest parent folders that tell the listed videos apart. All new output names start with that many."""
+        videos = [video for video in self._videos if video.id is None and not video.is_in_memory]
+        videos = [video for video in videos if not is_http_url(video.path) and not is_series_path(video.path)]
+        videos = [video for video in videos if get_holding_file(video.path) == video.path]
+        names = [video.named(PureWindowsPath(video.path).stem).casefold() for video in videos]
+        name_counts = Counter(names)
+        namesakes = {
+            (name, get_address(video.path)) for name, video in zip(names, videos, strict=True) if name_counts[name] > 1
+        }
+        max_depth = max((len(PureWindowsPath(address).parts) for _, address in namesakes), default=0)
+
+        def count_names(depth: int) -> int:
+            return len({qualify_name(name, address, depth).casefold() for name, address in namesakes})
+
+        return max(range(max_depth + 1), key=count_names)  # the first of equal counts
 
     def _warn_about_taken_name(self, task: Task, taken: str, name: str) -> None:
         """Warn, once per run, that a video is saved as `name` because another video has outputs named `taken`."""
@@ -224,7 +256,7 @@ class OutputNames:
             return [name, with_suffix, f"{with_suffix}-{short_hash(task.identity.address, DIGEST_DIGITS)}"]
         # HTTP URLs are excluded: their recorded address omits the query string, so it may not be unique.
         if self._may_lengthen_names and not is_http_url(task.identity.address):
-            return list_qualified_names(task.name, task.identity.address)
+            return list_qualified_names(task.name, task.identity.address, max(self._list_depth, USUAL_MAX_DEPTH))
         return []
 
     def _list_archive_member_names(self, task: Task) -> list[str]:

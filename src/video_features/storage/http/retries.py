@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from email.message import Message
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped
 from ...errors import iter_causes, one_line_message
@@ -29,6 +29,27 @@ MAX_RETRY_WAIT_SECONDS = 300.0
 LOGGED_WAIT_SECONDS = 5.0  # only longer waits are logged
 JITTER = 0.2  # waits are extended by up to this fraction, so that processes do not all retry at the same moment
 HUB_PAUSES_SECONDS = (0.5, 1.0)  # between attempts, unless the Hub sends Retry-After
+
+
+class Deadline(NamedTuple):
+    """Limits retries by time instead of by number. Waits are then not logged, which is left to the caller.
+
+    Attributes:
+        seconds: How long to retry after the first failure. A `Retry-After` beyond that ends the retries at once.
+        get_answered_at: Returns the `time.monotonic()` of the server's last answer to any request. After HTTP 429,
+            `seconds` count from that answer: the server works, and other requests have only used up its quota.
+    """
+
+    seconds: float
+    get_answered_at: Callable[[], float] = lambda: -math.inf
+
+    def is_missed(self, error: RetryableError, failing_since: float) -> bool:
+        now = time.monotonic()
+        retry_after = error.retry_after or 0.0
+        if error.status != HTTPStatus.TOO_MANY_REQUESTS:
+            return now + retry_after >= failing_since + self.seconds
+        unanswered_seconds = now - max(failing_since, self.get_answered_at())
+        return unanswered_seconds >= self.seconds or retry_after >= self.seconds
 
 
 class RetryableError(OSError):
@@ -83,7 +104,7 @@ def call_with_retries(
     pauses: Sequence[float],
     *,
     max_wait: float = MAX_RETRY_WAIT_SECONDS,
-    deadline_seconds: float | None = None,
+    deadline: Deadline | None = None,
 ) -> T:
     """Call `request`, retrying while it raises RetryableError. The last failure is re-raised.
 
@@ -93,32 +114,32 @@ def call_with_retries(
             has progressed does not count, and the pauses start over.
         max_wait: The longest total wait for `Retry-After`, in seconds. After a host has refused requests for this
             long, its `Retry-After` is ignored until a request succeeds.
-        deadline_seconds: Retry for this long after the first failure, repeating the last pause. A `Retry-After` beyond
-            the deadline ends the retries at once.
+        deadline: Retry until then, repeating the last pause.
     """
     host = url_host(url)
     waited = 0.0
     attempts = 0
     failing_since = math.inf
+    log_level = logging.WARNING if deadline is None else logging.DEBUG
     while True:
         attempts += 1
         # If any request to this host was rate limited, first wait until that limit ends.
         cooldown = _rate_limited_until.get(host, 0.0) - time.monotonic()
         if 0 < cooldown <= max_wait - waited:
             waited += cooldown
-            _wait(cooldown, f"{host}: too many requests")
+            _wait(cooldown, f"{host}: too many requests", log_level)
         try:
             result = request()
         except RetryableError as error:
             if error.has_progressed:
                 attempts, waited = 0, 0.0
                 _refused_since.pop(host, None)
-                _wait(pauses[0], f"{host}: {error}")
+                _wait(pauses[0], f"{host}: {error}", log_level)
                 continue
             now = time.monotonic()
             retry_after = error.retry_after
             failing_since = min(failing_since, now)
-            if deadline_seconds is not None and now + (retry_after or 0) >= failing_since + deadline_seconds:
+            if deadline is not None and deadline.is_missed(error, failing_since):
                 raise
             # Time that other requests have already spent waiting for this host also counts toward `max_wait`.
             refused_seconds = 0.0 if retry_after is None else _record_refusal(host, now)
@@ -129,12 +150,12 @@ def call_with_retries(
                 pause = max(retry_after, pause)
                 if error.status == HTTPStatus.TOO_MANY_REQUESTS:
                     _rate_limited_until[host] = now + retry_after
-            elif deadline_seconds is None and attempts > len(pauses):
+            elif deadline is None and attempts > len(pauses):
                 advice = f"; retry in {retry_after:.0f} s" if retry_after else ""
                 error.args = (f"{error}, after {attempts} tries{advice}",)
                 raise
             waited += pause
-            _wait(pause, f"{host}: {error}")
+            _wait(pause, f"{host}: {error}", log_level)
         else:
             _refused_since.pop(host, None)
             return result
@@ -224,10 +245,10 @@ def _parse_retry_after(headers: Headers) -> float | None:
         return None
 
 
-def _wait(seconds: float, reason: str) -> None:
+def _wait(seconds: float, reason: str, log_level: int) -> None:
     """Sleep with jitter, raising KeyboardInterrupt as soon as this thread is canceled."""
     if seconds > LOGGED_WAIT_SECONDS:
-        log.warning("%s; retrying in %.0f s", reason, seconds)
+        log.log(log_level, "%s; retrying in %.0f s", reason, seconds)
     end = time.monotonic() + seconds * random.uniform(1, 1 + JITTER)
     remaining = end - time.monotonic()
     while remaining > 0:
