@@ -107,11 +107,13 @@ test-nfs: $(READY)
 test-servers: $(SERVERS)/.ready
 	MODEL_SERVERS=$(CURDIR)/$(SERVERS) scripts/loopback_only.sh $(BIN)/pytest $(JUNIT) $(SERVER_TESTS)
 
-# What a new user gets today. `doctor` fails if a model falls back from OpenVINO.
+# What a new user gets today. The demo runs without `dev`, whose packages hold back releases, such as that of tokenizers.
+# Its script and `doctor` fail if a model or a tokenizer falls back to PyTorch.
 test-newest: | $(UV)
 	$(UV) venv --allow-existing --python $(NEWEST_PYTHON) $(NEWEST)
+	$(UV) pip install --no-cache --python $(NEWEST) --upgrade --exact --editable '.[demo]'
+	$(NEWEST)/bin/python scripts/demo_without_fallbacks.py
 	$(UV) pip install --no-cache --python $(NEWEST) --upgrade --editable '.[demo,dev]'
-	$(NEWEST)/bin/video-features demo -o $$(mktemp -d)
 	$(NEWEST)/bin/video-features doctor timm --model tf_efficientnet_lite0
 	$(NEWEST)/bin/video-features doctor timm shots
 	$(ONE_BLAS_THREAD) $(NEWEST)/bin/pytest $(PARALLEL) $(JUNIT) $(NEWEST_TESTS)

@@ -54,7 +54,7 @@ from video_features.outputs.readers import index
 from video_features.outputs.readers.caching import cached_folder
 from video_features.runtimes import thread_pools
 from video_features.storage.http import retries
-from video_features.weights import hub_download, resolve
+from video_features.weights import hub_download
 
 CORES = sorted(os.sched_getaffinity(0)) if sys.platform == "linux" else []
 NETWORK_LOG = Path(tempfile.gettempdir(), f"video_features_network_{os.getpid()}.log")
@@ -298,7 +298,7 @@ def seeded_generators() -> None:
 @pytest.fixture(autouse=True)
 def no_logged_warnings() -> None:
     """Forget the warnings that a process logs only once."""
-    for warn in (log_once, warn_shadowed_builtin, index._warn_once, resolve._report_mirror):
+    for warn in (log_once, warn_shadowed_builtin, index._warn_once):
         warn.cache_clear()
     cached_folder._warned_folders.clear()
 

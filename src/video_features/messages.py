@@ -37,8 +37,8 @@ LOGGED_BY_PARENT = "is_logged_by_parent"
 # Of the workers' log records that have the same value of this attribute, the parent logs only the first.
 LOG_TOPIC = "log_topic"
 
-# {setting: its shorter name as a keyword and option}. Config files and metadata use the long names, which are accepted
-# everywhere.
+# {setting: its shorter name as a keyword, an option and a config key}. Metadata and `key=value` commands use the long
+# names, which are accepted everywhere.
 ALIASES = {
     "output_path": "output",
     "model_name": "model",

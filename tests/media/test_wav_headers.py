@@ -88,8 +88,12 @@ def test_floats_above_full_scale_are_not_clipped(tmp_path: Path, container: Any,
     (path := tmp_path / "a.wav").write_bytes(container(form(32, valid, tag=3), wave.tobytes()))
     with open_source(path) as source:
         found = np.concatenate([chunk.waveform for chunk in iter_samples(source, source.audio)])
-        (warning,) = source.warnings.texts()
+        assert not source.warnings.texts()
     np.testing.assert_array_equal(found, wave)
+    with open_source(path) as source:
+        for chunk in iter_samples(source, source.audio):
+            Downmixer(in_16_bits=True).mix(chunk)
+        (warning,) = source.warnings.texts()
     assert warning.startswith(f"the audio peaks at {20 * np.log10(np.abs(wave).max()):.1f} dB above full scale")
 
 

@@ -629,6 +629,80 @@ def test_unlisted_name_shows_the_closest(server):
         caption(server, model="flash-2.5")
 
 
+def refuse_other_names(server, served_name):
+    """Reply as Azure does to a deployment that does not exist."""
+    server.intercept = lambda chat, request: chat.body["model"] != served_name and send_error(request, 404, "Not found")
+
+
+@pytest.mark.parametrize(
+    ("name", "reply_name"),
+    [("team/vision:nitro", "team/vision"), ("my-deployment", "catalog-2026-01-31"), ("my-alias", "my-alias")],
+)
+def test_name_that_is_served_but_not_listed(server, clock, name, reply_name):
+    server.models = ["team/vision", "catalog-2026-01-31"]
+    server.edit = lambda completion: completion.update(model=reply_name)
+    refuse_other_names(server, name)
+    refuse = server.intercept
+    hangs_up = lambda chat: server.questions == [chat]  # noqa: E731  # the list is then read again
+    server.intercept = lambda chat, request: hangs_up(chat) or refuse(chat, request)
+
+    (outcome,) = caption(server, model=name)
+
+    assert (outcome.features.model_name, outcome.features.texts) == (name, ["5 15"])
+    with pytest.raises(SettingsError, match="has no model named typo"):
+        caption(server, model="typo")
+
+
+@pytest.mark.parametrize("repeats_name", [False, True])
+def test_server_that_answers_to_any_name_gets_no_frames_for_an_unlisted_one(server, repeats_name):
+    if repeats_name:
+        server.edit = lambda completion: completion.update(model=server.chats[-1].body["model"])
+    with pytest.raises(SettingsError, match="has no model named larger"):
+        caption(server, model="larger")
+    assert not server.questions
+
+
+def test_reply_may_be_a_list_of_parts(server):
+    thoughts = {"type": "thinking", "thinking": [{"type": "text", "text": "Gray."}]}
+    parts = [thoughts, {"type": "text", "text": "Two "}, {"type": "text", "text": "frames."}]
+    server.edit = lambda completion: completion["choices"][0]["message"].update(content=parts)
+    (outcome,) = caption(server)
+    assert outcome.features.texts == ["Two frames."]
+
+
+def test_requests_have_a_user_agent(server):
+    caption(server)
+    assert server.chats[0].headers["User-Agent"].startswith("video_features/")
+
+
+@pytest.mark.parametrize("headers", [{"Retry_After": 60}, {}])
+@pytest.mark.parametrize("is_other_worker", [False, True])
+def test_quota_that_other_requests_use_up_only_delays_a_request(server, clock, caplog, headers, is_other_worker):
+    connection = server_connection.ServerConnection(server.address)
+    other = server_connection.ServerConnection(server.address) if is_other_worker else connection
+    connection.shared_folder = other.shared_folder = Path.cwd()
+
+    def answer_only_the_other(chat, request):
+        if clock.waited < 900:
+            other.send("models")
+            return send_error(request, 429, "Rate limit exceeded", **headers)
+        return send_json(request, {"choices": []})
+
+    server.intercept = answer_only_the_other
+    assert connection.send("chat/completions", b"{}").document == {"choices": []}
+    assert_warnings(get_warnings(caplog), "slows down")
+    if headers:
+        assert len(server.chats) <= 16  # one per minute
+
+
+@pytest.mark.parametrize("headers", [{"Retry_After": 60}, {}])
+def test_spent_quota_stops_the_run(server, clock, headers):
+    server.intercept = lambda chat, request: send_error(request, 429, "No credit", **headers)
+    with pytest.raises(ServerError, match="No credit"):
+        caption(server)
+    assert 120 <= clock.waited < 200
+
+
 def abort(request):
     return send_json(request, {"choices": [{"message": {"content": "5"}, "finish_reason": "abort"}]})
 
@@ -827,6 +901,8 @@ FAULTS_OF_ONE_VIDEO = {
     "moderation": (lambda request: send_error(request, 403, "Flagged"), "403 Forbidden: Flagged"),
     "403 inside": (lambda request: send_json(request, {"error": {"code": 403, "message": "No"}}), "403 Forbidden: No"),
     "refusal": (reply_with(message={"content": None, "refusal": "No\x1b[2J"}), "refuses to answer (No\\x1b[2J)"),
+    "refusal part": (reply_with(message={"content": [{"type": "refusal", "refusal": "No"}]}), "refuses to answer (No)"),
+    "only a thinking part": (reply_with(message={"content": [{"type": "thinking"}]}), "raise max_tokens"),
     "filter": (reply_with(message={"content": "A"}, finish_reason="content_filter"), "(content_filter)"),
     "filter with a reason": (
         reply_with(message={"content": "A"}, finish_reason="content_filter: RECITATION"),

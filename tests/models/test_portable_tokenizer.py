@@ -15,6 +15,7 @@ from video_features.models.clip.modeling_clip import ClipTextTower
 pytest.importorskip("transformers")
 
 TEXTS = ["A Dog_jumps!!", "they'll   pay 3.50 €", "rain &amp;amp; schÃ¶n", "<end_of_text> dog", "雨", "dog rain " * 60]
+TEXTS.append("IT'S HERE")  # open_clip splits words without regard to case
 
 
 @pytest.mark.sample(quick=2, ci=2)

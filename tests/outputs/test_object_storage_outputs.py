@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 import s3fs
 from aiobotocore.client import AioBaseClient
+from botocore.exceptions import ClientError
 from click.testing import CliRunner
 
 from plugins import install
@@ -27,6 +28,7 @@ from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.provenance import Provenance
 from video_features.results import Outcome
+from video_features.storage import open_storage
 
 __all__ = ["s3"]
 
@@ -109,6 +111,43 @@ def test_new_video_needs_no_delete_permission(out: str, lists: bool, monkeypatch
     sink = FileSink(out, NUMPY, overwrite=True, cache_listings=lists)
     with sink.stage("a", Provenance("f", {}, {}, {}), ExtraFiles()) as staging:
         assert len(sink.write("a", features, staging).files) == 5
+
+
+@pytest.fixture
+def denied_deletes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Deny deletes as S3 does: a single one with 403, and a bulk delete with an error for each key inside a 200."""
+    call = AioBaseClient._make_api_call
+
+    async def deny(client: Any, operation: str, parameters: dict[str, Any]) -> Any:
+        denial = {"Code": "AccessDenied", "Message": "Access Denied"}
+        if operation == "DeleteObject":
+            raise ClientError({"Error": denial}, operation)
+        if operation == "DeleteObjects":
+            return {"Errors": [{"Key": entry["Key"], **denial} for entry in parameters["Delete"]["Objects"]]}
+        return await call(client, operation, parameters)
+
+    monkeypatch.setattr(AioBaseClient, "_make_api_call", deny)
+
+
+@pytest.mark.usefixtures("denied_deletes")
+def test_denied_delete_is_an_error(out: str) -> None:
+    storage = open_storage(out)
+    for name in "ab":
+        put(f"{out}/{name}", b"old")
+    for names in (["a"], ["a", "b"]):
+        with pytest.raises(OutputError, match=r"/a: cannot be removed .*Access Denied"):
+            storage.remove(names)
+    with pytest.raises(OutputError, match=r"/a: cannot be removed .*Access Denied"):
+        storage.remove_unchanged(storage.stat_files(""))
+    storage.remove(["absent", "absent too"])
+
+
+@pytest.mark.usefixtures("denied_deletes")
+def test_overwrite_fails_if_the_former_arrays_would_remain(videos: list[Path], out: str) -> None:
+    assert statuses(extract_colour(videos[0], out)) == ["done"]
+    (outcome,) = extract_colour(videos[0], out, format="pickle", overwrite=True)
+    assert outcome.status == "failed" and "cannot be removed" in outcome.reason
+    assert not [name for name in objects(out) if name.endswith(".pkl")]
 
 
 def test_second_run_lists_once_and_writes_nothing(

@@ -52,6 +52,9 @@ def check_sorted_by_path(stacked):
     assert stacked.embeddings[:, 0] == pytest.approx([40, 80, 120, 160, 200], abs=3)
     assert list(stacked.paths) == [str(Path(path).absolute()) for path in ["v/a.mp4"] * 2 + ["v/b.mp4"] * 3]
     assert list(stacked.names) == list("aabbb")
+    np.savez("all.npz", paths=stacked.paths, names=stacked.names)
+    with np.load("all.npz", allow_pickle=False) as loaded:
+        assert (list(loaded["paths"]), list(loaded["names"])) == (list(stacked.paths), list("aabbb"))
     assert stacked.start_seconds.tolist() == [0, 1, 0, 1, 2]
     assert stacked.end_seconds.tolist() == [1, 2, 1, 2, 3]
 

@@ -69,3 +69,29 @@ def test_two_naming_rules_in_one_list_are_reported(caplog: pytest.LogCaptureFixt
     extract_list("run1/a.avi", "run2/a.avi", "run1/b.avi")
     assert {video.name for video in open_index("out").videos} == {"a", "run2/a", "b"}
     assert_warnings(get_warnings(caplog), "id=COLUMN")
+
+
+def list_names() -> list[str]:
+    return sorted(video.name for video in open_index("out").videos)
+
+
+def test_all_outputs_are_named_alike_if_names_repeat(caplog: pytest.LogCaptureFixture) -> None:
+    extract_list("run1/a.avi", "run1/b.avi", "run2/a.avi")
+    assert list_names() == ["run1/a", "run1/b", "run2/a"]
+    assert not get_warnings(caplog)
+
+
+def test_names_have_as_many_folders_as_tell_the_videos_apart() -> None:
+    paths = ["day1/cam/raw/a.avi", "day2/cam/raw/a.avi", "day2/cam/raw/b.avi"]
+    for content, path in enumerate(map(Path, paths), start=4):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(encode(content))
+    extract_list(*paths)
+    assert list_names() == [path.removesuffix(".avi") for path in paths]
+
+
+def test_existing_outputs_keep_their_names_when_names_begin_to_repeat() -> None:
+    extract_list("run1/a.avi", "run1/b.avi")
+    Path("run1/b.avi").rename("run2/b.avi")
+    extract_list("run1/a.avi", "run2/a.avi", "run2/b.avi")
+    assert list_names() == ["a", "b", "run2/a"]

@@ -49,12 +49,12 @@ class CommandOptions:
 
 @dataclass(frozen=True)
 class ConfigKeys:
-    """Formats settings as the keys of config files: `extraction_fps`, unless the user wrote `fps`."""
+    """Formats settings as the keys of config files: `fps`, unless the user wrote `extraction_fps`."""
 
     spellings: Mapping[str, str] = field(default_factory=dict)
 
     def spell(self, setting: Setting) -> str:
-        return setting.as_keyword(self.spellings)
+        return setting.as_keyword({**ALIASES, **self.spellings})
 
 
 @dataclass(frozen=True)

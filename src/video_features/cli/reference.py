@@ -32,7 +32,7 @@ from ..models.custom.base import CustomFeature, FeatureRef
 from ..models.lookup import Selection, format_config_command, resolve_settings, select
 from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
-from ..settings.config_files import FEATURE_KEY
+from ..settings.config_files import FEATURE_KEY, resolve_run_aliases
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names, is_known_setting
 from ..settings.recipes import find_recipe
 from ..settings.reference_config import (
@@ -196,7 +196,7 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     file = values.pop(CONFIG_KEY, None)
     if file is None:
         return values
-    file_values = read_config_values(file, f"{CONFIG_KEY}={file}")
+    file_values = resolve_run_aliases(read_config_values(file, f"{CONFIG_KEY}={file}"), classes=())
     if values.get("devices") is not None:  # the reference tool's configs set `device`, which excludes `devices`
         file_values.pop("device", None)
     return merge_settings(file_values, values, registry.names())

@@ -212,6 +212,7 @@ class SourceWarnings:
         lost_ranges: What any decoding pass has found to be lost. `finish` logs the ranges that affect `segment`.
         skipped_ranges: Further lost ranges, as at the start of a track, each of which has a warning of its own.
         salvaged_ends: By media type, the time of the last sample of a track that ends before its declared end.
+        clips_audio: Whether a model gets the audio in 16 bits. Only then are peaks above full scale worth a warning.
     """
 
     def __init__(self, location: str) -> None:
@@ -219,6 +220,7 @@ class SourceWarnings:
         self.lost_ranges: set[LostRange] = set()
         self.skipped_ranges: set[LostRange] = set()
         self.salvaged_ends: dict[str, Fraction] = {}
+        self.clips_audio = False
         self.segment = Segment()
         self._location = location
         self._texts: dict[str, None] = {}  # an ordered set

@@ -63,7 +63,10 @@ class _Required:
         self._name = name
 
     def __get__(self, instance: object, owner: type) -> NoReturn:
-        raise SettingsError(f"{owner.__module__}.{owner.__name__} lacks `{self._name}`; add it as a class attribute")
+        hints = ["add it as a class attribute"]
+        if self._name == "weights":
+            hints.append("a model without a checkpoint declares `weights = Weights(path=Path(__file__))`")
+        raise SettingsError(f"{owner.__name__} lacks `{self._name}`", hints=hints)
 
 
 def _required() -> Any:

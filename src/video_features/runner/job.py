@@ -33,7 +33,7 @@ from .finishing import (
 from .notices import RunNotices, describe_idle_tensor_cores
 from .preparing.prepared_run import PreparedRun, prepare_run
 from .request import Request
-from .resume.update_decision import NO_EXTRAS
+from .resume.update_decision import NO_EXTRAS, Decision, Verb
 from .run_registration import register_run, save_settings
 from .scheduler import Scheduler
 from .scheduling.suspended_runs import allow_takeover
@@ -71,6 +71,7 @@ class Job:
         self.num_pruned: int = 0
         self._has_outcomes: bool = False
         self._has_suggested_fast: bool = False
+        self._extracting_names: set[str] = set()  # the extractors that have had work
 
     def outcomes(self, observer: Observer | None = None) -> Iterator[Outcome]:
         """Yield each video's outcomes as it finishes. Raises WriteError if the output folder becomes unwritable.
@@ -112,6 +113,8 @@ class Job:
         if self._has_suggested_fast or not can_follow(hint):
             return
         for extractor in self.prepared.context.extractors:
+            if extractor.name not in self._extracting_names:
+                continue
             if not is_fast(extractor.settings) and any(map(extractor.fast_choices.select_for, self.prepared.devices)):
                 log.info(Message("{} {}", extractor.name, hint))
                 return
@@ -130,6 +133,13 @@ class Job:
             claims = storage.open_claims(run.claim_seconds)
         executor = choose_executor(prepared.worker_config, prepared.processor, observer)
         notices = RunNotices(prepared.request, prepared.context, has_benchmark=prepared.recipe is not None)
+
+        def note_decision(decision: Decision) -> None:
+            notices.add_decision(decision)
+            self._extracting_names.update(
+                name for name, action in decision.actions.items() if action.verb is Verb.EXTRACT
+            )
+
         scheduler = Scheduler(
             prepared.context,
             prepared.decider,
@@ -138,7 +148,7 @@ class Job:
             prepared.run_log,
             observer,
             write_error,
-            on_decision=notices.add_decision,
+            on_decision=note_decision,
         )
         outcomes = self._process_videos(scheduler, executor, notices, observer, is_writable=is_writable)
         if claims is None:

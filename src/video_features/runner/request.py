@@ -387,8 +387,7 @@ def check_setting_name(
         allowed = [*(name for settings in known.values() for name in settings), *sorted(RUN_SETTING_NAMES), *also]
     if known and not is_known_setting(setting, allowed):
         message = unknown_setting_message(owner, setting, dict.fromkeys(allowed), {}, see=see)
-        # Show the unknown key as the user wrote it. Suggested settings keep their canonical names, because some aliases
-        # are not valid in a config file.
+        # Show the unknown key as the user wrote it.
         spellings = {name: written for name, written in find_spellings(written_keys).items() if name == setting}
         raise SettingsError(f"{where}: {render(message, ConfigKeys(spellings))}")
 
@@ -470,7 +469,7 @@ def _report_partial_use(
     if unset and name not in RATE_SETTINGS:
         hint = Hint("for {} too, give {}", unset[0], Setting(f"{unset[0]}.{name}", value))
         log.warning(Message("{} applies only to {}", Setting(name), " and ".join(owners), hints=[hint]))
-    elif 0 < len(owners) < len(classes):
+    elif owners and left_out:  # a feature without such a setting surprises nobody
         log.info(Message("{} applies only to {}", Setting(name), " and ".join(owners)))
 
 

@@ -332,7 +332,7 @@ class Scheduler:
                 outcome = replace(outcome, status="done", reason="")
             if outcome.status == "done":
                 # Record how the video has changed since the previous run.
-                outcome = replace(outcome, change=completed.task.change or "new")
+                outcome = replace(outcome, change=completed.task.change)
             outcomes.append(outcome)
         return outcomes
 

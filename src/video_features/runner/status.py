@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.hints import EXTRACT, make_plain, names_unsupported_libraries, render
+from .._utils.option_names import ALL_ALIASES
 from .._utils.printable import PrintableList
 from ..errors import (
     LongNameError,
@@ -208,7 +209,7 @@ def _format_title(state: Status, latest: Status) -> str:
     if state is not latest:
         names = sorted({*state.settings, *latest.settings})
         changed = [name for name in names if state.settings.get(name) != latest.settings.get(name)]
-        differences = ", ".join(f"{name} {state.settings.get(name)}" for name in changed)
+        differences = ", ".join(f"{ALL_ALIASES.get(name, name)} {state.settings.get(name)}" for name in changed)
         title += f", an earlier run with {differences or 'other weights'}"
     return escape_unprintable(title)
 

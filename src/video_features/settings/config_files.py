@@ -16,11 +16,11 @@ from typing import Any, TextIO
 from .._utils.hints import ConfigKeys, render
 from .._utils.logs import log_and_ignore
 from ..errors import SettingsError, one_line_message, redact_location
-from ..messages import Hint, shell_quote
+from ..messages import ALIASES, Hint, shell_quote
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path
 from ..storage.text_files import read_text_file
-from .parsing import check_not_empty, get_ordered_fields
+from .parsing import check_not_empty, get_model_setting, get_ordered_fields, get_setting_names
 from .questions import mark_unquoted_question
 from .run_settings import RunSettings
 from .sampling_choices import list_unused_settings
@@ -38,6 +38,7 @@ SAVED_RUN_SETTINGS = (
     *("input_root", "pattern", "recursive", "source_fps", "column_map", "show_pred"),
 )
 MAPPING_SETTINGS = ("column_map", "model_kwargs")  # a mapping under these keys is a value, and not a section
+OUTPUT_KEYS = ("output_path", "output")
 LINE_WIDTH = 110
 MAX_CONFIG_CHARACTERS = 10_000_000  # PyYAML needs up to several hundred times as much memory
 SNAPSHOT_NAME = re.compile(r".+-[0-9a-f]{8}\.yaml")
@@ -86,7 +87,7 @@ def _read_limited(file: TextIO) -> str:
     text = file.read(MAX_CONFIG_CHARACTERS + 1)
     if len(text) > MAX_CONFIG_CHARACTERS:
         hint = Hint("if it lists videos, move them into a text file for {file_with_video_paths}")
-        raise SettingsError(f"longer than the limit of {MAX_CONFIG_CHARACTERS:,} characters", hints=[hint])
+        raise SettingsError(f"too long: the limit is {MAX_CONFIG_CHARACTERS:,} characters", hints=[hint])
     return text
 
 
@@ -103,7 +104,8 @@ def _upgrade_snapshot(document: dict[Any, Any]) -> dict[Any, Any]:
 
 def _follow_moved_folder(document: dict[Any, Any], file: Path, text: str) -> dict[Any, Any]:
     """If a run saved this config in an output folder that was moved or copied since, update the config's paths."""
-    saved = document.get("output_path")
+    key = next((key for key in OUTPUT_KEYS if key in document), "")
+    saved = document.get(key)
     folder = file.parent.parent
     if not isinstance(saved, str) or not _is_in_output_folder(file):
         return document
@@ -112,7 +114,7 @@ def _follow_moved_folder(document: dict[Any, Any], file: Path, text: str) -> dic
     log.debug("%s was saved in %s, which is now %s", file.name, redact_location(saved), folder)
     if Path(saved).is_absolute():
         document = _move_paths(document, saved, folder)
-    return document | {"output_path": str(folder)}
+    return document | {key: str(folder)}
 
 
 def _is_in_output_folder(file: Path) -> bool:
@@ -182,9 +184,33 @@ def _flatten(document: dict[Any, Any], where: str) -> Iterator[tuple[str, Any]]:
         if isinstance(value, dict) and setting not in MAPPING_SETTINGS:
             yield from ((f"{key}.{part}", inner) for part, inner in _flatten(value, where))
         else:
-            if key == "output_path" and isinstance(value, str):
+            if key in OUTPUT_KEYS and isinstance(value, str):
                 check_not_empty(f"{where}: {key}", value)
             yield str(key), value
+
+
+def resolve_run_aliases(values: Mapping[str, Any], classes: Iterable[type[Any]]) -> dict[str, Any]:
+    """Replace the keys `output`, `format` and `from_list` with the full names, unless a model has such a setting."""
+    own_names = _list_own_names(classes)
+    resolved = dict(values)
+    for setting in ("output_path", "on_extraction", "file_with_video_paths"):
+        alias = ALIASES[setting]
+        if alias in resolved and alias not in own_names:
+            if setting in resolved:
+                raise SettingsError(f"{alias} and {setting} are the same setting: give only one of them")
+            resolved[setting] = resolved.pop(alias)
+    return resolved
+
+
+def _list_own_names(classes: Iterable[type[Any]]) -> set[str]:
+    return {name for cls in classes for name in get_setting_names(cls)}
+
+
+def _choose_key(name: str, classes: Collection[type[Any]]) -> str:
+    """Return the key to write for a setting: its option's name, unless a model has another setting of that name."""
+    selects_model = name == "finetuned_on" and name in map(get_model_setting, classes)
+    alias = ALIASES.get("model_name" if selects_model else name, name)
+    return name if alias in _list_own_names(classes) else alias
 
 
 def split_setting_name(key: str, names: Iterable[str]) -> tuple[str, str]:
@@ -230,15 +256,17 @@ def render_config_template(
             lines.append(f"{name}:")
         for field in get_ordered_fields(cls):
             value = values.get(f"{name}.{field.name}")
-            lines += _template_lines(cls, field, field.default, indent="  " if several else "", value=value)
+            key = _choose_key(field.name, [cls])
+            lines += _template_lines(cls, field, key, field.default, indent="  " if several else "", value=value)
     lines += ["", "# ---- settings of the run ----"]
     for field in dataclasses.fields(RunSettings):
-        lines += _template_lines(RunSettings, field, defaults.get(field.name, field.default), indent="")
+        key = _choose_key(field.name, classes.values())
+        lines += _template_lines(RunSettings, field, key, defaults.get(field.name, field.default), indent="")
     return "\n".join(lines) + "\n"
 
 
 def _template_lines(
-    cls: type, field: dataclasses.Field[Any], default: Any, *, indent: str, value: Any = None
+    cls: type, field: dataclasses.Field[Any], key: str, default: Any, *, indent: str, value: Any = None
 ) -> Iterator[str]:
     """Yield the lines for one setting: its help, its choices and its `value`.
 
@@ -251,17 +279,17 @@ def _template_lines(
     if choices := list_choices(cls, field.name):
         yield f"{prefix}Choices: {', '.join(choices)}"
     if value is not None:
-        yield f"{indent}{field.name}: {_to_inline_yaml(value)}"
+        yield f"{indent}{key}: {_to_inline_yaml(value)}"
     elif field.name == "model_name" and not default:
-        yield f"{indent}{field.name}: null  # must be set"
+        yield f"{indent}{key}: null  # must be set"
     elif example := field.metadata.get("example_part"):
-        yield f"{indent}{field.name}:  # must be set"
+        yield f"{indent}{key}:  # must be set"
         yield f"{indent}  #{example}"
     elif parts := field.metadata["parts"]:  # a setting with named entries, such as `weights: {rgb: …, flow: …}`
         entries = ", ".join(f"{part}: null" for part in parts)
-        yield f"{indent}#{field.name}: {{{entries}}}"
+        yield f"{indent}#{key}: {{{entries}}}"
     else:
-        yield f"{indent}#{field.name}: {_to_inline_yaml(default)}"
+        yield f"{indent}#{key}: {_to_inline_yaml(default)}"
 
 
 def _to_inline_yaml(value: Any) -> str:
@@ -299,13 +327,14 @@ class ConfigSnapshot:
     ) -> None:
         """Collect a run's settings as YAML values, and derive a file name from their hash."""
         self._settings: dict[str, Any] = {FEATURE_KEY: list(by_name)}
+        classes = [type(settings) for settings in by_name.values()]
         for name in SAVED_RUN_SETTINGS:
             value = getattr(run, name)
             if value in (None, False):
                 continue
             if name == "recipe" and str(value).lower().endswith(YAML_SUFFIXES):
                 value = Path(value).expanduser()  # a Path is saved as an absolute path
-            self._settings[name] = _to_yaml_value(value)
+            self._settings[_choose_key(name, classes)] = _to_yaml_value(value)
         for name, settings in by_name.items():
             omitted = left_open.get(name, ()) if left_open else ()
             self._settings[name] = _to_yaml_section(settings, [*omitted, *list_unused_settings(settings)])
@@ -349,7 +378,7 @@ def _to_yaml_section(settings: Any, omitted: Collection[str]) -> dict[str, Any]:
     for field in dataclasses.fields(settings):
         value = getattr(settings, field.name)
         if _is_saved(settings, field) and field.name not in omitted:
-            section[field.name] = _to_yaml_value(value)
+            section[_choose_key(field.name, [type(settings)])] = _to_yaml_value(value)
     return section
 
 

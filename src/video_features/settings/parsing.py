@@ -92,9 +92,17 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
         return _CONVERTERS[target_type](value)
     # RuntimeError: an unknown user in `~name`, or a RecursionError from deeply nested brackets.
     except (ValueError, TypeError, LookupError, ArithmeticError, RuntimeError):
-        raise SettingsError(
-            Message("{} must be {}, got {}", name, _DESCRIPTIONS[target_type], short_repr(value))
-        ) from None
+        cause = Message("{} must be {}, got {}", name, _DESCRIPTIONS[target_type], short_repr(value))
+        raise SettingsError(cause, hints=_suggest_modules(name, value)) from None
+
+
+def _suggest_modules(name: str | Setting, value: Any) -> list[Hint]:
+    """Return a hint if `layer` or `layers` has names in place of numbers."""
+    setting = name.name if isinstance(name, Setting) else name
+    text = ",".join(map(str, value)) if isinstance(value, list | tuple) else value
+    if setting not in ("layer", "layers") or not isinstance(text, str) or not re.search("[A-Za-z]", text):
+        return []
+    return [Hint("to select submodules by name, use {modules}", modules=text)]
 
 
 def check_not_empty(name: str | Setting, value: str) -> None:

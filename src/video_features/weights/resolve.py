@@ -8,7 +8,6 @@ import os
 import re
 import urllib.parse
 from dataclasses import dataclass, field, replace
-from functools import cache
 from pathlib import Path
 
 from .._utils.log_once import log_once
@@ -205,12 +204,11 @@ def resolve_weights(
     if path is None:
         log.debug("%s: not cached, so downloading from %s", model, display_location(weights.source))
         chosen, path = _download_from_either(weights, model, setting, command)
+        if chosen is not weights:
+            log.info("%s: using %s, a copy of %s", model, chosen.source.partition("@")[0], weights.source)
     else:
         log.debug("%s: using %s", model, path)
-    local = LocalWeights(path, verify_weights(path, chosen, reread=reread, command=command), chosen)
-    if chosen is not weights:
-        _report_mirror(model, chosen.source, weights.source)
-    return local
+    return LocalWeights(path, verify_weights(path, chosen, reread=reread, command=command), chosen)
 
 
 def list_sources(weights: Weights) -> list[Weights]:
@@ -249,11 +247,6 @@ def _find_in_clone(weights: Weights, setting: str | None) -> Weights | None:
                 hint = Hint("to load it, give {}", Setting(setting, path))
                 log_once(Message("{} is not the published checkpoint, and is not used", path, hints=[hint]))
     return None
-
-
-@cache  # once per process
-def _report_mirror(model: str, mirror: str, original: str) -> None:
-    log.info("%s: using %s, a copy of %s", model, mirror.partition("@")[0], original)
 
 
 def fetch_weights(weights: Weights, *, model: str, command: str = FETCH_COMMAND) -> LocalWeights:

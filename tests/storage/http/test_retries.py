@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.mocks.servers import Clock
-from video_features.storage.http.retries import RetryableError, call_with_retries
+from video_features.storage.http.retries import Deadline, RetryableError, call_with_retries
 
 
 def test_rate_limited_server_eventually_serves_every_request(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,5 +50,5 @@ def test_deadline_replaces_the_number_of_pauses(monkeypatch, headers, shortest, 
         raise RetryableError("503 Service Unavailable", 503, headers)
 
     with pytest.raises(RetryableError):
-        call_with_retries(fail, "https://models.invalid/v1", (1.0, 2.0), deadline_seconds=60)
+        call_with_retries(fail, "https://models.invalid/v1", (1.0, 2.0), deadline=Deadline(60))
     assert shortest <= clock.waited <= longest + 0.1

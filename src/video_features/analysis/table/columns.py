@@ -165,16 +165,16 @@ def find_number_columns(run: SavedRun, other_columns: Iterable[str]) -> Iterator
 
 
 def _list_number_keys(run: SavedRun, label: str) -> list[str]:
-    """Return the keys that have one number per time step in all outputs, and log the other keys."""
+    """Return the keys that have one number per time step in all outputs, or else log that there are none."""
     sizes = defaultdict[str, set[int]](set)
     for output in run.by_label[label]:
         if output.num_steps:
             for key, shape in output.metadata.shapes.items():
                 sizes[key].add(math.prod(shape[1:]))
-    others = [key for key in sizes if sizes[key] != {1}]
-    if others and label in run.reported_labels:
-        log.info("%s: no column for %s, since a column needs one number per time step", label, ", ".join(others))
-    return [key for key in sizes if key not in others]
+    keys = [key for key in sizes if sizes[key] == {1}]
+    if sizes and not keys and label in run.reported_labels:
+        log.info("%s: no column for %s, since a column needs one number per time step", label, ", ".join(sizes))
+    return keys
 
 
 class PredictionColumns:

@@ -32,6 +32,7 @@ from ...settings.config_files import (
     normalize_setting_name,
     read_config,
     render_config_template,
+    resolve_run_aliases,
     split_setting_name,
 )
 from ...settings.parsing import coerce, get_setting_names, list_item_to_str, parse_list
@@ -185,7 +186,9 @@ def load_config_file(file: str, features: Sequence[FeatureRef] = ()) -> ParsedCo
     where = f"{CONFIG_OPTION} {file}"
     values = read_config_values(file, where, features)
     try:
-        parsed = parse_config(values, features)
+        extracted = select_all(features) if features else _select_named(values, features)
+        classes = [registry.family(selection.feature).Settings for selection in extracted.values()]
+        parsed = replace(parse_config(resolve_run_aliases(values, classes), features), written_keys=tuple(values))
     except SettingsError as error:
         raise SettingsError(f"{where}: {error}") from error
     selections = select_all(features or parsed.features)

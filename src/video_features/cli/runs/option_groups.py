@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from functools import cache
 from typing import Any
 
@@ -19,10 +20,10 @@ MODEL_GROUP = "Model"  # this group also gets all settings that `GROUPS` does no
 # {title: its options, in the order shown}. A `Group` stands for all of its settings that are not listed earlier.
 GROUPS: dict[str, list[str | Group]] = {
     COMMON_GROUP: [
-        "model_name finetuned_on server questions extraction_fps output_path on_extraction device fast",
-        "file_with_video_paths recursive overwrite prune dry_run",
+        "model_name finetuned_on server prompt questions language extraction_fps sampling stack_size segments per",
+        "modules normalize output_path on_extraction device file_with_video_paths recursive overwrite dry_run",
     ],
-    MODEL_GROUP: [Group.WEIGHTS, Group.LAYERS, "normalize show_pred pred_texts"],
+    MODEL_GROUP: [Group.WEIGHTS, Group.LAYERS, "show_pred pred_texts"],
     "Sampling and preprocessing": [
         Group.RATE,
         Group.FRAMES,
@@ -39,9 +40,9 @@ GROUPS: dict[str, list[str | Group]] = {
     "Input": ["pattern video_root column_map precut source_fps config recipe"],
     "Output": [
         Group.STORAGE,
-        "flow_dtype preview layout input_root assume_unchanged verify quiet verbose log_json profile",
+        "flow_dtype preview layout input_root prune assume_unchanged verify quiet verbose log_json profile",
     ],
-    "Devices and speed": ["devices workers", Group.SPEED, "batch_across_videos memory_limit"],
+    "Devices and speed": ["devices workers fast", Group.SPEED, "batch_across_videos memory_limit"],
     "Large runs and clusters": [
         "retry_failed shard isolate time_limit_seconds stall_limit_seconds claim_seconds",
         "engine address cpus_per_worker gpus_per_worker",
@@ -49,6 +50,8 @@ GROUPS: dict[str, list[str | Group]] = {
     "Unusual files": [Group.RENDERING, Group.DECODING],
 }
 SHORT_HELP_KEY = f"{__name__}.is_short"  # in `Context.meta`
+SHORT_HELP_USAGE_COLUMNS = 16  # a longer usage gets a line of its own
+SENTENCE_END = re.compile(r"(?<=\.) +")
 PRECUT_HELP = (
     "Whether the videos listed in a table are already trimmed to the table's time ranges. If so, each file is used in "
     "full.  [default: detected by comparing the files' durations with their time ranges]"
@@ -113,7 +116,7 @@ class GroupedCommand(KeyValueCommand):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.add_help_option = False
-        for flag, help in (("-h", "Show the common options."), ("--help", "Show all options.")):
+        for flag, help in (("-h", "Show the common options."), ("--help", "Show all options, in full.")):
             self.params.append(
                 click.Option([flag], is_flag=True, is_eager=True, expose_value=False, callback=_show_help, help=help)
             )
@@ -133,11 +136,21 @@ class GroupedCommand(KeyValueCommand):
                 title, _ = _position(option)
                 groups[title].append(record)
         if ctx.meta.get(SHORT_HELP_KEY):
-            groups = {COMMON_GROUP: groups[COMMON_GROUP]}
+            with formatter.section(COMMON_GROUP):
+                summaries = [(usage, _summarize_help(text)) for usage, text in groups[COMMON_GROUP]]
+                formatter.write_dl(summaries, col_max=SHORT_HELP_USAGE_COLUMNS)
+            return
         for title, records in groups.items():
             if records:
                 with formatter.section(title):
                     formatter.write_dl(records)
+
+
+def _summarize_help(text: str) -> str:
+    """Return the first sentence of an option's help, and its default."""
+    description, bracket, default = text.partition("  [")
+    first_sentence = SENTENCE_END.split(description)[0]
+    return first_sentence + bracket + default
 
 
 def _show_help(context: click.Context, option: click.Parameter, is_given: bool) -> None:

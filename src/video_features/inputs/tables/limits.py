@@ -42,7 +42,7 @@ def iter_limited_lines(file: IO[str]) -> Iterator[str]:
 def check_line_length(number: int, line: str) -> None:
     if len(line) > MAX_LINE_CHARACTERS:
         raise SettingsError(
-            f"line {number} is longer than the limit of {MAX_LINE_CHARACTERS:,} characters",
+            f"line {number} is too long: the limit is {MAX_LINE_CHARACTERS:,} characters",
             hints=["write one path or row per line"],
         )
 

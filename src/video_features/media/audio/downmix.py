@@ -30,6 +30,8 @@ class Downmixer:
     def mix(self, chunk: AudioChunk) -> MonoSamples:
         """Mix a chunk to mono: (n, channels) → (n,)."""
         mode, in_16_bits = self.settings
+        if in_16_bits and chunk.warnings is not None:
+            chunk.warnings.clips_audio = True
         waveform = chunk.samples / np.float32(INT16_FULL_SCALE) if in_16_bits else chunk.waveform
         count = waveform.shape[1]
         if count == 1:

@@ -247,7 +247,8 @@ def describe_settings_conflict(
             return Message("was extracted with the questions in another order ({})", order, hints=[hint])
     changed_model_parts = _describe_changed_parts(stored.provenance, provenance)
     hints: list[AnyHint] = [CONFLICT_HINTS]
-    if _has_other_tensors(stored.provenance, provenance):  # these may differ again at every start of the script
+    has_moved_weights = _has_moved_weights(stored.provenance, provenance)
+    if _has_other_tensors(stored.provenance, provenance) and not has_moved_weights:  # they may differ at every start
         remedy = "compute them in load_model" if stored.is_from_video_model else "load them from a file"
         hints.append(
             "if you did not change the weights, first call torch.manual_seed before building the model, and if the "
@@ -349,10 +350,17 @@ def _find_objection(stored: Provenance, current: Provenance) -> str:
         return f"with other time steps ({time_steps})"
     if not signatures_agree(stored, current):
         return "the model now gives other results"
+    if _has_moved_weights(stored, current):
+        return "the weights of a module in memory cannot be compared with those of a file"
     had_checkpoint_for_code = get_code_settings(stored).keys() != get_code_settings(current).keys()
     if _has_other_tensors(stored, current) or had_checkpoint_for_code:
         return "with other weights"
     return ""
+
+
+def _has_moved_weights(stored: Provenance, current: Provenance) -> bool:
+    """Return whether a module in memory has become a model file, or the reverse. Their digests cover other bytes."""
+    return any(stored.weights.get(key, new).has_file != new.has_file for key, new in current.weights.items())
 
 
 def _has_other_tensors(stored: Provenance, current: Provenance) -> bool:

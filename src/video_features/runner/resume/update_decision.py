@@ -192,7 +192,10 @@ class Decision:
             return "changed" if action.match is SourceMatch.CHANGED else ""
         if self.origin is not None or self.has_match(SourceMatch.MOVED):
             return "moved"
-        return "changed" if self.has_match(SourceMatch.CHANGED) else "new"
+        if self.has_match(SourceMatch.CHANGED):
+            return "changed"
+        has_outputs = self.has_match(SourceMatch.SAME) or self.has_match(SourceMatch.TOUCHED)
+        return "" if has_outputs else "new"
 
 
 class UpdateDecider:

@@ -22,7 +22,14 @@ from ..._utils.text_tables import fit_paragraphs
 from ...errors import SettingsError, one_line_message, short_repr
 from ...messages import Hint, Message
 from ...storage.paths.locations import absolute_path, glob_user_files
-from ..config_files import FEATURE_KEY, YAML_SUFFIXES, normalize_setting_name, read_config, split_setting_name
+from ..config_files import (
+    FEATURE_KEY,
+    YAML_SUFFIXES,
+    normalize_setting_name,
+    read_config,
+    resolve_run_aliases,
+    split_setting_name,
+)
 from ..validation import unknown_name_message
 from .benchmark_spec import BenchmarkFile
 
@@ -189,6 +196,7 @@ def _read_recipe(path: Path) -> Recipe:
         files = _pop_file_specs(values, names)
     except SettingsError as error:
         raise SettingsError(f"{where}: files: {error}") from None
+    values = resolve_run_aliases(values, classes=())
     settings = {
         normalize_setting_name(name, names): value
         for name, value in values.items()
