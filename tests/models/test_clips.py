@@ -111,7 +111,7 @@ def test_read_only_array_views_are_accepted(small_r21d: Path) -> None:
 
 @pytest.mark.slow
 def test_file_and_array_inputs_give_equal_features(bikes: Path, small_r21d: Path) -> None:
-    extractor = load("r21d", weights=small_r21d, step_size=60)
+    extractor = load("r21d", weights=small_r21d, step_size=40)
     with open_source(bikes) as source:
         frames = np.stack([frame.rgb for frame in iter_frames(source)])
     from_array, from_file = extractor.extract(frames, source_fps=25), extractor.extract(bikes)
@@ -244,7 +244,8 @@ def test_each_model_of_a_family_accepts_custom_weights(synthetic_checkpoint: Che
         return {"weights": {"rgb": path}} if key == "weights as a mapping" else {key: path}
 
     path = synthetic_checkpoint("i3d", "i3d_rgb")
-    assert get_core(load("i3d", streams="rgb", **settings(path))).streams[0].local_weights.path == path
+    core = get_core(load("i3d", streams="rgb", **settings(path)))
+    assert core.get_host(core.streams[0]).local_weights.path == path
     with pytest.raises(WeightsError, match=r"i3d_rgb: no such weights file: nowhere\.pt"):
         load("i3d", streams="rgb", **settings(Path("nowhere.pt")))
 

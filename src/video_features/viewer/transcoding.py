@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -21,14 +21,18 @@ from av.video.reformatter import ColorRange, Colorspace
 from .._utils.hints import render
 from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped, set_stop_condition
+from ..analysis.search.folder_items import VideoItem
 from ..errors import MediaError, VideoFeaturesError, one_line_message
 from ..media import RGB, AudioChunk, Frame, iter_samples, open_source
 from ..media.audio.audio_track import AudioFileTrack
+from ..media.audio.downmix import Downmixer
 from ..media.containers.ffmpeg_calls import LENIENT_TAGS
 from ..media.encoding.audio_encoder import FALLBACK_SAMPLE_RATE, AudioEncoder
 from ..media.encoding.remuxing import copy_h264_without_metadata
 from ..media.encoding.video_encoder import BT709, VideoEncoder, open_output
-from ..media.seeking.range_readers import DISPLAY_READ_OPTIONS
+from ..media.rendering.alpha import decode_first_frame
+from ..media.rendering.container_crop import NO_MARGINS
+from ..media.source import PLAYBACK_READ_OPTIONS
 from ..media.timeline.segments import Segment
 from ..media.video.video_track import VideoFileTrack
 from ..storage.paths.locations import display_location
@@ -43,6 +47,7 @@ BROWSER_VIDEO_CODECS = {"mp4": {"h264", "av1"}, "webm": {"vp8", "vp9", "av1"}}
 BROWSER_AUDIO_CODECS = {"aac", "mp3", "opus", "vorbis", "flac"}
 BROWSER_PIXEL_FORMATS = {"yuv420p", "yuvj420p"}
 IMAGE_FOLDER_FPS = 25  # images have no frame rate of their own; not used for video files
+MAX_AUDIO_PRIMING_SECONDS = 0.025  # ordinary AAC and Opus tracks start this much before 0 s
 BLACK_FRAME_SECONDS = 10  # a gap is filled with frames this long
 SHUTDOWN_SECONDS = 5  # how long to wait for each thread on exit
 
@@ -81,9 +86,48 @@ def get_browser_media_type(path: Path) -> str | None:
         return None
 
 
+def has_browser_times(path: Path) -> bool:
+    """Return whether a browser's clock agrees with the times of the features, which count from the file's start.
+
+    Browsers differ in how they count if the first timestamp is not 0, and cannot seek without a declared duration.
+    """
+    with (
+        log_and_ignore((av.FFmpegError, OSError), log, "Cannot probe"),
+        av.open(f"file:{path}", **LENIENT_TAGS) as container,
+    ):
+        start_seconds = (container.start_time or 0) / av.time_base
+        return container.duration is not None and -MAX_AUDIO_PRIMING_SECONDS <= start_seconds <= 0
+    return False
+
+
+def has_browser_picture(path: Path) -> bool:
+    """Return whether browsers display the frames that models get.
+
+    Browsers show both stereo views, and only some of them deinterlace, or apply a container's crop.
+    """
+    with log_and_ignore(OSError, log, "Cannot probe"):
+        return _probe_picture(path, path.stat().st_mtime_ns)
+    return True
+
+
+@lru_cache(maxsize=256)  # the player sends many range requests
+def _probe_picture(path: Path, modified_ns: int) -> bool:
+    with log_and_ignore(MediaError, log, "Cannot probe"), open_source(path) as source:
+        source.warnings.is_quiet = True
+        track = source.frame_track(PLAYBACK_READ_OPTIONS)
+        if isinstance(track, VideoFileTrack):
+            plan = track.converter.planner.plan(decode_first_frame(track.container, track.stream))
+            return plan.margins == NO_MARGINS and not plan.deinterlaces and not track.converter.needs_alpha_decoder
+    return True  # a preview would fail too
+
+
+def is_played_as_original(path: Path) -> bool:
+    return get_browser_media_type(path) is not None and has_browser_times(path) and has_browser_picture(path)
+
+
 def copy_for_browser(video: Path, path: Path) -> bool:
     """Copy a playable H.264 video without re-encoding it. Returns False if it has to be transcoded instead."""
-    if get_browser_media_type(video) != "video/mp4":
+    if get_browser_media_type(video) != "video/mp4" or not has_browser_picture(video):
         return False
     with (
         log_and_ignore((MediaError, av.FFmpegError, ValueError), log, "Transcoding instead"),
@@ -130,6 +174,7 @@ class Preview:
     path: Path
     progress: float = 0.0
     is_ready: bool = False
+    is_copy: bool = False  # only the timestamps have changed
     error: str = ""
 
 
@@ -138,7 +183,7 @@ class PreviewTranscoder:
 
     def __init__(self) -> None:
         self._folder = create_temporary_folder(self)
-        self._previews: dict[str, Preview] = {}
+        self._previews: dict[tuple[str, str], Preview] = {}
         self._threads: list[threading.Thread] = []
         self._is_closed = threading.Event()
         self._lock = threading.Lock()
@@ -152,19 +197,24 @@ class PreviewTranscoder:
             thread.join(SHUTDOWN_SECONDS)
         shutil.rmtree(self._folder, ignore_errors=True)
 
-    def get_or_start(self, location: str) -> Preview:
+    def get_or_start(self, video: VideoItem, file_version: str) -> Preview:
+        key = video.location, file_version
         with self._lock:
-            if location not in self._previews:
-                preview = self._previews[location] = Preview(self._folder / f"{len(self._previews)}.mp4")
-                thread = threading.Thread(target=self._run, args=[location, preview], name="preview", daemon=True)
+            if key not in self._previews:
+                preview = self._previews[key] = Preview(self._folder / f"{len(self._previews)}.mp4")
+                thread = threading.Thread(target=self._run, args=[video, preview], name="preview", daemon=True)
                 self._threads.append(thread)
                 thread.start()
-            return self._previews[location]
+            return self._previews[key]
 
-    def _run(self, location: str, preview: Preview) -> None:
+    def _run(self, video: VideoItem, preview: Preview) -> None:
         set_stop_condition(self._is_closed.is_set)
         try:
-            write_preview(location, preview.path, lambda fraction: setattr(preview, "progress", fraction))
+            if video.path is not None and not has_browser_times(video.path):
+                preview.is_copy = copy_for_browser(video.path, preview.path)
+            if not preview.is_copy:
+                report = partial(setattr, preview, "progress")
+                write_preview(video.location, preview.path, report, fps=video.fps)
             preview.is_ready = True
         except VideoFeaturesError as error:
             preview.error = render(error)
@@ -181,7 +231,7 @@ def _transcode(
     quality: Quality,
 ) -> None:
     """Encode the time ranges of a video, with mono audio. The first frame gives the size."""
-    options = DISPLAY_READ_OPTIONS
+    options = PLAYBACK_READ_OPTIONS
     with open_source(location, fps=fps) as source:
         height, width, _ = next(iter_samples(source, source.frame_track(options))).rgb.shape
     if min(height, width) > quality.max_height:  # downscaling while decoding saves most of the time of tone mapping
@@ -198,6 +248,7 @@ def _transcode(
         with log_and_ignore(MediaError, log, "Transcoding without audio"):  # no audio
             audio = source.sound_track(options)
             tracks.append(audio)
+            mixer = Downmixer(audio, "auto")
             audio_encoder = AudioEncoder(container, audio.describe().sample_rate or FALLBACK_SAMPLE_RATE, "mono")
         end = float(video.end_seconds or 0)
         wants = None if is_whole else partial(overlaps, ranges)
@@ -209,7 +260,7 @@ def _transcode(
                 if track in tracks:
                     tracks.remove(track)
             elif isinstance(sample, AudioChunk) and audio_encoder is not None:
-                audio_encoder.write(_mix_down(sample, ranges), round(sample.seconds * sample.rate), sample.rate)
+                audio_encoder.write(_mix_down(sample, mixer, ranges), round(sample.seconds * sample.rate), sample.rate)
             elif isinstance(sample, Frame) and overlaps(ranges, sample.seconds, sample.end_seconds):
                 if not is_whole:
                     writer.fill_until(sample.seconds)
@@ -220,12 +271,13 @@ def _transcode(
             audio_encoder.finish()
 
 
-def _mix_down(chunk: AudioChunk, ranges: Sequence[Segment]) -> npt.NDArray[np.float32]:
+def _mix_down(chunk: AudioChunk, mixer: Downmixer, ranges: Sequence[Segment]) -> npt.NDArray[np.float32]:
     """Return mono samples (n, 1) that are silent outside the time ranges."""
-    mono = np.zeros((len(chunk.waveform), 1), np.float32)
+    mixed = mixer.mix(chunk)
+    mono = np.zeros((len(mixed), 1), np.float32)
     for segment in select_overlapping(ranges, chunk.seconds, chunk.end_seconds):
         kept = segment.select_ticks(range(len(mono)), chunk.rate, chunk.seconds)
-        mono[kept.start : kept.stop] = chunk.waveform[kept.start : kept.stop].mean(axis=1, keepdims=True)
+        mono[kept.start : kept.stop, 0] = mixed[kept.start : kept.stop]
     return mono
 
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import logging
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from typing import NamedTuple
 
 from ..._utils.logs import log_and_ignore
@@ -16,6 +17,7 @@ from ...extraction import ExtractorCore
 from ...inputs.tasks import ArchiveTasks, Task
 from ...media import MediaSource
 from ...messages import AnyHint, Hint, Message, either, to_message
+from ...outputs.code_versions import get_scheme
 from ...outputs.comparability import Mixture, find_common_provenance, list_examples
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, SourceMetadata
@@ -130,7 +132,8 @@ class FolderCheck:
             ignored=() if self._run.show_pred else ("pred_texts",),  # prompts do not affect the embeddings
         )
         model = _ModelFolder(extractor, settings)
-        has_local_videos = self._inputs is not None and not all(is_remote(video.path) for video in self._inputs.videos)
+        videos = () if self._inputs is None else self._inputs.videos
+        has_local_videos = any(not video.is_in_memory and not is_remote(video.path) for video in videos)
         if has_local_videos or self._known.is_listed:
             outputs = _select_outputs(self._known.list_outputs().listing.outputs, provenance)
         else:
@@ -155,16 +158,21 @@ class FolderCheck:
 
     def _list_unsettled(self, model: _ModelFolder) -> list[SavedOutput]:
         """Return the outputs with metadata that may differ from the run, and that would still be used after it."""
-        settled_videos, positions = set[tuple[str, str]](), []
-        for position, output in enumerate(model.outputs):
-            if self._is_settled(output, model):
-                settled_videos.add((output.entry.path, output.entry.segment_key))
-            elif output.entry.kind_text:
-                positions.append(position)
-        current = OutputIndex(self._root, model.outputs).listing.iter_current_outputs(positions)
-        # Readers use one output per video, so one in another format or layout does no harm.
-        outputs = [output for output in current if (output.entry.path, output.entry.segment_key) not in settled_videos]
-        return [output for output in outputs if not self._is_replaced(output)]
+        if all(self._is_settled(output, model) for output in model.outputs if output.entry.kind_text):
+            return []
+        positions = [position for position, output in enumerate(model.outputs) if output.entry.kind_text]
+        by_video = defaultdict[tuple[str, str], list[SavedOutput]](list)
+        for output in OutputIndex(self._root, model.outputs).listing.iter_current_outputs(positions):
+            by_video[output.entry.path, output.entry.segment_key].append(output)
+        unsettled = []
+        for outputs in by_video.values():
+            # Readers use one output per video, so a further one, such as a backup, does no harm.
+            if not any(self._is_settled(output, model) or self._is_replaced(output) for output in outputs):
+                unsettled += outputs
+        # The newest outputs say best how the run differs.
+        return sorted(
+            unsettled, key=lambda output: (output.provenance.predates_corrections, -get_scheme(output.provenance))
+        )
 
     def _is_replaced(self, output: SavedOutput) -> bool:
         if self._inputs is None:
@@ -264,6 +272,8 @@ class FolderCheck:
 
     def _explain(self, conflicts: Sequence[_Conflict], models: Sequence[_ModelFolder]) -> OutputError:
         model, output, reason, is_defect = conflicts[0]
+        if not is_defect and output.entry.kind_text and output.provenance.predates_corrections:
+            reason = Message("is from an older release, and {}", reason)
         if isinstance(model.saved_kind, Mixture):  # no options would match all outputs
             cause = Message("{}, and the folder already has several kinds of value", to_message(reason).cause)
             message = to_message(cause, hints=[either("choose another output folder", ALL_VIDEOS_HINT)])
@@ -295,11 +305,21 @@ class FolderCheck:
                 if _has_output_like(self._known.list_outputs().listing.outputs, model.provenance):
                     unchanged.append(model.extractor.settings)
                 continue
-            options = model.settings.find_resume_options(model.saved_kind)
+            options = model.settings.find_resume_options(model.saved_kind, keeps_decoding=self._is_decoded_alike(model))
             if options is None:
                 return None
             all_options.append(options)
         return suggest_resuming(all_options, unchanged)
+
+    def _is_decoded_alike(self, model: _ModelFolder) -> bool:
+        """Return whether a quick check shows that resuming needs no option that turns the corrections off."""
+        if len(model.outputs) >= MIN_ANNOUNCED_OUTPUTS or not all(output.entry.kind_text for output in model.outputs):
+            return False
+        for task, outputs in iter_saved_videos(model.outputs, self._inputs):
+            open_video = None if task is None else partial(task.open_file, self._run.source_fps)
+            if not all(model.settings.is_decoded_alike(output.entry.to_metadata(), open_video) for output in outputs):
+                return False
+        return True
 
 
 def _select_outputs(outputs: Sequence[SavedOutput], provenance: Provenance) -> list[SavedOutput]:
