@@ -48,12 +48,22 @@ def test_short_help_has_only_the_common_options() -> None:
     short, full = (invoke("extract", "clip", flag).output for flag in ("-h", "--help"))
     assert len(short.splitlines()) <= 45
     assert all(option in short for option in ("--model", "--fps", "--output", "--help"))
+    assert all(f"  {option} " in short for option in ("--sampling", "--modules", "--normalize"))
     assert "--tone-map" in full and "--tone-map" not in short
+
+
+def test_short_help_of_captions_has_the_options_of_its_guide() -> None:
+    short = invoke("extract", "caption", "-h").output
+    assert all(f"  {option} " in short for option in ("--prompt", "--stack-size", "--segments", "--server"))
+
+
+def test_names_as_layers_suggest_modules(video: Path) -> None:
+    assert "--modules stem,block" in invoke("extract", "clip", video, "--layers", "stem,block").output
 
 
 def test_help_texts_name_options_and_config_templates_name_keys() -> None:
     assert "With --fps," in " ".join(invoke("extract", "clip", "--help").output.split())
-    assert "With extraction_fps," in " ".join(invoke("config", "clip").output.replace("#", "").split())
+    assert "With fps," in " ".join(invoke("config", "clip").output.replace("#", "").split())
 
 
 def test_settings_may_be_written_with_dashes_or_underscores(video: Path, tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from support.media.media_files import tones, write_audio
 from support.platforms import is_older
 from video_features import MediaError
 from video_features.media import iter_samples, open_source
+from video_features.media.audio.downmix import Downmixer
 
 RATE = 8000
 WAVE = tones(2, RATE, 2)

@@ -144,7 +144,8 @@ def test_transform_may_be_a_plain_function(monkeypatch):
 @pytest.mark.parametrize("missing", ["transform", "weights", "build_model"])
 def test_missing_member_is_named(missing, monkeypatch):
     register_variant(monkeypatch, without=missing)
-    with pytest.raises(SettingsError, match=f"lacks `{missing}"):
+    hint = re.escape("Weights(path=Path(__file__))") if missing == "weights" else ""
+    with pytest.raises(SettingsError, match=f"lacks `{missing}.*{hint}"):
         load("misspelled")
 
 

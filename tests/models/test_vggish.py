@@ -322,7 +322,7 @@ def test_setting_applies_only_to_features_that_have_it(caplog: pytest.LogCapture
     caplog.set_level("INFO")
     request = Request.from_settings("resnet,vggish", {"extraction_fps": 1, "hop_seconds": 1})
     assert request.features["resnet"].extraction_fps == request.features["vggish"].hop_seconds == 1  # type: ignore[attr-defined]
-    assert "fps applies only to resnet" in caplog.messages
+    assert not caplog.messages
     with pytest.raises(SettingsError, match="unknown setting of resnet 'extraction_fsp'"):
         Request.from_settings("resnet,vggish", {"extraction_fsp": 1})
 

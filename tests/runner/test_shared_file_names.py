@@ -66,8 +66,10 @@ def test_same_id_replaces_the_outputs() -> None:
 
 
 def test_two_naming_rules_in_one_list_are_reported(caplog: pytest.LogCaptureFixture) -> None:
-    extract_list("run1/a.avi", "run2/a.avi", "run1/b.avi")
-    assert {video.name for video in open_index("out").videos} == {"a", "run2/a", "b"}
+    """No folder tells two files apart that differ only in their suffix."""
+    Path("run2/a.avi").rename("run1/a.mkv")
+    extract_list("run1/a.avi", "run1/a.mkv", "run1/b.avi")
+    assert {video.name for video in open_index("out").videos} == {"a", "run1/a", "b"}
     assert_warnings(get_warnings(caplog), "id=COLUMN")
 
 

@@ -53,7 +53,7 @@ def test_a_template_has_every_setting_with_its_default(features: str, tmp_path: 
     assert set(config.load_config_file(str(file)).settings) <= required
     # Each line that starts with #name: is a setting.
     text = re.sub(r"(?m)^( *)#(?=\w+:)", r"\1", file.read_text(encoding="utf-8"))
-    text = text.replace("model_name: null  # must be set", "model_name: resnet18")
+    text = text.replace("model: null  # must be set", "model: resnet18")
     found = config.load_config_file(str(written(file, text)))
     assert found.features == features.split(",")
     plain = {"model_name": "resnet18"} if needs_model else {}
@@ -159,7 +159,7 @@ def test_the_command_line_wins_over_the_file(tmp_path: Path) -> None:
     [
         ("feature: r21d\nstack_sze: 8", "unknown setting of r21d 'stack_sze': did you mean stack_size"),
         ("feature: r21d\nr21d.stack_sze: 8", "unknown setting of r21d 'stack_sze': did you mean stack_size"),
-        ("feature: r21d\noutput_pth: a", "unknown setting of r21d 'output_pth': did you mean output_path?"),
+        ("feature: r21d\noutput_pth: a", "unknown setting of r21d 'output_pth': did you mean output?"),
         ("feature: r21d\nclip: {batch_size: 1}", "unknown setting of r21d 'clip.batch_size'"),
         ("feature: r21\n", "unknown feature 'r21': did you mean r21d?"),
         ("batch_size: 1\n", "names no feature; add `feature: NAME` to it"),
@@ -221,8 +221,8 @@ def test_snapshot_reproduces_the_run(video: Path, tmp_path: Path, monkeypatch: p
     (file,) = Path("out", "configs").iterdir()
     assert re.fullmatch(r"colour-[0-9a-f]{8}\.yaml", file.name)
     kept = yaml.safe_load(file.read_text(encoding="utf-8"))
-    assert kept["feature"] == ["colour"] and kept["colour"]["extraction_fps"] == 5
-    assert kept["output_path"] == str(tmp_path / "out") and "device" not in kept
+    assert kept["feature"] == ["colour"] and kept["colour"]["fps"] == 5
+    assert kept["output"] == str(tmp_path / "out") and kept["format"] == "pickle" and "device" not in kept
     assert socket.gethostname() not in file.read_text(encoding="utf-8")
     before = file.read_bytes(), file.stat().st_mtime_ns
     elsewhere = tmp_path / "elsewhere"
@@ -233,10 +233,21 @@ def test_snapshot_reproduces_the_run(video: Path, tmp_path: Path, monkeypatch: p
         assert outcome(run_cli(*command, "--shard", "1/1")) == "skipped"
     assert not list(elsewhere.iterdir()) and (file.read_bytes(), file.stat().st_mtime_ns) == before
     assert reference.main([f"config={file}", f"video_paths={video}"]) == 0, "main.py reads it, too"
+    assert reference.main([f"config={file}", f"video_paths={video}", "extraction_fps=10", "output_path=../ten"]) == 0
+    (overridden,) = (tmp_path / "ten/configs").iterdir()
+    assert yaml.safe_load(overridden.read_bytes())["colour"]["fps"] == 10
     # Another setting is another file, and paths may be in the file, too.
     more = written(elsewhere / "run.yaml", f"{file.read_text(encoding='utf-8')}paths: [{video}]\ndevice: cpu\n")
     assert outcome(run_cli("extract", "--config", more, "--output", "other", "--fps", 10)) == "done"
     assert len(list(Path("other", "configs").iterdir())) == 1
+
+
+@pytest.mark.parametrize("keys", ["output format from_list", "output_path on_extraction file_with_video_paths"])
+def test_both_names_of_a_setting_load(keys: str, tmp_path: Path) -> None:
+    output, format, from_list = keys.split()
+    file = written(tmp_path / "run.yaml", f"feature: clip\n{output}: out\n{format}: pt\n{from_list}: videos.txt\n")
+    found = config.load_config_file(str(file))
+    assert (found.settings, found.list_files) == ({"output_path": "out", "on_extraction": "pt"}, ("videos.txt",))
 
 
 @pytest.fixture
@@ -267,16 +278,16 @@ def test_snapshot_follows_its_project(
 def test_snapshot_keeps_the_paths_that_did_not_move(saved_config: Path, tmp_path: Path) -> None:
     shutil.move(tmp_path / "old/out", tmp_path / "archived")
     values = read_config(str(tmp_path / "archived/configs" / saved_config.name), "file")
-    assert (values["output_path"], values["input_root"]) == (str(tmp_path / "archived"), str(tmp_path / "old/videos"))
+    assert (values["output"], values["input_root"]) == (str(tmp_path / "archived"), str(tmp_path / "old/videos"))
 
 
 def test_snapshot_keeps_an_output_path_that_the_user_chose(saved_config: Path, tmp_path: Path) -> None:
     file = tmp_path / "old" / saved_config
     shutil.copytree(file.parent, tmp_path / "configs")  # the project's own folder of configs
-    assert read_config(str(tmp_path / "configs" / file.name), "file")["output_path"] == str(tmp_path / "old/out")
+    assert read_config(str(tmp_path / "configs" / file.name), "file")["output"] == str(tmp_path / "old/out")
     for chosen in (tmp_path / "out", tmp_path / "old/second"):
-        written(file, yaml.safe_dump(yaml.safe_load(file.read_bytes()) | {"output_path": str(chosen)}))
-        assert read_config(str(file), "file")["output_path"] == str(chosen)
+        written(file, yaml.safe_dump(yaml.safe_load(file.read_bytes()) | {"output": str(chosen)}))
+        assert read_config(str(file), "file")["output"] == str(chosen)
 
 
 def test_a_file_that_cannot_be_written_is_a_warning(
@@ -317,7 +328,7 @@ def test_snapshot_redacts_urls(tmp_path: Path) -> None:
     used = ConfigSnapshot(request.run, request.features)
     assert "SECRET" not in used.as_text() and "//key" not in used.as_text()
     kept = read_config(str(written(tmp_path / used.name, used.as_text())), "file")
-    assert kept["output_path"] == "s3://bucket/features" and kept["input_root"] == "https://host/videos"
+    assert kept["output"] == "s3://bucket/features" and kept["input_root"] == "https://host/videos"
     assert kept["i3d.weights"] == kept["clip.weights"] == str(Path("a.pt").absolute())
     again = Request.from_settings("clip,i3d", {k: v for k, v in kept.items() if k != "feature"}).features
     assert {name: (s.model_name if name == "clip" else s.weights) for name, s in again.items()} == {

@@ -25,7 +25,7 @@ from .._utils.option_names import HELP_FLAGS, find_spellings
 from .._utils.signals import exit_on_interrupt
 from .._utils.text_tables import fit_paragraphs
 from ..errors import SettingsError
-from ..messages import shell_quote
+from ..messages import ALIASES, shell_quote
 from ..models import registry
 from ..models.custom.arguments import open_feature
 from ..models.custom.base import CustomFeature, FeatureRef
@@ -197,6 +197,9 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     file_values = resolve_run_aliases(read_config_values(file, f"{CONFIG_KEY}={file}"), classes=())
     if values.get("devices") is not None:  # the reference tool's configs set `device`, which excludes `devices`
         file_values.pop("device", None)
+    # A saved config has `clip.fps`, which `extraction_fps` must override too.
+    given_aliases = {ALIASES[name] for name in values if name in ALIASES}
+    file_values = {key: value for key, value in file_values.items() if key.rpartition(".")[2] not in given_aliases}
     return merge_settings(file_values, values, registry.names())
 
 

@@ -136,9 +136,9 @@ class Job:
 
         def note_decision(decision: Decision) -> None:
             notices.add_decision(decision)
-            self._extracting_names.update(
-                name for name, action in decision.actions.items() if action.verb is Verb.EXTRACT
-            )
+            for name, action in decision.actions.items():
+                if action.verb is Verb.EXTRACT:
+                    self._extracting_names.add(name)
 
         scheduler = Scheduler(
             prepared.context,

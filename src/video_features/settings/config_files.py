@@ -334,6 +334,8 @@ class ConfigSnapshot:
                 continue
             if name == "recipe" and str(value).lower().endswith(YAML_SUFFIXES):
                 value = Path(value).expanduser()  # a Path is saved as an absolute path
+            if name == "on_extraction":
+                value = value.removeprefix("save_")  # as `--format` lists it
             self._settings[_choose_key(name, classes)] = _to_yaml_value(value)
         for name, settings in by_name.items():
             omitted = left_open.get(name, ()) if left_open else ()
