@@ -405,3 +405,18 @@ def test_percentiles_of_a_column_with_infinity(run: Path) -> None:
     result = CliRunner().invoke(cli, ["table", str(run), "--segments", str(labels), "--json"])
     psnr = json.loads(result.stdout)["columns"]["psnr"]
     assert [psnr[key] for key in ("min", "p25", "p50", "max")] == [20, 25, 30, None]  # JSON has no infinity
+
+
+def test_only_a_model_without_any_column_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO")
+    root, times = tmp_path / "run", np.arange(3.0)
+    save(root, "a.mp4", "plain", np.zeros((2, 4)), times)
+    values = {"embedding": np.zeros((2, 4), np.float32), "score": np.ones(2, np.float32)}
+    record = {"feature": "rated", "settings": {}, "weights": {}, "source": {"path": str(tmp_path / "a.mp4")}}
+    record["shapes"] = {key: list(array.shape) for key, array in values.items()}
+    sink = FileSink(root, find_format("save_numpy"))
+    with sink.stage("a", OutputMetadata.from_json(record).provenance, ExtraFiles()) as staging:
+        sink.write("a", Features(values, times[:-1], times[1:], fps=25.0, record=record), staging)
+    table(root, feature="plain")
+    table(root, feature="rated")
+    assert "no column for plain" in caplog.text and "no column for embedding" not in caplog.text

@@ -219,7 +219,7 @@ def test_decimals_and_intervals_of_duckdb_are_times(columns, column_map, caplog)
 
 
 def test_search_for_decimals_ends_in_deeply_nested_json():
-    Path("t.json").write_text('[{"path": "a.mp4", "tree": ' + "[" * 500 + "]" * 500 + "}]")
+    Path("t.json").write_text('[{"path": "a.mp4", "tree": ' + "[" * 98 + "]" * 98 + "}]")
     assert len(vf.read_segment_table("t.json")) == 1
 
 

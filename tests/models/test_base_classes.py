@@ -1,6 +1,7 @@
 """Models that subclass FrameModel, ClipModel or AudioModel. Expected values follow from arithmetic on the inputs."""
 
 import pickle
+import re
 import wave
 from pathlib import Path
 

@@ -572,3 +572,26 @@ def test_attribute_of_a_users_transform_counts():
             object.__setattr__(self, "gamma", gamma)
 
     assert hash_object(Gamma(1.0)) == hash_object(Gamma(1.0)) != hash_object(Gamma(2.2))
+
+
+FLAT = """
+from pathlib import Path
+from torch import nn
+from video_features.extraction import ImageTransform
+from video_features.models.base import FrameModel
+from video_features.weights import Weights
+
+class Flat(FrameModel):
+    name = "flat"
+    transform = ImageTransform(resize=(2, 2))
+    weights = Weights(path=Path(__file__))
+    def build_model(self, checkpoint):
+        return nn.Flatten()
+"""
+
+
+def test_module_that_has_moved_into_a_file_is_not_said_to_have_other_weights():
+    assert run(nn.Flatten(), name="flat", transform=ImageTransform(resize=(2, 2)), runtime="torch") == ["done"]
+    Path("flat.py").write_text(FLAT)
+    conflict = get_conflict("flat.py", runtime="torch")
+    assert "cannot be compared" in conflict and "other weights" not in conflict and "manual_seed" not in conflict

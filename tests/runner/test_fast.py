@@ -231,6 +231,16 @@ def test_long_run_suggests_fast_once(has_bf16, options, seconds, hints, vit, vid
     assert caplog.text.count("may run faster here with fast=True") == hints
 
 
+def test_fast_is_not_suggested_for_a_model_that_skips_every_video(vit, videos, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(progress, "LONG_RUN_SECONDS", 0)
+    options = [*map(str, videos), "--runtime", "torch", "-o", str(tmp_path / "out")]
+    with simulated_bf16_cpu():
+        for features in (str(vit), f"{vit},quality"):
+            caplog.clear()
+            assert CliRunner().invoke(cli, ["extract", features, *options]).exit_code == 0
+    assert "may run faster" not in caplog.text
+
+
 @pytest.mark.parametrize(
     ("settings", "precision"),
     [

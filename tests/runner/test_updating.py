@@ -526,7 +526,7 @@ def test_run_stops_if_it_cannot_list_its_outputs(format: str, ending: str, is_li
         fail_to_read(patch, ending, number)
         with pytest.raises(OutputError, match=re.escape(os.strerror(number))):
             update("v/sub/a.avi", "v/b.avi")
-    assert sorted(features.name for features in iter_features("out")) == ["a", "sub/a"]
+    assert {features.name for features in iter_features("out")} == {"v/a" if is_list else "a", "sub/a"}
 
 
 @pytest.mark.parametrize("number", [errno.EACCES, errno.EIO])
@@ -1208,3 +1208,10 @@ def test_folder_that_was_refused_does_not_stay_failed() -> None:
 @pytest.mark.parametrize("is_limited", [False, True])
 def test_random_changes(seed: int, is_limited: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert changing_archive.check_sequence(tmp_path, seed, monkeypatch, is_limited=is_limited).total() >= 1
+
+
+def test_overwritten_video_is_not_new() -> None:
+    write(v__a=1)
+    assert summarize(extract_colour()) == [("done", "new")]
+    write(v__b=2)
+    assert summarize(extract_colour(dtype="float16", overwrite=True)) == [("done", ""), ("done", "new")]

@@ -330,7 +330,7 @@ def test_snapshot_redacts_urls(tmp_path: Path) -> None:
     kept = read_config(str(written(tmp_path / used.name, used.as_text())), "file")
     assert kept["output"] == "s3://bucket/features" and kept["input_root"] == "https://host/videos"
     assert kept["i3d.weights"] == kept["clip.weights"] == str(Path("a.pt").absolute())
-    again = Request.from_settings("clip,i3d", {k: v for k, v in kept.items() if k != "feature"}).features
+    again = Request.from_settings("clip,i3d", config.load_config_file(str(tmp_path / used.name)).settings).features
     assert {name: (s.model_name if name == "clip" else s.weights) for name, s in again.items()} == {
         "clip": "RN50",
         "i3d": {"": Path("a.pt").absolute()},

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, extract
-from video_features._utils.hints import ConfigKeys, render
+from video_features._utils.hints import KeyValueArguments, render
 from video_features._utils.logs import get_record_message
 from video_features.cli import reference
 from video_features.cli.main import cli
@@ -48,7 +48,7 @@ def test_in_words_of_the_reference_tool(
     assert reference.main(words) == 0
     assert "10 frames → 10 time steps" in capsys.readouterr().out
     assert "extraction_fps is empty and counts as not set" in render(
-        get_record_message(caplog.records[0]), ConfigKeys()
+        get_record_message(caplog.records[0]), KeyValueArguments()
     )
 
 

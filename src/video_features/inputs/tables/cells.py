@@ -42,7 +42,7 @@ TIME_PAIR = re.compile(
     rf"(?i)[\[(]?\s*(?:{BRACKETED_TIME}[,;\s]\s*(?!-){BRACKETED_TIME}|{DASHED_TIME}\s*(?:-+>?|[–—~]|to|bis)\s*{DASHED_TIME})\s*[\])]?"
 )
 LENIENT_FPS = Decimal(1000)  # so high that the frames field of any timecode is valid
-MAX_CONVERTED_DEPTH = 32  # JSON, which needs no conversion, may be nested deeply enough to exceed the recursion limit
+MAX_CONVERTED_DEPTH = 32  # deeper cells come from JSON, which needs no conversion
 
 NumberedLines = Iterator[tuple[int, str]]  # (1-based number, line)
 
