@@ -672,7 +672,7 @@ def test_reply_may_be_a_list_of_parts(server):
 
 def test_requests_have_a_user_agent(server):
     caption(server)
-    assert server.chats[0].headers["User-Agent"].startswith("video_features/")
+    assert server.chats[0].headers["User-Agent"] == "video_features"
 
 
 @pytest.mark.parametrize("headers", [{"Retry_After": 60}, {}])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import pickle
 import sqlite3
@@ -13,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, SettingsError, escape_unprintable, one_line_message, short_repr
 from ...inputs.segment_tables import is_missing_cell
 from ...messages import Message
@@ -20,6 +22,8 @@ from ...outputs.segments import Header, SegmentRow, parse_cell
 from ...settings.validation import find_close_names
 from ...storage.paths.locations import NOT_UTF8, display_location
 from .condition import ColumnContent, TypeChecker, quote_name, reject_python_syntax, requote_names
+
+log = logging.getLogger(__name__)
 
 BATCH_ROWS = 1024
 PERCENTILES = {"min": 0, "p5": 5, "p25": 25, "p50": 50, "p75": 75, "p95": 95, "max": 100}
@@ -61,7 +65,8 @@ class RowStore:
 
     def close(self) -> None:
         self._database.close()
-        self._spool.close()
+        with log_and_ignore(OSError, log, "Cannot close the temporary file"):  # on a full disk, as `fill` has reported
+            self._spool.close()
 
     def _find_column(self, name: str) -> str:
         return next(column for column in self._header.types if column.lower() == name.lower())

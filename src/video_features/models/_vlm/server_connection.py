@@ -14,7 +14,6 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ... import __version__
 from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError, ServerError, SettingsError, describe_os_error, escape_unprintable, shorten
@@ -78,7 +77,7 @@ class ServerConnection:
         self._headers = {
             "Content-Type": "application/json",
             "Accept": "application/json",
-            "User-Agent": f"video_features/{__version__}",  # firewalls turn away requests without one
+            "User-Agent": "video_features",  # firewalls turn away requests without one
         }
         self._secrets: list[str] = []
         self._authorize()

@@ -7,6 +7,7 @@ import io
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import takewhile
 from pathlib import Path
 from typing import IO, Any
 
@@ -34,10 +35,44 @@ _REMOTE_READ_LOCK = threading.Lock()  # costs nothing, as h5py serializes all ca
 on_fork(before=_REMOTE_READ_LOCK.acquire, in_parent=_REMOTE_READ_LOCK.release, in_child=_REMOTE_READ_LOCK.release)
 
 
+class _DeferringFile(io.FileIO):
+    """Keeps a write's error from HDF5, which would print a traceback for each open object, and then crash."""
+
+    error: OSError | None = None
+
+    def write(self, data: Any) -> int:
+        remaining = memoryview(data).cast("B")
+        size = len(remaining)
+        with self._deferring_error():
+            while remaining and self.error is None:
+                remaining = remaining[super().write(remaining) :]
+        return size
+
+    def truncate(self, size: int | None = None) -> int:
+        with self._deferring_error():
+            return super().truncate(size)
+        return 0
+
+    @contextmanager
+    def _deferring_error(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            self.error = self.error or error
+
+
 def write(path: Path, index: str, videos: Iterable[VideoArrays]) -> None:
-    # The HDF5 1.8 layout ("v108") is smaller and faster than the default. Locking is off, because no other process
-    # knows the new file, and some file systems do not support locks.
-    with h5py.File(path, "w-", libver=("v108", "v108"), locking=False) as file:
+    with _DeferringFile(path, "x+") as target:
+        try:
+            _write_videos(target, index, takewhile(lambda _: target.error is None, videos))
+        finally:
+            if target.error is not None:
+                raise target.error
+
+
+def _write_videos(target: io.FileIO, index: str, videos: Iterable[VideoArrays]) -> None:
+    # The HDF5 1.8 layout ("v108") is smaller and faster than the default.
+    with h5py.File(target, "w", libver=("v108", "v108")) as file:
         file.attrs["creator"] = "video_features"
         file[INDEX_DATASET] = np.frombuffer(index.encode(), np.uint8)
         groups = h5g.create(file.id, VIDEOS_GROUP.encode(), LINK_PROPS, GROUP_PROPS)
