@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from docs.doc_examples import fake_models
 from support.media.corpus import turned
 from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import gray_frames, write_video
 from support.media.synthetic_footage import film, photo
 from support.running import run_cli
 from video_features import (
@@ -31,6 +32,7 @@ from video_features import (
     table,
 )
 from video_features.cli.main import cli
+from video_features.models.base import VideoModel
 from video_features.outputs.file_names import ExtraFiles
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats import find_format
@@ -407,16 +409,28 @@ def test_percentiles_of_a_column_with_infinity(run: Path) -> None:
     assert [psnr[key] for key in ("min", "p25", "p50", "max")] == [20, 25, 30, None]  # JSON has no infinity
 
 
-def test_only_a_model_without_any_column_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+class Plain(VideoModel):
+    name = "plain"
+
+    def read(self, video: Any) -> None:
+        return None
+
+    def compute(self, model: Any, nothing: None) -> Any:
+        return {"embedding": np.ones(4)}
+
+
+class Rated(Plain):
+    name = "rated"
+
+    def compute(self, model: Any, nothing: None) -> Any:
+        return {"embedding": np.ones(4), "score": 0.5}
+
+
+@pytest.mark.parametrize(("model", "is_reported"), [(Plain, True), (Rated, False)])
+def test_only_a_model_without_any_column_is_reported(
+    model: Any, is_reported: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level("INFO")
-    root, times = tmp_path / "run", np.arange(3.0)
-    save(root, "a.mp4", "plain", np.zeros((2, 4)), times)
-    values = {"embedding": np.zeros((2, 4), np.float32), "score": np.ones(2, np.float32)}
-    record = {"feature": "rated", "settings": {}, "weights": {}, "source": {"path": str(tmp_path / "a.mp4")}}
-    record["shapes"] = {key: list(array.shape) for key, array in values.items()}
-    sink = FileSink(root, find_format("save_numpy"))
-    with sink.stage("a", OutputMetadata.from_json(record).provenance, ExtraFiles()) as staging:
-        sink.write("a", Features(values, times[:-1], times[1:], fps=25.0, record=record), staging)
-    table(root, feature="plain")
-    table(root, feature="rated")
-    assert "no column for plain" in caplog.text and "no column for embedding" not in caplog.text
+    extract(write_video(tmp_path / "a.mp4", gray_frames(4)), model, output=tmp_path / "run").run()
+    table(tmp_path / "run")
+    assert ("no column for embedding" in caplog.text) == is_reported
