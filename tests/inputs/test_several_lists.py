@@ -34,13 +34,13 @@ def count_frames(folder: str) -> dict[str, int]:
 
 def test_lists_share_their_names_and_their_status() -> None:
     check_line(f"extract colour {BOTH} -o out")
-    assert count_frames("out") == {"a": 2, "b": 3, "val/a": 4}
+    assert count_frames("out") == {"train/a": 2, "train/b": 3, "val/a": 4}
     assert [(status.done, status.videos) for status in vf.status("out")] == [(3, 3)]
 
 
 def test_shards_divide_the_joined_list() -> None:
     check_line(f"extract colour {BOTH} --shard 1/2 -o out")
-    assert count_frames("out") == {"a": 2, "val/a": 4}
+    assert count_frames("out") == {"train/a": 2, "val/a": 4}
 
 
 def test_standard_input_is_read_once_and_replaces_the_lists_of_a_config(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -293,7 +293,7 @@ def test_saved_config_keeps_the_checkpoint_folder(
     (outcome,) = extract(frames, "hf_video", model=str(folder), **settings)
     assert outcome.status == "done", outcome.reason
     (file,) = (tmp_path / "configs").iterdir()
-    assert yaml.safe_load(file.read_text())["hf_video"]["model_name"] == str(folder)
+    assert yaml.safe_load(file.read_text())["hf_video"]["model"] == str(folder)
 
 
 def test_missing_transformers_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -30,7 +30,7 @@ def selected(name: object) -> tuple[str, str]:
     result = invoke("config", name)
     assert result.exit_code == 0, result.output
     config = yaml.safe_load(result.stdout)
-    return config["feature"], config["model_name"]
+    return config["feature"], config["model"]
 
 
 @pytest.fixture

@@ -134,7 +134,7 @@ def test_single_model_keeps_the_released_keys(video: Path) -> None:
     both = align(extract(video, "navy,colour", output="output"), like="channel")
     assert list(both.values) == ["navy", "colour"]
     (config,) = Path("output/configs").glob("channel-colour-*.yaml")
-    assert yaml.safe_load(config.read_text())["channel"]["model_name"] == BLUE
+    assert yaml.safe_load(config.read_text())["channel"]["model"] == BLUE
     assert "2 skipped" in check_line(f"extract navy,colour --config {config} a.mp4")
 
 
