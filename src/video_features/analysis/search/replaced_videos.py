@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Container, Iterable, Iterator
 
+from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex, describe_paths
-from ...outputs.readers.videos.saved_videos import FileState, locate_video
+from ...outputs.readers.videos.saved_videos import SavedVideo, get_fingerprint
 from .folder_items import FeatureItem
 from .ranking import SearchHit
 
@@ -19,6 +20,7 @@ class ReplacedVideos:
     def __init__(self, index: OutputIndex) -> None:
         self._index = index
         self._new_paths: dict[FeatureItem, str | None] = {}  # the file that has other content now, if any
+        self._unverified: list[SavedVideo] = []  # changed only in their time, or only for another model
 
     def drop_hits(self, hits: Iterable[SearchHit], models: Container[str]) -> Iterator[SearchHit]:
         """Yield the hits in unchanged videos. `models` are the labels of the searched models."""
@@ -29,15 +31,29 @@ class ReplacedVideos:
 
     def _is_replaced(self, item: FeatureItem) -> bool:
         if item not in self._new_paths:
-            path = self._index.get_video(item.output).find_changed_path(in_full=True)
-            if path is not None:  # this model may have been extracted again, unlike another
-                location = locate_video(item.output.metadata.source, item.output.local_folder, in_full=True)
-                path = None if location.state is FileState.PRESENT else path
+            video = self._index.get_video(item.output)
+            path = video.find_changed_path(in_full=True)
+            if path is not None and not _has_other_content(path, item.output.metadata.source):
+                self._unverified.append(video)
+                path = None
             self._new_paths[item] = path
         return self._new_paths[item] is not None
 
     def warn(self) -> None:
+        self._index.warn_about_changed(self._unverified)
         paths = set(filter(None, self._new_paths.values()))
         if paths:
             message = "%s: changed since extraction, and so not searched; run `extract --overwrite` on it"
             log.warning(message, describe_paths(paths))
+
+
+def _has_other_content(path: str, saved: SourceMetadata) -> bool:
+    """Return True only with proof. Without a saved hash, a new modification time may just mean that it was copied."""
+    file = get_fingerprint(path)
+    if file is None:  # no longer a video
+        return True
+    if saved.size_bytes not in (None, file.size_bytes):
+        return True
+    if saved.sample_digest is not None and saved.sample_digest != file.sample_digest:
+        return True
+    return saved.sha256 is not None and saved.sha256 != file.sha256
