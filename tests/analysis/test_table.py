@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from docs.doc_examples import fake_models
 from support.media.corpus import turned
 from support.media.ffmpeg_cli import ffmpeg
+from support.media.media_files import gray_frames, write_video
 from support.media.synthetic_footage import film, photo
 from support.running import run_cli
 from video_features import (
@@ -31,6 +32,7 @@ from video_features import (
     table,
 )
 from video_features.cli.main import cli
+from video_features.models.base import VideoModel
 from video_features.outputs.file_names import ExtraFiles
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats import find_format
@@ -405,3 +407,30 @@ def test_percentiles_of_a_column_with_infinity(run: Path) -> None:
     result = CliRunner().invoke(cli, ["table", str(run), "--segments", str(labels), "--json"])
     psnr = json.loads(result.stdout)["columns"]["psnr"]
     assert [psnr[key] for key in ("min", "p25", "p50", "max")] == [20, 25, 30, None]  # JSON has no infinity
+
+
+class Plain(VideoModel):
+    name = "plain"
+
+    def read(self, video: Any) -> None:
+        return None
+
+    def compute(self, model: Any, nothing: None) -> Any:
+        return {"embedding": np.ones(4)}
+
+
+class Rated(Plain):
+    name = "rated"
+
+    def compute(self, model: Any, nothing: None) -> Any:
+        return {"embedding": np.ones(4), "score": 0.5}
+
+
+@pytest.mark.parametrize(("model", "is_reported"), [(Plain, True), (Rated, False)])
+def test_only_a_model_without_any_column_is_reported(
+    model: Any, is_reported: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO")
+    extract(write_video(tmp_path / "a.mp4", gray_frames(4)), model, output=tmp_path / "run").run()
+    table(tmp_path / "run")
+    assert ("no column for embedding" in caplog.text) == is_reported

@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 import s3fs
 from aiobotocore.client import AioBaseClient
+from botocore.exceptions import ClientError
 from click.testing import CliRunner
 
 from plugins import install
@@ -27,6 +28,7 @@ from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.provenance import Provenance
 from video_features.results import Outcome
+from video_features.storage import open_storage
 
 __all__ = ["s3"]
 
@@ -111,10 +113,48 @@ def test_new_video_needs_no_delete_permission(out: str, lists: bool, monkeypatch
         assert len(sink.write("a", features, staging).files) == 5
 
 
-def test_second_run_lists_once_and_writes_nothing(
+@pytest.fixture
+def denied_deletes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Deny deletes as S3 does: a single one with 403, and a bulk delete with an error for each key inside a 200."""
+    call = AioBaseClient._make_api_call
+
+    async def deny(client: Any, operation: str, parameters: dict[str, Any]) -> Any:
+        denial = {"Code": "AccessDenied", "Message": "Access Denied"}
+        if operation == "DeleteObject":
+            raise ClientError({"Error": denial}, operation)
+        if operation == "DeleteObjects":
+            return {"Errors": [{"Key": entry["Key"], **denial} for entry in parameters["Delete"]["Objects"]]}
+        return await call(client, operation, parameters)
+
+    monkeypatch.setattr(AioBaseClient, "_make_api_call", deny)
+
+
+@pytest.mark.usefixtures("denied_deletes")
+def test_denied_delete_is_an_error(out: str) -> None:
+    storage = open_storage(out)
+    for name in "ab":
+        put(f"{out}/{name}", b"old")
+    for names in (["a"], ["a", "b"]):
+        with pytest.raises(OutputError, match=r"/a: cannot be removed .*Access Denied"):
+            storage.remove(names)
+    with pytest.raises(OutputError, match=r"/a: cannot be removed .*Access Denied"):
+        storage.remove_unchanged(storage.stat_files(""))
+    storage.remove(["absent", "absent too"])
+
+
+@pytest.mark.usefixtures("denied_deletes")
+def test_overwrite_fails_if_the_former_arrays_would_remain(videos: list[Path], out: str) -> None:
+    assert statuses(extract_colour(videos[0], out)) == ["done"]
+    (outcome,) = extract_colour(videos[0], out, format="pickle", overwrite=True)
+    assert outcome.status == "failed" and "cannot be removed" in outcome.reason
+    assert not [name for name in objects(out) if name.endswith(".pkl")]
+
+
+def test_rerun_reads_each_sidecar_once_and_writes_nothing(
     videos: list[Path], out: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     extract_colour(videos, out)
+    extract_colour(videos, out)  # fills the catalog, by which a run compares its settings with all outputs
     before, calls = objects(out), Counter[str]()
     request = AioBaseClient._make_api_call
 
@@ -128,7 +168,7 @@ def test_second_run_lists_once_and_writes_nothing(
     expected = 3 + 1 + 1  # a sidecar per video, one previous read of the first sidecar, and the log of the first run
     assert calls["GetObject"] == expected
     listings = {what: count for what, count in calls.items() if what.startswith("list")}
-    assert all(count == 1 for count in listings.values()) and len(listings) == 2, listings
+    assert max(listings.values()) <= 3, listings  # to find the folder, to compare settings, and to look up the videos
     monkeypatch.undo()
     assert set(objects(out)) == set(before), "a second run must not add a log line"
     assert again[0].features is not None and again[0].features.values["colour"].shape == (4, 5)
@@ -145,9 +185,8 @@ def test_incomplete_output_is_recomputed(videos: list[Path], out: str) -> None:
 
 def test_conflicting_output_is_refused_or_replaced(videos: list[Path], out: str) -> None:
     extract_colour(videos[0], out, format="save_pickle")
-    (refused,) = extract_colour(videos[0], out, fps=5)
-    assert refused.status == "failed"
-    assert "fps was not set and is 5)" in refused.reason
+    with pytest.raises(OutputError, match=r"fps was not set and is 5\)"):
+        extract_colour(videos[0], out, fps=5)
     (replaced,) = extract_colour(videos[0], out, fps=5, overwrite=True)
     assert replaced.status == "done"
     assert not [name for name in objects(out) if name.endswith(".pkl")], "arrays of the earlier run must be removed"
@@ -159,8 +198,8 @@ def test_copied_outputs_are_compared_too(videos: list[Path], tmp_path: Path, out
     for path in local.files:
         assert isinstance(path, Path)
         put(f"{out}/{path.relative_to(tmp_path / 'out').as_posix()}", path.read_bytes())
-    (refused,) = extract_colour(videos[0], out, fps=5)
-    assert "fps was not set and is 5)" in refused.reason
+    with pytest.raises(OutputError, match=r"fps was not set and is 5\)"):
+        extract_colour(videos[0], out, fps=5)
     assert statuses(extract_colour(videos[0], out)) == ["skipped"]
     put(f"{out}/colour/a_colour.npy", b"half")
     assert statuses(extract_colour(videos[0], out)) == ["done"]

@@ -25,14 +25,14 @@ from .._utils.option_names import HELP_FLAGS, find_spellings
 from .._utils.signals import exit_on_interrupt
 from .._utils.text_tables import fit_paragraphs
 from ..errors import SettingsError
-from ..messages import shell_quote
+from ..messages import ALIASES, shell_quote
 from ..models import registry
 from ..models.custom.arguments import open_feature
 from ..models.custom.base import CustomFeature, FeatureRef
 from ..models.lookup import Selection, format_config_command, resolve_settings, select
 from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
-from ..settings.config_files import FEATURE_KEY
+from ..settings.config_files import FEATURE_KEY, resolve_run_aliases
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names, is_known_setting
 from ..settings.reference_config import (
     INPUT_MISTAKES,
@@ -194,9 +194,12 @@ def parse_dotlist(words: Sequence[str]) -> dict[str, Any]:
     file = values.pop(CONFIG_KEY, None)
     if file is None:
         return values
-    file_values = read_config_values(file, f"{CONFIG_KEY}={file}")
+    file_values = resolve_run_aliases(read_config_values(file, f"{CONFIG_KEY}={file}"), classes=())
     if values.get("devices") is not None:  # the reference tool's configs set `device`, which excludes `devices`
         file_values.pop("device", None)
+    # A saved config has `clip.fps`, which `extraction_fps` must override too.
+    given_aliases = {ALIASES[name] for name in values if name in ALIASES}
+    file_values = {key: value for key, value in file_values.items() if key.rpartition(".")[2] not in given_aliases}
     return merge_settings(file_values, values, registry.names())
 
 
