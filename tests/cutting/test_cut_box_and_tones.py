@@ -9,6 +9,7 @@ from PIL import Image
 
 from support.media.cut_files import H264, cut_one
 from support.media.ffmpeg_cli import ffmpeg
+from support.media.large_frames import count_tone_mapped_pixels
 from support.media.media_files import write_video
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import SegmentRow, SettingsError, cut
@@ -100,6 +101,25 @@ def test_tone_mapping_equals_that_of_ffmpeg(transfer, curve, white, caplog):
     assert (frame.format.name, frame.colorspace, frame.color_primaries, frame.color_trc) == ("yuv420p", 1, 1, 1)
     assert measure_error(clip, expected[16:80]) < 4
     assert not get_warnings(caplog)
+
+
+@pytest.mark.parametrize(
+    ("options", "geometry", "shape"),
+    [
+        ({"size": 48}, "scale=64:48", (48, 64)),
+        ({"size": 32, "box": "64,0,64,64"}, "crop=64:64:64:0,scale=32:32", (32, 32)),
+    ],
+)
+def test_size_comes_before_tone_mapping(options, geometry, shape, monkeypatch):
+    to_light = "zscale=t=linear:npl=203,format=gbrpf32le,zscale=p=bt709"
+    filters = f"{to_light},tonemap=mobius:desat=0:peak={1000 / 203},zscale=t=bt709,format=rgb24,{geometry}"
+    data = ffmpeg(f"-i {write_hdr('smpte2084')} -vf {filters} -frames:v 1 -f rawvideo -pix_fmt rgb24 -")
+    counts = count_tone_mapped_pixels(monkeypatch)
+    clip = cut_one("hdr.mp4", Path("clips"), tone_map="mobius", crf=0, **options)
+    assert set(counts) == {shape[0] * shape[1]}
+    frame = read_frame(clip)
+    assert (frame.format.name, frame.colorspace, frame.color_primaries, frame.color_trc) == ("yuv420p", 1, 1, 1)
+    assert measure_error(clip, np.frombuffer(data, np.uint8).reshape(*shape, 3)) < 6  # 4:2:0 blurs the colors
 
 
 def test_tone_mapping_leaves_sdr_as_it_is():

@@ -19,6 +19,8 @@ from video_features.cli.main import cli
 from video_features.model_info import model_catalog
 from video_features.models import registry
 from video_features.models.loading import add_segmenting_features
+from video_features.outputs.comparability import find_conflicts
+from video_features.outputs.provenance import Provenance
 from video_features.runner import progress
 from video_features.runtimes import devices, model_runner
 from video_features.runtimes.base import Placement
@@ -73,12 +75,31 @@ def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
         fast = extractor.extract(videos[0])
         lite0 = load("tf_efficientnet_lite0", fast=True, runtime="torch").extract(videos[0])
         tokens = load("hf_image", model=vit, pool="tokens", fast=True, runtime="torch").extract(videos[0])
-    assert fast.record["settings"]["precision"] == "bf16" and 'fast uses precision="bf16"' in caplog.text
+    assert (
+        fast.record["settings"]["precision"] == "bf16"
+        and 'interpolation="torchvision-bilinear", precision="bf16"' in caplog.text
+    )
     assert lite0.record["settings"]["precision"] == tokens.record["settings"]["precision"] == "fp32"
     assert 0 < np.abs(fast.embeddings - exact.embeddings).max() < 0.05 * np.abs(exact.embeddings).max()
     np.testing.assert_array_equal(fast.start_seconds, exact.start_seconds)
     (stream,) = get_core(extractor).streams
     assert get_core(extractor).get_host(stream).choose_batch_size(stream, None) == 8
+
+
+def test_pytorchs_filter_replaces_pillows_unless_a_filter_is_given(videos, tmp_path):
+    def run(video, folder, **settings):
+        (outcome,) = extract([video], "tf_efficientnet_lite0", runtime="torch", output=tmp_path / folder, **settings)
+        assert outcome.status == "done", outcome.reason
+        return outcome.features
+
+    exact, fast = run(videos[0], "mixed"), run(videos[1], "mixed", fast=True)
+    assert exact.record["settings"]["interpolation"] is None
+    assert fast.record["settings"]["interpolation"] == "torchvision-bicubic"
+    named = run(videos[1], "named", interpolation="torchvision-bicubic")
+    np.testing.assert_array_equal(fast.embeddings, named.embeddings)
+    assert not find_conflicts(*(Provenance.from_json(one.record) for one in (exact, fast)))
+    given = run(videos[0], "given", fast=True, interpolation="bicubic")
+    np.testing.assert_array_equal(given.embeddings, exact.embeddings)
 
 
 def test_given_settings_are_kept_also_by_the_saved_config(vit, videos, tmp_path):
@@ -148,6 +169,7 @@ def test_other_weights_and_users_models_get_no_fp16(gpu, expected, measured_vit,
 def test_tf32_is_recorded_and_resumes_like_any_choice_of_fast(vit, videos, tmp_path, use_gpu):
     def run(count, gpu, **settings):
         use_gpu(gpu)
+        settings["interpolation"] = "bilinear"  # so that `fast` changes only the precision
         outcomes = extract(videos[:count], vit, pool="mean", device="cuda", output=tmp_path / "out", **settings)
         return [outcome.status for outcome in outcomes]
 
@@ -209,7 +231,7 @@ def test_folder_resumes_on_another_cpu(format, vit, videos, tmp_path):
 def test_exact_run_does_not_take_approximate_outputs(vit, videos, tmp_path):
     folder = tmp_path / "out"
     extract_vit(videos[:1], vit, folder, has_bf16=True, fast=True)
-    extract_vit(videos[:2], vit, folder, has_bf16=False, fast=True)
+    extract_vit(videos[1:2], vit, folder, has_bf16=False)
     refused, kept = extract_vit(videos[:2], vit, folder, has_bf16=True)
     assert refused.status == "failed" and "set fast=True to keep" in refused.reason and kept.status == "skipped"
     assert status(folder)[0].done == 1

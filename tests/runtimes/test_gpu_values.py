@@ -13,6 +13,7 @@ from torch import Tensor, nn
 
 from support import cuda_stub
 from support.cuda_stub.fork_server import ForkServer
+from support.media.large_frames import HLG, count_tone_mapped_pixels, write_scene
 from support.media.media_files import tones, write_audio, write_video
 from support.models.reused_outputs import check_reused_outputs
 from support.running import run_cli
@@ -114,6 +115,22 @@ def test_family_matches_cpu(case: str, synthetic_checkpoint: Callable[[str, str]
         command = [*arguments, *options, "-o", str(tmp_path / mode)]
         SERVER.call("extract_on_gpu", {"arguments": command}, computes=1, capability=80)
         assert_same_values(tmp_path / mode, tmp_path / "cpu", tolerance, outlier_fraction)
+
+
+def extract_hdr_on_gpu(arguments: list[str]) -> None:
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        counts = count_tone_mapped_pixels(monkeypatch)
+        extract_on_gpu(arguments)
+    assert len(counts) == 2 and max(counts) < 1920 * 1080 / 9
+
+
+def test_host_tone_maps_only_a_shrunk_crop(synthetic_checkpoint: Callable[[str, str], Path], tmp_path: Path) -> None:
+    video = write_scene(str(tmp_path / "a.mp4"), HLG, "1920x1080")
+    arguments = ["resnet", video, "--model=resnet18", f"--weights={synthetic_checkpoint('resnet', 'resnet18')}"]
+    result = run_cli("extract", *arguments, "-o", tmp_path / "cpu", "--device", "cpu", "--runtime", "torch")
+    assert result.exit_code == 0, result.output
+    SERVER.call("extract_hdr_on_gpu", {"arguments": [*arguments, "-o", str(tmp_path / "gpu")]}, computes=1)
+    assert_same_values(tmp_path / "gpu", tmp_path / "cpu", DEFAULT_TOLERANCE, 0)
 
 
 class Doubler(nn.Module):

@@ -29,7 +29,12 @@ class Unchanged(nn.Module):
 
 
 def extractor(
-    folder: Path, settings: FeatureSettings, *, window: Window = ONE, audio: AudioWindow | None = None
+    folder: Path,
+    settings: FeatureSettings,
+    *,
+    window: Window = ONE,
+    audio: AudioWindow | None = None,
+    preprocess: Any = np.array,
 ) -> ExtractorCore:
     """Return an extractor whose embeddings are its input: pixels (window · H · W · 3), 0 … 255, or audio samples."""
     weights = folder / "none.pth"
@@ -40,7 +45,7 @@ def extractor(
         weights=Weights(path=weights),
         build_model=lambda path: Unchanged(),
         embedding_shape=(),
-        preprocess=np.array,
+        preprocess=preprocess,
         window=window,
         collate=np.stack,
     )

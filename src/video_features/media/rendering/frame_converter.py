@@ -177,7 +177,7 @@ class FrameConverter:
             rgb = self._renderer.composite(rgb, alpha)
         elif self._uses_alpha and may_have_alpha(decoded.format.name):
             rgb = self._renderer.composite(rgb, self._convert(decoded, "rgba", plan)[..., 3])
-        return np.ascontiguousarray(_orient(rgb, plan.orientation))
+        return _make_contiguous(_orient(rgb, plan.orientation))
 
     def _render_region(self, decoded: VideoFrame, plan: RenderPlan, rows: slice, columns: slice) -> RGB:
         """Return a region of an opaque frame before rotation, with the values that `_render` gives it."""
@@ -355,6 +355,16 @@ def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:
     if is_transposed:
         rgb = rgb.swapaxes(0, 1)
     return np.flip(rgb, flipped_axes) if flipped_axes else rgb
+
+
+def _make_contiguous(rgb: RGB) -> RGB:
+    """Like `np.ascontiguousarray`, which takes three times as long for a rotated frame."""
+    if rgb.strides[1:] == (3, 1):
+        return np.ascontiguousarray(rgb)
+    contiguous = np.empty(rgb.shape, rgb.dtype)
+    for channel in range(3):
+        contiguous[..., channel] = rgb[..., channel]
+    return contiguous
 
 
 def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:
