@@ -75,10 +75,8 @@ def test_bf16_is_used_only_where_it_is_fast_and_accurate(vit, videos, caplog):
         fast = extractor.extract(videos[0])
         lite0 = load("tf_efficientnet_lite0", fast=True, runtime="torch").extract(videos[0])
         tokens = load("hf_image", model=vit, pool="tokens", fast=True, runtime="torch").extract(videos[0])
-    assert (
-        fast.record["settings"]["precision"] == "bf16"
-        and 'interpolation="torchvision-bilinear", precision="bf16"' in caplog.text
-    )
+    assert fast.record["settings"]["precision"] == "bf16"
+    assert 'fast uses interpolation="torchvision-bilinear", precision="bf16"' in caplog.text
     assert lite0.record["settings"]["precision"] == tokens.record["settings"]["precision"] == "fp32"
     assert 0 < np.abs(fast.embeddings - exact.embeddings).max() < 0.05 * np.abs(exact.embeddings).max()
     np.testing.assert_array_equal(fast.start_seconds, exact.start_seconds)

@@ -148,8 +148,8 @@ class FeatureSettings:
     fast: bool = setting(
         False,
         "Use the fastest settings that give practically the same results: fp16, bf16 or TF32 where the device "
-        "supports it and the model stays accurate, CUDA graphs, and longer windows for shot detection. Frame sampling "
-        "is unchanged.",
+        "supports it and the model stays accurate, CUDA graphs, PyTorch's resize filter in place of Pillow's, and "
+        "longer windows for shot detection. Frame sampling is unchanged.",
         group=Group.SPEED,
         changes_values=False,
     )
