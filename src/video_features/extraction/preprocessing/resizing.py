@@ -340,14 +340,14 @@ class AxisFilter:
         This is much faster than `accumulate` for the many taps of an antialiased filter. The fixed-point sums have up
         to 31 bits, so they are exact in float64, in any order.
         """
-        *channels, num_rows, length = images.shape
+        *channels, num_rows, _ = images.shape
         size = self._bands[-1].output.stop
         largest_product = math.prod(channels) * max(band.weights.size for band in self._bands)
         strip_rows = min(MAX_STRIP_ROWS, max(1, MAX_PRODUCT_SIZE // largest_product))
         resized = np.empty((*channels, size, num_rows), np.uint8)
         for top in range(0, num_rows, strip_rows):
             rows = slice(top, top + strip_rows)
-            lines = images[..., rows, :].astype(np.float64, order="C").reshape(-1, length).T
+            lines = _to_float_columns(images[..., rows, :])
             sums = np.empty((size, lines.shape[1]))
             for band in self._bands:  # the nonzero blocks of the resize matrix
                 np.matmul(band.weights, lines[band.source], out=sums[band.output])
@@ -388,6 +388,15 @@ def _get_axis_filter(
     else:
         taps = _compute_pytorch_uint8_taps(source, size, interpolation)
     return AxisFilter(Taps(*(array[:, start : start + count] for array in taps)))
+
+
+def _to_float_columns(strip: npt.NDArray[np.uint8]) -> Floats:
+    """Return each line of (…, length) as a column of (length, lines). The pixels are read in their order in memory."""
+    length = strip.shape[-1]
+    is_rotated = abs(strip.strides[-1]) > abs(strip.strides[-2])
+    if is_rotated:
+        return np.moveaxis(strip, -1, 0).astype(np.float64, order="C").reshape(length, -1)
+    return strip.astype(np.float64, order="C").reshape(-1, length).T
 
 
 def _take_pixels(images: npt.NDArray[Any], indices: npt.NDArray[np.int64], axis: int) -> npt.NDArray[Any]:

@@ -127,7 +127,7 @@ def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_k
     if track.container.format == "avi" and not wants_keyframes:
         return None if _is_short(track, segment, MIN_AVI_SEGMENT_SHARE) else get_avi_index(track)
     if wants_keyframes:
-        is_supported = can_decode_only_keyframes(track)
+        is_supported = can_decode_only_keyframes(track) and not track.needs_every_frame
         min_share = MIN_KEYFRAME_SEGMENT_SHARE
         min_frames = 1
     else:
