@@ -28,20 +28,11 @@ def videos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @needs_ffmpeg
-def test_both_choices_of_colors_can_be_followed(caplog: pytest.LogCaptureFixture) -> None:
-    ffmpeg("-i", "v/a.mp4", "-colorspace", "bt709", "v/hd.mp4")
-    assert "To change" not in check_line("extract colour v"), "the warning already says what to pass"
-    assert_warnings(get_warnings(caplog), 'colors="tagged" with overwrite=True')
-    assert "0 done, 3 skipped" in check_line("extract colour v --colors bt601")
-    assert "3 done" in check_line("extract colour v --colors tagged --overwrite")
-
-
-@needs_ffmpeg
 def test_run_says_how_to_change_a_setting_that_a_warning_suggests() -> None:
-    ffmpeg("-f", "lavfi", "-i", "color=red@0.5:s=64x48:d=0.2,format=rgba", "-c:v", "png", "alpha.mov")
-    assert "To change --background now, add --overwrite" in check_line("extract colour alpha.mov")
-    assert "To change" not in check_line("extract colour alpha.mov --format print")
-    assert "done: " in check_line("extract colour alpha.mov --background white --overwrite")
+    ffmpeg("-f", "lavfi", "-i", "testsrc=s=64x48:d=0.2,format=gray16le,lut=y=val/16", "-c:v", "ffv1", "dark.mkv")
+    assert "To change --bit-depth now, add --overwrite" in check_line("extract colour dark.mkv")
+    assert "To change" not in check_line("extract colour dark.mkv --format print")
+    assert "done: " in check_line("extract colour dark.mkv --bit-depth 12 --overwrite")
 
 
 def test_error_about_a_retrained_module_names_the_weights_and_the_remedy() -> None:

@@ -129,8 +129,8 @@ def test_outputs_without_it_are_done_and_are_not_mixed_with_normalized_ones(inst
     save("colour")
     assert load_features("out").record["settings"]["normalize"] is False
     assert [outcome.status for outcome in save("colour", normalize=False)] == ["skipped"]
-    (outcome,) = save("colour", normalize=True)
-    assert outcome.status == "failed" and "normalize" in outcome.reason
+    with pytest.raises(OutputError, match="normalize was False and is True"):
+        save("colour", normalize=True)
 
 
 @pytest.mark.slow

@@ -49,7 +49,7 @@ def test_h264_without_reordering_keeps_its_gaps(tmp_path: Path, installed_famili
     assert keyframes.start_seconds * 10 == pytest.approx(ticks)
 
 
-def test_affected_outputs_are_reported_once(tmp_path: Path) -> None:
+def test_affected_outputs_stop_a_run_until_they_are_replaced(tmp_path: Path) -> None:
     codecs = {"a.mp4": "libx264", "b.avi": "libx264", "c.avi": "mpeg4"}
     paths = [write_video(tmp_path / name, gray_frames(9), codec=codec, b_frames=2) for name, codec in codecs.items()]
 
@@ -61,6 +61,6 @@ def test_affected_outputs_are_reported_once(tmp_path: Path) -> None:
         metadata = json.loads(sidecar.read_text())
         metadata["versions"]["video_features_revision"] = "4"
         sidecar.write_text(json.dumps(metadata))
-    assert [len(outcome.warnings) for outcome in run()] == [0, 1, 0]
-    assert [len(outcome.warnings) for outcome in run()] == [0, 0, 0]
+    with pytest.raises(vf.OutputError, match="'b' has a defect"):
+        run()
     assert [outcome.status for outcome in run(overwrite=True)] == ["skipped", "done", "skipped"]

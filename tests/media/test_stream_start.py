@@ -18,7 +18,7 @@ import pytest
 
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import make_reproducible
-from support.running import extract_all
+from support.running import extract_all, extract_refused
 from video_features import Video, cut, load, open_video
 from video_features.media import Frame, open_source
 from video_features.media.seeking.range_readers import FrameReader
@@ -236,7 +236,7 @@ def test_older_outputs_that_skipped_the_first_frame_are_reported(tmp_path: Path)
         metadata["versions"]["video_features_revision"] = "6"
         sidecar.write_text(json.dumps(metadata))
     affected = [True, True, False, False, False]
-    assert ["first frame" in str(outcome.warnings) for outcome in extract_all(videos, "colour", output)] == affected
+    assert "first frame" in extract_refused(videos, "colour", output)
     assert [outcome.status == "done" for outcome in extract_all(videos, "colour", output, overwrite=True)] == affected
 
 

@@ -16,7 +16,7 @@ import PIL.TiffImagePlugin
 import pytest
 
 from support.mocks.servers import serving
-from support.warning_lists import assert_warnings
+from support.running import extract_refused
 from video_features import MediaError, extract, open_video, plan
 from video_features.media import identify, iter_frames, open_source
 from video_features.outputs.provenance import get_library_versions
@@ -183,8 +183,8 @@ def test_legacy_output_without_its_palette_is_recomputed(
         older.setitem(get_library_versions(), "video_features_revision", "10")
         older.setitem(get_library_versions(), "pillow", pillow)
         list(extract(path, "colour", **options))
-    (rerun,) = extract(path, "colour", **options)
-    assert_warnings(rerun.warnings, *(["share a palette"] if is_affected else []))
+    if is_affected:
+        assert "share a palette" in extract_refused(path, "colour", **options)
     (overwritten,) = extract(path, "colour", overwrite=True, **options)
     assert overwritten.status == ("done" if is_affected else "skipped")
 

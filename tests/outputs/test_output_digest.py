@@ -70,6 +70,8 @@ class Archive:
             self.gain += 1
         elif kind == "code":
             self.scale += 1
+        if kind in ("setting", "weights", "code"):  # a folder holds one kind of value
+            shutil.rmtree(self.output)
 
     def extract(self, video):
         model = torch.nn.Sequential(Brightness(self.gain), *[torch.nn.ReLU() for _ in range(self.scale)])

@@ -19,7 +19,7 @@ class Own(FrameSettings):
 def test_own_setting_hides_the_shared_one_unless_that_is_basic():
     settings = Own()
     assert (settings.channels, settings.window) == ("bgr", "hann")
-    assert (settings.shared.channels, settings.shared.window) == ("mean", None)
+    assert (settings.shared.channels, settings.shared.window) == ("auto", None)
     assert settings.shared.extraction_fps == 2
 
 

@@ -254,6 +254,14 @@ def test_search_tolerates_nan_and_empty_features(run: Path, tmp_path: Path) -> N
             assert fetch(address, f"api/videos/{video['id']}/lanes")[1][0]["lanes"]
 
 
+def test_search_refuses_two_kinds_of_value(run: Path, tmp_path: Path) -> None:
+    for name, fps in (("a.mp4", 1), ("old.mkv", 2)):
+        write_features(tmp_path, run.parent / "videos" / name, "clip", np.eye(4), settings={"extraction_fps": fps})
+    with serving(tmp_path) as address:
+        status, answer, _ = fetch(address, "api/features/0/search?start=2&end=2.5")
+    assert status >= 400 and "are not comparable" in answer["error"]
+
+
 def test_viewer_lists_pending_and_failed_features(run: Path, tmp_path: Path) -> None:
     """A run has two videos: one in progress, one pending. Features of another model exist."""
     videos = [Video(run.parent / "videos" / name) for name in ("a.mp4", "old.mkv")]

@@ -19,6 +19,7 @@ from ..results import Features
 from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import parse_column_map
 from ..settings.parsing import get_model_name, is_model_field
+from ..settings.player_defaults import resolve_auto
 from ..settings.recipes.recipe import to_absolute_recipe
 from . import registry
 from .custom.base import FeatureRef, PackedSettings
@@ -238,10 +239,12 @@ _rebuild_once = lru_cache(MAX_RESTORED_EXTRACTORS)(_rebuild)
 
 def _list_chosen_settings(settings: FeatureSettings) -> list[str]:
     """Return a text such as `fps=1` for each setting that differs from its default, except for the model name."""
+    defaults = {setting.name: setting.default for setting in fields(settings)}
+    defaults |= resolve_auto({**defaults, "as_stored": settings.shared.as_stored})
     chosen = []
     for setting in fields(settings):
         value = getattr(settings, setting.name)
-        if value == setting.default or value == {} or is_model_field(setting):
+        if value == defaults[setting.name] or value == {} or is_model_field(setting):
             continue
         if isinstance(value, float) and value.is_integer():
             value = int(value)

@@ -22,6 +22,7 @@ from ..analysis.search.query_model import QueryModel, open_query_model
 from ..analysis.search.search_index import SearchIndex
 from ..analysis.search.spoken_words import list_searched_texts
 from ..errors import OutputError, SettingsError, VideoFeaturesError
+from ..outputs.comparability import check_one_kind
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.layouts.discovery import list_outputs
 from ..outputs.readers.omissions import Omissions
@@ -84,6 +85,7 @@ class FolderContents:
         self._by_key = items.videos  # by `SavedVideo.file_key`, which for a local file is its path
         self._by_location = {video.location: video for video in items.videos.values()}
         self._outdated = set[FeatureItem]()
+        self._checked_spaces = set[str]()
         if self.is_complete:
             self._drop_features_of_replaced_videos()
         self._keep_unchanged_features(previous.features if previous else {})
@@ -145,6 +147,12 @@ class FolderContents:
         for item in unique.values():
             spaces.setdefault(item.space, []).append(item)
         return spaces
+
+    def check_one_kind(self, space: str) -> None:
+        """Raise OutputError if the videos of an embedding space are not comparable, as `search` does."""
+        if space in self.spaces and space not in self._checked_spaces:
+            check_one_kind([item.output for item in self.spaces[space]], self.index.name)
+            self._checked_spaces.add(space)
 
     @cached_property
     def transcripts(self) -> list[FeatureItem]:

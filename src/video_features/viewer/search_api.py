@@ -84,6 +84,7 @@ class SearchApi:
         # A model without a text encoder is searched by the names of its predicted classes.
         is_by_class = "class" in params or ("text" in params and not self._supports_text_search(item))
         if not is_by_class:
+            contents.check_one_kind(item.space)
             query, warnings = self._embed_query(item, params, image)
         wants_quick_response = "first" in params
         if not wants_quick_response or index.snapshot is None:
