@@ -86,9 +86,9 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     starts: list[float] = []
     build_frame = VideoFileTrack.build_frame
 
-    def spy(self: VideoFileTrack, pixels: Any, start: Fraction, end: Fraction) -> Frame:
+    def spy(self: VideoFileTrack, pixels: Any, start: Fraction, end: Fraction, neighbors: Any) -> Frame:
         starts.append(float(start))
-        return build_frame(self, pixels, start, end)
+        return build_frame(self, pixels, start, end, neighbors)
 
     monkeypatch.setattr(VideoFileTrack, "build_frame", spy)
     return starts
