@@ -110,9 +110,9 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[Fraction]:
     displayed: list[Fraction] = []
     original = VideoFileTrack.build_frame
 
-    def frame(self: VideoFileTrack, pixels: Any, start: Fraction, end: Fraction) -> Any:
+    def frame(self: VideoFileTrack, pixels: Any, start: Fraction, end: Fraction, neighbors: Any) -> Any:
         displayed.append(start)
-        return original(self, pixels, start, end)
+        return original(self, pixels, start, end, neighbors)
 
     monkeypatch.setattr(VideoFileTrack, "build_frame", frame)
     monkeypatch.setattr(skipping, "MAX_WITHHELD_FRAMES", 0)

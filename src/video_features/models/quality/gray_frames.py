@@ -103,19 +103,10 @@ def to_active_image(gray: Gray) -> ActiveImage:
     return ActiveImage(resize(active, get_scaled_size(active, SHORTER_SIDE)), area)
 
 
-def get_halved_shape(shape: tuple[int, ...]) -> tuple[int, int]:
-    """Halve a height and width as often as `MIN_SIDE` allows."""
-    height, width = shape
-    while min(height, width) >= 2 * MIN_SIDE:
-        height, width = height // 2, width // 2
-    return height, width
-
-
 def to_small_gray(rgb: RGB) -> Gray:
     """Convert uint8 (H, W, 3) to grayscale (h, w), and halve its size as often as `MIN_SIDE` allows."""
     gray: Gray = cv2.cvtColor(rgb, cv2.COLOR_RGB2GRAY)
-    final_shape = get_halved_shape(gray.shape)
-    while gray.shape != final_shape:  # OpenCV has a much faster path for a factor of exactly two
+    while min(gray.shape) >= 2 * MIN_SIDE:  # OpenCV has a much faster path for a factor of exactly two
         height, width = (side // 2 for side in gray.shape)
         gray = cv2.resize(gray[: 2 * height, : 2 * width], (width, height), interpolation=cv2.INTER_AREA)
     return gray

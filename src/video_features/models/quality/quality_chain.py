@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
@@ -17,7 +16,6 @@ from ...extraction import Stream
 from ...extraction.inference.batching import PreprocessingChunk
 from ...extraction.sampling.frame_sampler import FrameSampler
 from ...extraction.sampling.visual_sampler import FrameSource
-from ...extraction.stream import Array
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media import AudioChunk, AudioTrack, Frame, FrameTrack, Track
 from ...media.timeline.segments import Segment
@@ -26,7 +24,7 @@ from ...results.quality_measures import MEASURE_UNITS
 from ...runtimes.thread_pools import get_thread_pools, single_threaded_opencv
 from ...settings import VisualSettings
 from . import STEPS_PER_SECOND
-from .gray_frames import ActiveImage, Appearance, get_halved_shape, measure_appearance, to_active_image
+from .gray_frames import ActiveImage, Appearance, measure_appearance, to_active_image
 from .loudness import LoudnessMeter
 from .motion import Change, measure_change
 
@@ -139,12 +137,6 @@ class QualityStream(Stream):
     def chain(self) -> list[Stream]:
         """Return the streams whose models must be loaded. There are none, because the measures need no model."""
         return []
-
-    def preprocess_frame(self, frame: Frame) -> Array:
-        if frame.is_tone_mapped:  # a draft has twice the given size, so this one needs no further halving
-            height, width = get_halved_shape(frame.shape)
-            frame = frame.draft((math.ceil(height / 2), math.ceil(width / 2)))
-        return self.preprocess(frame.rgb)
 
     def create_chain(self, sampler: QualitySampler) -> QualityChain:
         return QualityChain(self, sampler)
