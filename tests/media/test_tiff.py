@@ -209,23 +209,68 @@ def test_previews_and_masks_are_skipped(tmp_path: Path) -> None:
     np.testing.assert_array_equal(found, [np.asarray(pages[0]), np.asarray(pages[2])])
 
 
-SEVERAL = "reading 6 pages as consecutive frames, although they are 3 time points with several channels or depths"
+def describe_ome(pixels: str, content: str = "", other_images: str = "") -> str:
+    root = 'OME xmlns="http://www.openmicroscopy.org/Schemas/OME/2016-06" UUID="urn:uuid:1"'
+    image = f"<Image><Pixels {pixels}>{content}</Pixels></Image>"
+    return f'<?xml version="1.0" encoding="UTF-8"?><{root}>{image}{other_images}</OME>'
 
 
-@pytest.mark.parametrize(
-    ("description", "warning"),
-    [
-        ("ImageJ=1.53t\nimages=6\nchannels=2\nframes=3\nhyperstack=true\n", SEVERAL),
-        ('<OME><Image><Pixels SizeC="1" SizeT="3" SizeZ="2"/></Image></OME>', SEVERAL),
-        ("ImageJ=1.53t\nimages=6\nframes=6\n", None),
-        ("ImageJ=1.53t\nimages=6\nslices=6\n", None),
-    ],
+def write_numbered_pages(path: Path, description: str) -> Path:
+    first, *rest = (PIL.Image.new("L", (16, 16), page) for page in range(12))
+    first.save(path, save_all=True, append_images=rest, description=description)
+    return path
+
+
+HYPERSTACK = "ImageJ=1.54f\nimages=12\nchannels=2\nslices=3\nframes=2\nhyperstack=true\n"
+SIZES = 'SizeC="2" SizeZ="3" SizeT="2"'
+BACKWARD = "".join(f'<TiffData IFD="{11 - time}" FirstT="{time}"/>' for time in range(12))
+FILE_PER_CHANNEL = "".join(
+    f'<TiffData FirstC="{channel}" IFD="0" PlaneCount="12"><UUID>urn:uuid:{channel}</UUID></TiffData>'
+    for channel in range(2)
 )
-def test_hyperstack_warns(description: str, warning: str | None, tmp_path: Path) -> None:
-    path = write_stack(tmp_path / "a.tif", pages=6, description=description)
-    with open_source(path, fps=10) as source:
-        assert len(list(iter_frames(source))) == 6
-        assert source.warnings.texts() == (() if warning is None else (warning,))
+SECOND_POSITION = '<Image><Pixels SizeT="6"><TiffData IFD="6" PlaneCount="6"/></Pixels></Image>'
+ALL_PAGES = list(range(12))
+# The pages follow from the specifications: ImageJ's order is CZT, and in OME's the first axis changes fastest.
+STACKS = {
+    "channels and depths": (HYPERSTACK, [2, 8]),
+    "channels": ("ImageJ=1.54f\nimages=12\nchannels=3\nframes=4\n", [0, 3, 6, 9]),
+    "depths": ("ImageJ=1.54f\nimages=12\nslices=3\nframes=4\n", [1, 4, 7, 10]),
+    "channels of a series": ("ImageJ=1.54f\nimages=12\nchannels=3\nslices=4\n", [0, 3, 6, 9]),
+    "series as frames": ("ImageJ=1.54f\nimages=12\nframes=12\n", ALL_PAGES),
+    "series as slices": ("ImageJ=1.54f\nimages=12\nslices=12\n", ALL_PAGES),
+    "series as channels": ("ImageJ=1.11a\nimages=12\nchannels=12\n", ALL_PAGES),
+    "no sizes": ("ImageJ=1.54f\nimages=12\n", ALL_PAGES),
+    "XYCZT": (describe_ome(f'DimensionOrder="XYCZT" {SIZES}'), [2, 8]),
+    "XYZCT": (describe_ome(f'DimensionOrder="XYZCT" {SIZES}', "<TiffData/>"), [1, 7]),
+    "XYTZC": (describe_ome(f'DimensionOrder="XYTZC" {SIZES}'), [2, 3]),
+    "RGB": (describe_ome('SizeC="3" SizeT="12"', '<Channel SamplesPerPixel="3"/>'), ALL_PAGES),
+    "stopped early": (describe_ome('SizeC="4" SizeT="100"'), [0, 4, 8]),
+    "listed pages": (describe_ome('SizeT="12"', BACKWARD), ALL_PAGES[::-1]),
+    "file per channel": (describe_ome('DimensionOrder="XYTCZ" SizeC="2" SizeT="12"', FILE_PER_CHANNEL), ALL_PAGES),
+    "positions": (describe_ome('SizeT="6"', '<TiffData PlaneCount="6"/>', SECOND_POSITION), ALL_PAGES[:6]),
+    "size of 0": (describe_ome('SizeC="0" SizeT="12"'), ALL_PAGES),
+    "broken XML": ("<OME><Image>", ALL_PAGES),
+}
+
+
+@pytest.mark.parametrize("name", STACKS)
+def test_stack_has_one_frame_per_time_point(name: str, tmp_path: Path) -> None:
+    description, pages = STACKS[name]
+    path = write_numbered_pages(tmp_path / "a.tif", description)
+    for as_stored, expected in ((False, pages), (True, ALL_PAGES)):
+        with open_video(path, source_fps=2, as_stored=as_stored) as video:
+            assert [frame[0, 0, 0] for frame in video] == expected
+            assert video.end_seconds == len(expected) / 2
+
+
+@pytest.mark.parametrize(("description", "status"), [(HYPERSTACK, "failed"), ("ImageJ=1.54f\nframes=12\n", "skipped")])
+def test_pages_that_were_saved_as_frames_are_not_taken_for_time_points(
+    description: str, status: str, tmp_path: Path, installed_families: None
+) -> None:
+    path = write_numbered_pages(tmp_path / "a.tif", description)
+    options: dict[str, Any] = {"source_fps": 10, "output": tmp_path / "out"}
+    list(extract(path, "colour", as_stored=True, **options))
+    assert [outcome.status for outcome in extract(path, "colour", **options)] == [status]
 
 
 def test_imagej_stack_over_4_gb_is_rejected(tmp_path: Path) -> None:

@@ -17,7 +17,8 @@ from ..media import Frame, FrameTrack, MediaSource
 from ..media.containers.container import get_time_base
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..media.encoding.audio_encoder import AudioCodec, AudioEncoder, choose_audio_codec
-from ..media.encoding.video_encoder import FrameFormatter, VideoEncoder, open_output
+from ..media.encoding.spatial_tags import SpatialTags, read_spatial_tags
+from ..media.encoding.video_encoder import MAX_SHAPE_ERROR, FrameFormatter, VideoEncoder, open_output
 from ..media.rendering.alpha import may_have_alpha
 from ..media.rendering.container_crop import find_container_crop
 from ..media.rendering.render_plan import get_pixel_aspect
@@ -55,6 +56,7 @@ class VideoClipEncoder:
         self._source = source
         self._audio_reader = audio
         self._output: _Output | None = None  # opened at the first frame, which determines the format
+        self._audio_end = Fraction(0)  # set if the clip's audio outlasts the video's last frame
 
     @property
     def seconds(self) -> Fraction:
@@ -65,6 +67,23 @@ class VideoClipEncoder:
         """Add the source's next frame."""
         for selected in self.sampler.push(frame):
             self._write(selected)
+
+    def continue_after(self, last: Frame) -> None:
+        """Keep the segment's audio after the video's last frame. A segment that starts later displays that frame."""
+        is_video_lost = "video" in self._source.warnings.salvaged_ends
+        if self._audio_reader is None or is_video_lost:
+            return
+        segment = self.sampler.segment
+        if segment.ends_by(last.end_seconds):
+            return
+        audio_end = self._audio_reader.track.find_end_after(last.end_seconds)
+        if audio_end is None or audio_end <= segment.start:
+            return
+        end = min(audio_end, segment.end or audio_end)
+        if segment.start >= last.end_seconds:
+            self.push(last.retimed(segment.start, end))
+        if self._settings.frames is None:
+            self._audio_end = end
 
     def finish(self) -> WrittenClip | TooShort:
         """Complete the file. Raises MediaError if the segment has no frame."""
@@ -77,7 +96,7 @@ class VideoClipEncoder:
         if self._settings.frames is not None and num_frames < self._settings.frames:
             self.discard()
             return TooShort(num_frames)
-        self._output.finish()
+        self._output.finish(self._audio_end)
         if self._output.has_clipped_audio:
             self._source.warnings.add(
                 "the audio exceeds full scale, so it is clipped", hints=[Hint("{copy} keeps its peaks", copy=True)]
@@ -182,6 +201,9 @@ class _Output:
         audio_codec = "aac" if audio is None else choose_audio_codec(audio.track, has_video=True)
         self.suffix = ".mov" if audio_codec.startswith("pcm_") else ".mp4"  # few programs read PCM in MP4
         self.container = open_output(path, self.suffix)
+        self._path = path
+        self._tags = _choose_spatial_tags(track, audio, first, formatter, settings)
+        self._tags.reserve_space(self.container)
         self._video = VideoEncoder(self.container, template, fps, video_options, pixel_aspect=formatter.pixel_aspect)
         self._audio: _AudioWriter | None = None
         if audio is not None:
@@ -202,12 +224,16 @@ class _Output:
         while self._audio and self._audio.write_step(self.end, partial=False):
             pass
 
-    def finish(self) -> None:
+    def finish(self, audio_end: Fraction) -> None:
+        """Complete the file. Its audio lasts as long as its frames, or until `audio_end` if that is later."""
         self._video.finish()
         if self._audio:
-            self._audio.write_step(self.end)
+            self.end = max(self.end, audio_end)
+            while self._audio.write_step(self.end):
+                pass
             self._audio.encoder.finish()
         self.container.close()
+        self._tags.write(self._path)
 
     def _to_clip_time(self, seconds: Fraction, frame_duration: Fraction) -> Fraction:
         """Convert a time in the source to a time in the clip, snapped to a multiple of 1/fps if it is very close.
@@ -244,6 +270,22 @@ class _AudioWriter:
         self.encoder.write(self._reader.read(self._position, stop), self._position - self._first, self._reader.rate)
         self._position = stop
         return True
+
+
+def _choose_spatial_tags(
+    track: FrameTrack, audio: AudioReader | None, first: Frame, formatter: FrameFormatter, settings: CutSettings
+) -> SpatialTags:
+    """Return the source's tags of 360° and stereo video, as far as they hold for the clip's frames."""
+    if not isinstance(track, VideoFileTrack):
+        return SpatialTags()
+    tags = read_spatial_tags(track, None if audio is None else audio.track)
+    decoded = first.decoded()
+    is_rotated = decoded is not None and (decoded.is_transposed or bool(decoded.mirrored))
+    shape_change = Fraction(*formatter.size) / Fraction(*formatter.source_size)
+    is_center_cropped = isinstance(settings.frame_size, tuple) and abs(shape_change - 1) > MAX_SHAPE_ERROR
+    if is_rotated or is_center_cropped or settings.box is not None:
+        return tags._replace(spherical=None, stereo=None)
+    return tags._replace(stereo=None) if settings.read_options.one_view else tags
 
 
 def encode_audio_clip(path: Path, segment: Segment, source: MediaSource, reader: AudioReader) -> WrittenClip:

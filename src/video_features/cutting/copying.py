@@ -58,7 +58,7 @@ class CopyingPass:
         self, source: MediaSource, video: VideoFileTrack, audio: AudioFileTrack | None, create_path: Callable[[], Path]
     ) -> None:
         self._source, self._video, self._audio = source, video, audio
-        self._planner = CopyPlanner(video)
+        self._planner = CopyPlanner(video, audio)
         self._create_path = create_path
         self._suffix = choose_suffix(video, audio, create_path(), self._planner.list_unfit_suffixes())
         self._waiting: deque[_Copy] = deque()
@@ -179,7 +179,7 @@ class CopyingPass:
         return find_first_dependent_keyframe(self._video)
 
     def _has_all_audio(self, span: CopyRange) -> bool:
-        if self._audio is None or self._audio_until >= span.end_seconds:
+        if self._audio is None or self._audio_until >= span.audio_end_seconds:
             return True
         if self._audio.end_seconds is None:
             return False
@@ -208,7 +208,7 @@ class CopyingPass:
             self._source.warnings.add(
                 "a copied clip is silent, as no audio has timestamps in its range", hints=[REENCODE_HINT]
             )
-        start, end = float(span.start_seconds), float(span.end_seconds)
+        start, end = float(span.start_seconds), float(span.audio_end_seconds)
         # The seconds that stream copying has added before and after the requested range.
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
         return WrittenClip(copy.path, self._suffix, start, end, len(span.frame_seconds), widened)

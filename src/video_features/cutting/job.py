@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing
 from dataclasses import asdict, replace
@@ -50,8 +50,8 @@ log = logging.getLogger(__name__)
 IndexedClips = Iterator[tuple[int, Clip]]  # with the position of the row in the table
 
 WORKER = "cut"
-# Saved with each clip. A clip without a revision was cut by an older release, and is checked for that release's bugs.
-REVISION = {"revision": 1}
+# Saved with each clip. A clip with a lower revision, or none, is checked for the bugs of older releases.
+REVISION = {"revision": 2}
 
 
 @names_unsupported_libraries
@@ -99,7 +99,7 @@ def cut(
         preset: The speed of x264, from "ultrafast" to "veryslow". Slower presets give smaller files.
         audio: Keep the audio.
         audio_stream: The audio stream to keep: its index in ffprobe, or its language, such as "eng". By default, the
-            stream that ffmpeg selects.
+            main audio.
         video_stream: The video stream to keep, selected like `audio_stream`.
         deinterlace: Deinterlace with FFmpeg's yadif filter. By default, interlaced frames keep their fields.
         background: The color behind transparent pixels: a CSS name such as "white", or "#rrggbb".
@@ -288,9 +288,9 @@ class CutJob:
             else:
                 finished[task] = entry
         # Clips from older releases are cut again if a known bug affected them.
-        legacy = [task for task, entry in finished.items() if "revision" not in entry.inputs]
-        if legacy and self._needs_correction(legacy, folder):
-            for task in legacy:
+        for revision in range(REVISION["revision"]):
+            legacy = [task for task, entry in finished.items() if entry.inputs.get("revision", 0) == revision]
+            for task in self._list_faulty(legacy, revision, folder):
                 pending.append(task)
                 del finished[task]
         for task, entry in finished.items():
@@ -327,18 +327,19 @@ class CutJob:
         status: Literal["done", "skipped"] = "done" if pending else "skipped"
         observer.ended([Outcome("", WORKER, status, video_seconds=finished_seconds)])
 
-    def _needs_correction(self, tasks: Sequence[ClipTask], folder: ClipFolder) -> bool:
-        """Return whether a bug of an older release has affected these clips of one source, and warn if so."""
+    def _list_faulty(self, tasks: Sequence[ClipTask], revision: int, folder: ClipFolder) -> list[ClipTask]:
+        """Return the clips of one source and revision that a bug of an older release has affected, and warn."""
+        if not tasks:
+            return []
+        cutter = SourceCutter(tasks, self._settings, folder.create_temporary_path, lambda _: None)
         try:
-            lost_property = SourceCutter(
-                tasks, self._settings, folder.create_temporary_path, lambda _: None
-            ).find_legacy_fault()
+            faults = cutter.find_legacy_faults(revision)
         except MediaError:  # the source is unreadable, so the clips cannot be cut again
-            return False
-        if lost_property is not None:
+            return []
+        for lost_property, count in Counter(faults.values()).items():
             text = "%s: cutting %s again, because an older version did not keep the %s"
-            log.warning(text, escape_unprintable(tasks[0].video.shown), pluralize(len(tasks), "clip"), lost_property)
-        return lost_property is not None
+            log.warning(text, escape_unprintable(tasks[0].video.shown), pluralize(count, "clip"), lost_property)
+        return list(faults)
 
     def _find_finished(self, task: ClipTask, folder: ClipFolder) -> FileEntry | None:
         """Return the journal entry of a task's clip if the clip is up to date, or None if it has to be cut.

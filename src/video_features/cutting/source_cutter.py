@@ -18,20 +18,18 @@ from ..media.audio.audio_track import AudioFileTrack
 from ..media.containers.container import MATROSKA
 from ..media.containers.media_file import MediaFile
 from ..media.containers.stream_selection import select_video_stream
-from ..media.encoding.audio_encoder import choose_audio_codec
-from ..media.encoding.remuxing import REENCODE_HINT, has_container_aspect
+from ..media.encoding.remuxing import REENCODE_HINT
 from ..media.formats.playlists import SNIFF_BYTES
-from ..media.rendering.alpha import has_webm_alpha
 from ..media.seeking.range_readers import AudioReader, FrameReader
-from ..media.source import iter_samples
 from ..media.sources.remote_files import MAX_COPY_BYTES, open_remote
 from ..media.video.video_metadata import require_frame_rate
 from ..media.video.video_track import VideoFileTrack
 from ..messages import Hint
 from ..storage.paths.locations import is_remote
 from .clip import ClipTask, CutResult, CutSettings, WrittenClip
-from .clip_encoder import VideoClipEncoder, encode_audio_clip, is_interlaced
+from .clip_encoder import VideoClipEncoder, encode_audio_clip
 from .copying import CopyingPass
+from .legacy_clips import LegacyClipChecker
 from .transcoding import TranscodingPass
 
 log = logging.getLogger(__name__)
@@ -87,8 +85,8 @@ class SourceCutter:
             for task in unfinished:
                 yield task, error
 
-    def find_legacy_fault(self) -> str | None:
-        """Return what older releases lost when cutting this source, such as "transparency", or None if nothing.
+    def find_legacy_faults(self, revision: int) -> dict[ClipTask, str]:
+        """Return what clips of an older revision have lost, such as "transparency". Intact clips are left out.
 
         Raises MediaError if the source is unreadable.
         """
@@ -97,22 +95,8 @@ class SourceCutter:
                 video = self._select_video(source)
             except NotApplicableError:
                 video = None
-            if self._settings.copy and isinstance(video, VideoFileTrack):
-                if has_webm_alpha(video.container, video.stream):
-                    return "transparency"
-                return "aspect ratio" if has_container_aspect(video) else None
-            audio = self._find_audio(source)
-            # The codec that this release would choose shows what older releases lost. Float PCM is chosen to avoid
-            # clipping. For a video, a codec other than AAC is chosen to keep all channels.
-            codec = "aac" if audio is None else choose_audio_codec(audio, has_video=video is not None)
-            if codec == "pcm_f32le":
-                return "audio levels above full scale"
-            if video is None:
-                return None
-            if codec != "aac":
-                return "audio channels"
-            first_frame = next(iter_samples(source, video), None)
-            return "field order" if first_frame is not None and is_interlaced(first_frame) else None
+            checker = LegacyClipChecker(source, video, self._find_audio(source), self._settings)
+            return checker.find_faults(self._tasks, revision)
 
     def _warn_if_shortened(self, source: MediaSource, task: ClipTask, clip: WrittenClip) -> None:
         end = task.segment.end
@@ -154,12 +138,15 @@ class SourceCutter:
                 ) from None
             yield from self._cut_audio(source, stack)
             return
-        warn_if_beyond_end(source, video, [task.segment for task in self._tasks])
+        audio = self._find_audio(source)
+        duration = video.end_seconds
+        if duration and audio is not None:  # the audio may outlast the last frame
+            duration = max(duration, audio.end_seconds or duration)
+        warn_if_beyond_end(source, video, [task.segment for task in self._tasks], duration)
         self._declared_end = video.end_seconds
         if end := video.end_seconds:
             ranges = (task.segment.overlap(video.start_seconds, end) for task in self._tasks)
             self.total_seconds = float(sum(until - since for since, until in ranges))
-        audio = self._find_audio(source)
         if not self._settings.copy:
             audio_reader = None if audio is None else self._open_audio_reader(stack)
             yield from self._transcode(source, video, audio_reader)

@@ -41,6 +41,7 @@ class TranscodingPass:
         self._waiting = deque(tasks)
         self._active: dict[ClipTask, VideoClipEncoder] = {}
         self._reader = reader
+        self._last_frame: Frame | None = None
         self._create_encoder = create_encoder
         self._on_progress = on_progress
 
@@ -67,6 +68,7 @@ class TranscodingPass:
             seek_target = self._waiting[0]
             for frame in frames:
                 raise_if_stopped()
+                self._last_frame = frame
                 self._start_clips(frame)
                 for task in list(self._active):
                     yield from self._advance(task, frame)
@@ -116,6 +118,8 @@ class TranscodingPass:
                 encoder.push(frame)
                 if not encoder.sampler.is_done:
                     return
+            elif self._last_frame is not None:
+                encoder.continue_after(self._last_frame)
             result: CutResult = task, encoder.finish()
         except Exception as error:  # PyAV raises errors of many types
             encoder.discard()

@@ -58,6 +58,8 @@ def _video_differs(source: MediaSource, first: ReadOptions, second: ReadOptions)
     if one is other:
         return False
     if not isinstance(one, VideoFileTrack) or not isinstance(other, VideoFileTrack):
+        if one.frame_count() != other.frame_count():  # a microscope's stack
+            return True
         depends_on_options = first.bit_depth != second.bit_depth or cast(Stills, source).may_have_alpha_or_hdr()
         return depends_on_options and _pixels_differ(source, first, second)
     verdicts = _verdicts.get(one) or {}
@@ -123,10 +125,14 @@ def _hash_frames(source: MediaSource, options: ReadOptions) -> list[int]:
 
 
 def _audio_differs(source: MediaSource, first: ReadOptions, second: ReadOptions) -> bool:
-    if first.channels == second.channels:
+    if (first.channels, first.ignores_roles) == (second.channels, second.ignores_roles):
         return False
     track = source.sound_track(first)
     assert isinstance(track, AudioFileTrack)
+    if track.stream.index != source.sound_track(second).describe().stream:
+        return True
+    if first.channels == second.channels:
+        return False
     if track.channels == 1 and not track.container.has_discontinuous_clock:  # a broadcast may switch to 5.1
         return False
     verdicts = _verdicts.get(track) or {}

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from fractions import Fraction
 from types import TracebackType
@@ -311,10 +311,12 @@ class ReadOptions:
     The defaults of this class read a source as it is stored, whereas those of the settings correct it as a player does.
 
     Attributes:
-        video_stream: Stream index or language, such as "eng". By default, the stream that ffmpeg would select.
+        video_stream: Stream index or language, such as "eng". By default, see `stream_selection`.
         audio_stream: The audio stream, selected like `video_stream`.
         as_stored: Warn instead of refusing if the frame rate is unknown, or the colors cannot be converted.
         one_view: Keep only the left view of a stereo video.
+        ignores_roles: Rank a description or a commentary like the main audio, and read every page of a microscope's
+            stack as a frame. Unlike the other defaults, that of this field is a player's.
         channels: How to mix the audio to mono.
         square_pixels: Resize frames to their display aspect ratio. "auto" leaves nearly square pixels alone.
         deinterlace: Deinterlace all frames or, with "auto", those that are flagged as interlaced.
@@ -335,6 +337,7 @@ class ReadOptions:
     audio_stream: str | None = None
     as_stored: bool = True
     one_view: bool = False
+    ignores_roles: bool = False
     channels: str = "mean"
     square_pixels: bool | Literal["auto"] = False
     deinterlace: bool | Literal["auto"] = False
@@ -358,8 +361,13 @@ class ReadOptions:
         values["shorter_side"] = getattr(settings, "shorter_side", None)
         values["through_jpeg"] = getattr(settings, "through_jpeg", False)
         values["salvage"] = salvage
-        values["one_view"] = not values["as_stored"]
-        return cls(**values, gpu=gpu)
+        return cls.from_values({**values, "gpu": gpu})
+
+    @classmethod
+    def from_values(cls, values: Mapping[str, Any]) -> ReadOptions:
+        """Create the options from the values of settings, and add those that only `as_stored` controls."""
+        as_stored = values.get("as_stored", cls.as_stored)
+        return cls(**values, one_view=not as_stored, ignores_roles=as_stored)
 
 
 DEFAULT_READ_OPTIONS = ReadOptions()

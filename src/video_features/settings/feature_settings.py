@@ -232,8 +232,9 @@ class FeatureSettings:
         False,
         Message(
             "Read frames and audio as they are stored, without a player's corrections: no tone mapping, container "
-            "crop, square pixels, deinterlacing, background or choice of one stereo view, and the mean of all audio "
-            "channels. The settings of single corrections still apply, and {colours} chooses the color matrix."
+            "crop, square pixels, deinterlacing, background or choice of one stereo view; every page of a "
+            "microscope's stack; ffmpeg's choice of audio stream, and the mean of its channels. The settings of single "
+            "corrections still apply, and {colours} chooses the color matrix."
         ),
         group=Group.DECODING,
     )
@@ -398,8 +399,7 @@ class AudioSettings(OutputSettings):
     in_16_bits: ClassVar[bool] = False
     audio_stream: str | None = setting(
         None,
-        "Audio stream to read: its index in ffprobe, or its language, such as eng.  [default: the stream marked as "
-        "default, or else the stream with the most channels, as in ffmpeg]",
+        "Audio stream to read: its index in ffprobe, or its language, such as eng.  [default: the main audio]",
         group=Group.DECODING,
         metavar="INDEX|LANGUAGE",
         changes_model=False,

@@ -76,8 +76,7 @@ if TYPE_CHECKING:
 @click.option(
     "--audio-stream",
     metavar="INDEX|LANGUAGE",
-    help="Audio stream to keep: its index in ffprobe, or its language, such as eng.  [default: the stream that ffmpeg "
-    "would select]",
+    help="Audio stream to keep: its index in ffprobe, or its language, such as eng.  [default: the main audio]",
 )
 @click.option("--video-stream", metavar="INDEX|LANGUAGE", help="Video stream to keep, selected like --audio-stream.")
 @click.option(

@@ -10,10 +10,11 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from typing import IO, TYPE_CHECKING
 
 from ..containers.container import MP4, Container, once_per_stream
-from ..parsers.container_elements import find_mp4_track, find_sample_entry, iter_boxes, unpack_at
+from ..parsers.container_elements import Element, find_mp4_track, find_sample_entry, iter_boxes
 
 if TYPE_CHECKING:
     from av.audio.stream import AudioStream
@@ -22,6 +23,7 @@ FIRST_ORDER_CHANNELS = 4
 AUDIO_ENTRY_BYTES = {0: 28, 1: 44, 2: 64}  # the fixed fields of an audio sample entry, by its version
 B_FORMAT_GUID_END = bytes.fromhex("2107d3118644c8c1ca000000")
 WAV_HEADER_BYTES = 1024
+MAX_SA3D_BYTES = 4096  # enough for 1000 channels
 
 
 @once_per_stream
@@ -30,29 +32,43 @@ def find_omnidirectional_channel(container: Container, stream: AudioStream) -> i
     count = stream.codec_context.channels
     if count < FIRST_ORDER_CHANNELS:
         return None
-    if container.format == MP4:
-        with container.open_binary() as file:
-            channel_map = _read_sa3d_map(file, stream.id, count)
-        if 0 in channel_map:
-            return channel_map.index(0)
+    channel_map = _parse_channel_map(read_sa3d(container, stream) or b"", count)
+    if 0 in channel_map:
+        return channel_map.index(0)
     if container.format == "wav" and B_FORMAT_GUID_END in container.read_first_bytes(WAV_HEADER_BYTES):
         return 0
     layout = container.custom_layouts.get(stream.index) or stream.codec_context.layout.name
     return 0 if layout.startswith("ambisonic") else None
 
 
-def _read_sa3d_map(file: IO[bytes], track_id: int, count: int) -> tuple[int, ...]:
-    """Return the ambisonic component of each of a track's `count` channels, or () if it has no valid `SA3D` box."""
-    track = find_mp4_track(file, track_id)
-    entry = None if track is None else find_sample_entry(file, track)
-    if entry is None:
-        return ()
-    try:
-        (version,) = unpack_at(file, entry.start, ">8xH")
-        for box in iter_boxes(file, entry.start + AUDIO_ENTRY_BYTES.get(version, AUDIO_ENTRY_BYTES[0]), entry.end):
+def read_sa3d(container: Container, stream: AudioStream) -> bytes | None:
+    """Return the payload of a stream's `SA3D` box, or None if it has none."""
+    if container.format != MP4 or stream.codec_context.channels < FIRST_ORDER_CHANNELS:
+        return None
+    with container.open_binary() as file:
+        track = find_mp4_track(file, stream.id)
+        if track is None:
+            return None
+        for box in iter_audio_entry_boxes(file, track):
             if box.name == b"SA3D":
-                (declared_count,) = unpack_at(file, box.start, ">8xI")
-                return unpack_at(file, box.start + 12, f">{min(count, declared_count)}I")
-    except struct.error:  # a truncated box
+                file.seek(box.start)
+                return file.read(min(box.end - box.start, MAX_SA3D_BYTES))
+    return None
+
+
+def iter_audio_entry_boxes(file: IO[bytes], track: Element) -> Iterator[Element]:
+    """Yield the boxes inside an audio track's first sample description."""
+    entry = find_sample_entry(file, track)
+    if entry is not None:
+        file.seek(entry.start + 8)
+        version = int.from_bytes(file.read(2), "big")
+        yield from iter_boxes(file, entry.start + AUDIO_ENTRY_BYTES.get(version, AUDIO_ENTRY_BYTES[0]), entry.end)
+
+
+def _parse_channel_map(sa3d: bytes, count: int) -> tuple[int, ...]:
+    """Return the ambisonic component of each of a track's `count` channels, or () if the box is truncated."""
+    try:
+        (declared_count,) = struct.unpack_from(">8xI", sa3d)
+        return struct.unpack_from(f">12x{min(count, declared_count)}I", sa3d)
+    except struct.error:
         return ()
-    return ()

@@ -62,7 +62,7 @@ class MediaFile:
         self.warnings.segment = segment or Segment()
         # Cache the streams and tracks, so that callers with equal options share a track, which is decoded only once.
         self._video_streams: dict[str | None, VideoStream] = {}
-        self._audio_streams: dict[str | None, AudioStream] = {}
+        self._audio_streams: dict[tuple[str | None, bool], AudioStream] = {}
         self._video_tracks: dict[tuple[int, ReadOptions], VideoFileTrack] = {}
         self._audio_tracks: dict[tuple[int, bool], AudioFileTrack] = {}
         self._has_been_read = False
@@ -88,7 +88,9 @@ class MediaFile:
 
     def frame_track(self, options: ReadOptions) -> VideoFileTrack:
         selector = options.video_stream
-        conversion = replace(options, video_stream=None, audio_stream=None, channels=DEFAULT_READ_OPTIONS.channels)
+        conversion = replace(
+            options, video_stream=None, audio_stream=None, ignores_roles=False, channels=DEFAULT_READ_OPTIONS.channels
+        )
         if selector not in self._video_streams:
             self._video_streams[selector] = select_video_stream(self.container, selector)
         stream = self._video_streams[selector]
@@ -98,10 +100,12 @@ class MediaFile:
         return self._video_tracks[key]
 
     def sound_track(self, options: ReadOptions) -> AudioFileTrack:
-        selector = options.audio_stream
-        if selector not in self._audio_streams:
-            self._audio_streams[selector] = select_audio_stream(self.container, selector)
-        stream = self._audio_streams[selector]
+        choice = options.audio_stream, options.ignores_roles
+        if choice not in self._audio_streams:
+            self._audio_streams[choice] = select_audio_stream(
+                self.container, options.audio_stream, ignores_roles=options.ignores_roles
+            )
+        stream = self._audio_streams[choice]
         key = stream.index, options.salvage
         if key not in self._audio_tracks:
             decoding = ReadOptions(salvage=options.salvage)  # the other options concern frames

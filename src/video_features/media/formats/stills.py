@@ -11,7 +11,7 @@ from fractions import Fraction
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import IO, Any, cast
+from typing import IO, TYPE_CHECKING, Any, cast
 
 import numpy as np
 import numpy.typing as npt
@@ -54,6 +54,9 @@ from ..sources.image_series import (
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import Segment
 from ..timeline.timestamps import FrameTimes
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 TAGGED_SUFFIXES = (".avif", ".heic", ".heif", ".png")  # the formats that can declare HDR
 COLOR_TAG_SEARCH_BYTES = 1 << 14
@@ -133,21 +136,27 @@ class Stills:
             raise MediaError(
                 f"{self.location}: {self.kind} cannot be deinterlaced", hints=[Hint("remove {deinterlace}")]
             )
-        # Keep only the options that affect how images are rendered.
-        options = ReadOptions(
+        options = self._reduce_options(options)
+        if options == DEFAULT_READ_OPTIONS:
+            return self
+        if options not in self._other_tracks:
+            self._other_tracks[options] = self._create_track(options)
+        return self._other_tracks[options]
+
+    def _reduce_options(self, options: ReadOptions) -> ReadOptions:
+        """Keep only the options that affect this source's frames."""
+        return ReadOptions(
             tone_map=options.tone_map,
             bit_depth=options.bit_depth,
             background=options.background,
             reports_lost_alpha=options.reports_lost_alpha,
         )
-        if options == DEFAULT_READ_OPTIONS:
-            return self
-        if options not in self._other_tracks:
-            track = copy.copy(self)
-            track._renderer = Renderer(options, self.warnings, self._ffmpeg_input)
-            track._other_tracks = {}
-            self._other_tracks[options] = track
-        return self._other_tracks[options]
+
+    def _create_track(self, options: ReadOptions) -> Self:
+        track = copy.copy(self)
+        track._renderer = Renderer(options, self.warnings, self._ffmpeg_input)
+        track._other_tracks = {}
+        return track
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         raise NotApplicableError(f"{self.location}: {self.kind} has no audio")

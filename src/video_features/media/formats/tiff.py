@@ -5,28 +5,30 @@ FFmpeg decodes only the first page, and turns JPEG-compressed pages into noise.
 
 from __future__ import annotations
 
+import io
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from fractions import Fraction
 from typing import IO, Any, cast
 
 import PIL.Image
 
-from ...errors import MediaError, NotApplicableError, one_line_message, raise_if_out_of_resources
+from ...errors import MediaError, NotApplicableError, one_line_message, pluralize, raise_if_out_of_resources
 from ..identification.identity import Identity
+from ..parsers.tiff_hyperstacks import select_time_points
 from ..parsers.tiff_pages import build_tiff_header, has_shared_palette, iter_tiff_pages
 from ..source import AudioTrack, ReadOptions
 from ..timeline.segments import Segment
 from .animation import Animation
-from .stills import require_fps
+from .stills import Stills, require_fps
 
 SINGLE_IMAGE_SECONDS = Fraction(1, 25)  # as in FFmpeg
 IMAGE_DESCRIPTION_TAG = 270  # where ImageJ and OME describe a stack
-TIME_POINTS = re.compile(r'^frames=(\d+)|\bSizeT="(\d+)"', re.MULTILINE)
 
 
 class TiffStack(Animation):
-    """The pages of a TIFF file: page k is displayed at k / fps."""
+    """The pages of a TIFF file, or one page for each time point of a microscope's stack. Frame k is at k / fps."""
 
     kind = "a multi-page TIFF"
     has_constant_rate = True
@@ -36,23 +38,43 @@ class TiffStack(Animation):
         seconds = SINGLE_IMAGE_SECONDS if len(pages) < 2 else 1 / require_fps(fps, identity.location, self.kind)
         description = _read_description(file, identity.location)
         _check_imagej_stack(description, len(pages), identity.location)
-        frame_durations = [seconds] * max(1, len(pages))
-        super().__init__(file, PIL.Image.open, frame_durations, identity, segment)
-        self._pages = pages
-        # Microscopy stacks declare their number of time points, as `frames=N` (ImageJ) or `SizeT="N"` (OME).
-        match = TIME_POINTS.search(description)
-        time_points = int(match[1] or match[2]) if match else 0
-        if 1 < time_points < len(pages):
+        self._all_pages = pages
+        self._pages = [pages[number] for number in select_time_points(description, len(pages))]
+        is_truncated = bool(pages) and pages[-1] >= file.seek(0, io.SEEK_END)
+        if is_truncated and pages[-1] not in self._pages:
+            self._pages.append(pages[-1])  # reading it reports the damage
+        super().__init__(file, PIL.Image.open, [seconds] * max(1, len(self._pages)), identity, segment)
+
+    @property
+    def is_hyperstack(self) -> bool:
+        return self._pages != self._all_pages
+
+    def frame_track(self, options: ReadOptions) -> Stills:
+        pages = pluralize(len(self._all_pages), "page")
+        if self.is_hyperstack and options.ignores_roles:
+            self.warnings.add(f"reading {pages} as consecutive frames, although they have several channels or depths")
+        elif self.is_hyperstack:
             self.warnings.add(
-                f"reading {len(pages)} pages as consecutive frames, although they are {time_points} time points with "
-                "several channels or depths"
+                f"reading {len(self._pages)} of {pages}: the first channel of each time point, at the middle depth",
+                hints=["to read another channel, a composite or a projection, save it as a stack of its own"],
             )
+        return super().frame_track(options)
+
+    def _reduce_options(self, options: ReadOptions) -> ReadOptions:
+        return replace(super()._reduce_options(options), ignores_roles=options.ignores_roles and self.is_hyperstack)
+
+    def _create_track(self, options: ReadOptions) -> TiffStack:
+        track = super()._create_track(options)
+        if options.ignores_roles:
+            track._pages = self._all_pages
+            track._set_durations([1 / self.fps] * len(self._all_pages))
+        return track
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         raise NotApplicableError(f"{self.location}: no audio stream in it, only images")
 
     def has_shared_palette(self) -> bool:
-        return has_shared_palette(self._file, self._pages)
+        return has_shared_palette(self._file, self._all_pages)
 
     def _open_frame(self, k: int) -> PIL.Image.Image:
         """Open a page as the first page of a file, without `Image.seek`.

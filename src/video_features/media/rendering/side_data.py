@@ -48,11 +48,15 @@ class DisplayLayout(NamedTuple):
 
 def read_display_layout(decoded: VideoFrame) -> DisplayLayout:
     """Return a frame's layout. What a container declares is on each frame, but H.264's packing only on keyframes."""
-    try:
-        side_data = _get_side_data(decoded)
-    except ValueError:  # the frame has side data that PyAV does not know, such as EXIF
-        side_data = _get_side_data(_strip_unknown_side_data(frame_to_cpu(decoded)))
+    side_data = read_side_data(decoded)
     return DisplayLayout(_parse_orientation(side_data.get("DISPLAYMATRIX")), _parse_packing(side_data.get("STEREO3D")))
+
+
+def read_side_data(decoded: VideoFrame) -> Any:
+    try:
+        return _get_side_data(decoded)
+    except ValueError:  # the frame has side data that PyAV does not know, such as EXIF
+        return _get_side_data(_strip_unknown_side_data(frame_to_cpu(decoded)))
 
 
 def _parse_orientation(matrix: Any) -> Orientation:

@@ -124,9 +124,7 @@ class _LiveContainer(Container):
         with self.open_binary() as head, Container(head, self.identity).probe(packets_only=packets_only) as handle:
             yield handle
 
-    def reopen(
-        self, hwaccel: Any = None, warnings: SourceWarnings | None = None, *, packets_only: bool = False
-    ) -> NoReturn:
+    def reopen(self, hwaccel: Any = None, warnings: SourceWarnings | None = None, **options: bool) -> NoReturn:
         _refuse_second_pass(self.location)
 
 
@@ -134,6 +132,11 @@ class _LiveAudioTrack(AudioFileTrack):
     def __init__(self, container: Container, stream: AudioStream, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         super().__init__(container, stream, options)
         self._aligner = LiveAudioAligner(container.location, container.live_faults)
+
+    def _check_end(self, file_end: Fraction) -> None:
+        """Accept audio that a video declares and never delivers, which a pipe reveals only at its end."""
+        if self._last_packet is not None or not self.container.handle.streams.video:
+            super()._check_end(file_end)
 
 
 class LiveFile(MediaFile):

@@ -56,8 +56,7 @@ class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weigh
     is_small = True
     audio_stream: str | None = setting(
         None,
-        "Audio stream to measure: its index in ffprobe, or its language, such as eng.  [default: the stream marked as "
-        "default, or else the stream with the most channels, as in ffmpeg]",
+        "Audio stream to measure: its index in ffprobe, or its language, such as eng.  [default: the main audio]",
         metavar="INDEX|LANGUAGE",
         changes_model=False,
         group=Group.DECODING,

@@ -30,6 +30,7 @@ MAX_WAV_BYTES = 2**32 - 1  # the size field of a WAV header has 32 bits
 # At this rate or more, the first sampled frame lies in the first second, where x264 by default has no second keyframe.
 MIN_DENSE_FPS = 0.5
 FIRST_PILLOW_TO_DROP_SHARED_TAGS = (13, 1)
+BROADCAST_SUFFIXES = (".m2t", ".m2ts", ".m3u", ".m3u8", ".mpeg", ".mpg", ".mts", ".tp", ".trp", ".ts")
 
 
 def may_have_decoding_defect(task: Task, metadata: Mapping[str, Any]) -> bool:
@@ -171,6 +172,21 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
         frame = decode_first_frame(track.container, track.stream)
     is_interlaced = bool(frame.interlaced_frame) and options.deinterlace is not True
     return not is_on_chroma_grid(frame.format, margins.left, margins.top, is_interlaced=is_interlaced)
+
+
+def lost_moved_streams(probe: VideoProbe, features: Features) -> bool:
+    """Return whether a broadcast changes the ID of a stream that the model reads, within the output's range."""
+    # These modules import FFmpeg.
+    from ...media.containers.file_track import FileTrack
+    from ...media.containers.stream_ids import list_moved_packets, reaches_any
+
+    if is_remote(probe.task.video.path):
+        return False
+    with probe.task.open(probe.source_fps) as source:
+        tracks = [track for track in probe.extractor.sampler(source).tracks if isinstance(track, FileTrack)]
+        moved = [seconds for track in tracks for seconds in list_moved_packets(track)]
+    segment = probe.task.video.segment
+    return bool(moved) if segment is None else reaches_any(segment, moved)
 
 
 def could_seek(extractor: ExtractorCore) -> bool:

@@ -13,11 +13,13 @@ from ...outputs.legacy_revisions import PWC_WARP_REVISION, PYTORCH_I3D_REVISION,
 from ...outputs.provenance import REVISION_KEY, get_revision
 from ...results import Features
 from .decoding_defects import (
+    BROADCAST_SUFFIXES,
     applies_container_crop,
     could_seek,
     cropped_off_chroma_grid,
     had_collapsed_times,
     had_guessed_times,
+    lost_moved_streams,
     lost_shared_palette,
     may_be_raw_stream,
     may_skip_first_keyframe,
@@ -149,6 +151,13 @@ CORRECTIONS = (
         applies_container_crop,
         cropped_off_chroma_grid,
         concerns=was_cropped,
+    ),
+    Correction(
+        13,
+        "it skipped the parts of a broadcast that have other stream IDs",
+        lambda extractor: True,
+        lost_moved_streams,
+        BROADCAST_SUFFIXES,
     ),
 )
 

@@ -194,13 +194,13 @@ class SettingsCheck:
             prefix = f"{segmenter}." if segmenter else ""
             keys = {name: prefix + name for name in READ_SETTINGS if not self._is_own_setting(prefix + name)}
             values = {name: settings[key] for name, key in keys.items() if key in settings}
-            current = ReadOptions(**values)
+            current = ReadOptions.from_values(values)
             saved_values = {
                 name: saved_settings.get(key, getattr(ReadOptions, name))
                 for name, key in keys.items()
                 if key in corrections
             }
-            saved = replace(current, **saved_values)
+            saved = ReadOptions.from_values(values | saved_values)
             media_types = tuple(kind for kind, names in MEDIA_SETTINGS.items() if values.keys() & names)
             compared = [[getattr(options, name) for name in READ_SETTINGS] for options in (saved, current)]
             key = short_hash(json.dumps([REVISION, media_types, compared]), 8)

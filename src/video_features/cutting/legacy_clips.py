@@ -1,0 +1,84 @@
+"""Finds the clips that a bug of an older release has affected, from their source."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from ..media import FrameTrack, MediaSource
+from ..media.audio.audio_track import AudioFileTrack
+from ..media.containers.file_track import FileTrack
+from ..media.containers.stream_ids import list_moved_packets, reaches_any
+from ..media.encoding.audio_encoder import choose_audio_codec
+from ..media.encoding.remuxing import has_container_aspect
+from ..media.encoding.spatial_tags import read_spatial_tags
+from ..media.formats.tiff import TiffStack
+from ..media.rendering.alpha import has_webm_alpha
+from ..media.source import iter_samples
+from ..media.video.video_track import VideoFileTrack
+from .clip import ClipTask, CutSettings
+from .clip_encoder import is_interlaced
+
+
+@dataclass(frozen=True)
+class LegacyClipChecker:
+    """Names what the clips of one source have lost. `video` and `audio` are the tracks that this release selects."""
+
+    source: MediaSource
+    video: FrameTrack | None
+    audio: AudioFileTrack | None
+    settings: CutSettings
+
+    def find_faults(self, tasks: Sequence[ClipTask], revision: int) -> dict[ClipTask, str]:
+        fault = self._find_format_fault() if revision < 1 else None
+        fault = fault or self._find_content_fault()
+        if fault is not None:
+            return dict.fromkeys(tasks, fault)
+        faults = dict.fromkeys(self._list_without_last_audio(tasks), "audio after the last frame")
+        return faults | dict.fromkeys(self._list_with_moved_streams(tasks), "streams whose IDs change")
+
+    def _find_format_fault(self) -> str | None:
+        video = self.video
+        if self.settings.copy and isinstance(video, VideoFileTrack):
+            if has_webm_alpha(video.container, video.stream):
+                return "transparency"
+            return "aspect ratio" if has_container_aspect(video) else None
+        # The codec that this release would choose shows what older releases lost. Float PCM is chosen to avoid
+        # clipping. For a video, a codec other than AAC is chosen to keep all channels.
+        codec = "aac" if self.audio is None else choose_audio_codec(self.audio, has_video=video is not None)
+        if codec == "pcm_f32le":
+            return "audio levels above full scale"
+        if video is None:
+            return None
+        if codec != "aac":
+            return "audio channels"
+        first_frame = next(iter_samples(self.source, video), None)
+        return "field order" if first_frame is not None and is_interlaced(first_frame) else None
+
+    def _find_content_fault(self) -> str | None:
+        if isinstance(self.source, TiffStack) and self.source.is_hyperstack:
+            return "time points of the stack"
+        legacy_options = replace(self.settings.read_options, ignores_roles=True)
+        if self.audio is not None and self.source.sound_track(legacy_options) is not self.audio:
+            return "main audio"
+        if not isinstance(self.video, VideoFileTrack):
+            return None
+        tags = read_spatial_tags(self.video, self.audio)
+        if tags.ambisonics is not None:
+            return "ambisonic tag"
+        kept_tags = self.settings.copy or self.settings.box is not None  # a box has no projection
+        return "360° or stereo tags" if (tags.spherical or tags.stereo) and not kept_tags else None
+
+    def _list_without_last_audio(self, tasks: Sequence[ClipTask]) -> list[ClipTask]:
+        if self.audio is None or self.video is None or self.settings.frames is not None:
+            return []
+        video_end = self.video.end_seconds
+        if video_end is None:
+            return []
+        late = [task for task in tasks if not task.segment.ends_by(video_end)]
+        return late if late and self.audio.find_end_after(video_end) is not None else []
+
+    def _list_with_moved_streams(self, tasks: Sequence[ClipTask]) -> list[ClipTask]:
+        tracks = [track for track in (self.video, self.audio) if isinstance(track, FileTrack)]
+        moves = [seconds for track in tracks for seconds in list_moved_packets(track)]
+        return [task for task in tasks if reaches_any(task.segment, moves)]

@@ -1,0 +1,91 @@
+"""Reads from an audio stream's packets what its header does not tell: whether it has any, their format and their end.
+
+FFmpeg probes only the first seconds of a file. A camera may declare audio and record none, and a broadcast's audio may
+start much later than its video.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from fractions import Fraction
+from typing import TYPE_CHECKING, NamedTuple
+
+from ..._utils.logs import log_and_ignore
+from ..._utils.signals import raise_if_stopped
+from ..containers.container import Container, get_same_stream, get_stream, iter_packets, once_per_stream
+from ..containers.ffmpeg_calls import FFMPEG_ERRORS
+from .channel_layouts import is_custom
+
+if TYPE_CHECKING:
+    from av.audio.stream import AudioStream
+    from av.container import InputContainer
+    from av.packet import Packet
+    from av.stream import Stream
+
+log = logging.getLogger(__name__)
+
+FORMATS_WITHOUT_AUDIO_HEADER = {"hls", "mpeg", "mpegts"}  # FFmpeg takes the sample rate from the first packet
+
+
+class _AudioFormat(NamedTuple):
+    rate: int
+    layout: str
+
+
+def is_empty(container: Container, stream: AudioStream) -> bool:
+    """Return whether a video declares this stream, but has no packet of it. Reads the file up to the first packet."""
+    context = stream.codec_context
+    if container.is_live or context is None or not container.handle.streams.video:
+        return False
+    if len(stream.index_entries) or (container.format in FORMATS_WITHOUT_AUDIO_HEADER and context.sample_rate):
+        return False
+    return _lacks_packets(container, stream)
+
+
+@once_per_stream
+def _lacks_packets(container: Container, stream: AudioStream) -> bool:
+    with container.probe() as handle:
+        return next(_iter_own_packets(handle, stream), None) is None
+    return False  # the file is damaged, which decoding reports
+
+
+def complete_format(container: Container, stream: AudioStream) -> None:
+    """Give a stream without a sample rate or channels those of its first frame."""
+    context = stream.codec_context
+    if container.is_live or (context.sample_rate and context.channels):
+        return
+    first = _decode_format(container, stream)
+    if first is not None:
+        context.sample_rate, context.layout = first
+
+
+@once_per_stream
+def _decode_format(container: Container, stream: AudioStream) -> _AudioFormat | None:
+    with container.probe() as handle:
+        decoder = get_same_stream(handle, stream).codec_context
+        for packet in _iter_own_packets(handle, stream):
+            with log_and_ignore(FFMPEG_ERRORS, log, "Skipping a packet that cannot be decoded"):
+                for frame in decoder.decode(packet):
+                    layout = frame.layout
+                    name = f"{layout.nb_channels} channels" if is_custom(layout.name) else layout.name
+                    return _AudioFormat(frame.sample_rate, name)
+    return None
+
+
+@once_per_stream
+def read_packets_end(container: Container, stream: AudioStream) -> Fraction:
+    """Return the end of a stream's last packet in seconds. Reads the whole file."""
+    end_ticks = container.start_ticks(stream)
+    with container.probe() as handle:
+        for packet in _iter_own_packets(handle, stream):
+            if packet.pts is not None:
+                end_ticks = max(end_ticks, packet.pts + (packet.duration or 0))
+    return container.to_seconds(stream, end_ticks)
+
+
+def _iter_own_packets(handle: InputContainer, stream: AudioStream) -> Iterator[Packet[Stream]]:
+    for packet in iter_packets(handle):  # all streams, so that a long search can be interrupted
+        raise_if_stopped()
+        if packet.size and get_stream(packet).index == stream.index:
+            yield packet

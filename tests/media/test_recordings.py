@@ -1,0 +1,113 @@
+"""Broadcasts that change their stream IDs, and audio that is secondary or empty. Each stream has its own pitch."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from support.media.ffmpeg_cli import ffmpeg
+from support.media.recordings import H264, RATE, Part, find_pitch, picture, tone, write_broadcast, write_empty_audio
+from video_features import Video, extract, load, open_video
+from video_features.errors import NotApplicableError
+from video_features.media import ReadOptions, open_source
+from video_features.media.decoding_differences import decodes_differently
+from video_features.outputs.provenance import get_library_versions
+
+PROGRAM = Part("black", 440, 256, 257)
+ADVERT = Part("white", 880, 300, 301)
+BROADCASTS = {
+    "new IDs": (PROGRAM, ADVERT),
+    "and back": (PROGRAM, ADVERT, PROGRAM),
+    "only the audio": (PROGRAM, ADVERT._replace(video_pid=256)),
+    "new program map ID": (PROGRAM, ADVERT._replace(options="-mpegts_pmt_start_pid 4000")),
+    "X new program": (PROGRAM, ADVERT._replace(options="-mpegts_pmt_start_pid 4000 -mpegts_service_id 7")),
+    "X order": (PROGRAM, ADVERT._replace(options="-map 1 -map 0")),
+    "X codec": (PROGRAM, ADVERT._replace(options="-c:a aac")),
+    "X inserted": (PROGRAM, Part("white", 880, 256, 300, "-map 0 -map 1 -map 1 -streamid 2:257")),
+    "X swapped": (PROGRAM, Part("white", 880, 257, 256)),
+}
+
+
+def check_parts(path: Path, parts: tuple[Part, ...]) -> None:
+    with open_video(path) as video:
+        is_white = [bool(frame.mean() > 128) for frame in video]
+        assert is_white == [part.color == "white" for part in parts for _ in range(80)]
+        assert video.get_frames_at([12]).mean() > 128
+        audio = video.get_audio(RATE)
+    assert [find_pitch(audio[(8 * k + 4) * RATE :][:RATE]) for k in range(len(parts))] == [part.hertz for part in parts]
+
+
+@pytest.mark.parametrize("name", BROADCASTS)
+def test_broadcast_that_changes_its_stream_ids_is_read_whole(name: str, tmp_path: Path) -> None:
+    check_parts(write_broadcast(tmp_path / "tv.ts", *BROADCASTS[name]), BROADCASTS[name])
+
+
+def test_playlist_whose_segments_have_other_stream_ids_is_read_whole(tmp_path: Path) -> None:
+    write_broadcast(tmp_path / "tv.ts", PROGRAM, ADVERT)
+    playlist = tmp_path / "tv.m3u8"
+    playlist.write_text("#EXTM3U\n#EXT-X-TARGETDURATION:8\n#EXTINF:8,\n0.ts\n#EXTINF:8,\n1.ts\n#EXT-X-ENDLIST\n")
+    check_parts(playlist, (PROGRAM, ADVERT))
+
+
+@pytest.mark.parametrize(
+    ("second", "end", "is_affected"),
+    [(ADVERT, None, True), (ADVERT, 5, False), (PROGRAM, None, False), (ADVERT._replace(video_pid=256), None, False)],
+)
+def test_legacy_output_of_such_a_broadcast_is_recomputed(
+    second: Part, end: float | None, is_affected: bool, tmp_path: Path, installed_families: None
+) -> None:
+    video = Video(str(write_broadcast(tmp_path / "tv.ts", PROGRAM, second)), end_seconds=end)
+    with pytest.MonkeyPatch.context() as older:
+        older.setitem(get_library_versions(), "video_features_revision", "12")
+        list(extract([video], "colour", output=tmp_path / "out"))
+    (rerun,) = extract([video], "colour", output=tmp_path / "out", overwrite=True)
+    assert rerun.status == ("done" if is_affected else "skipped")
+
+
+@pytest.mark.parametrize(
+    ("name", "tags", "hertz"),
+    [
+        ("a.ts", "-disposition:a:0 visual_impaired -metadata:s:a language=eng", 440),
+        ("a.ts", "-metadata:s:a:0 language=qad", 440),
+        ("a.mkv", "-disposition:a:0 default+comment", 440),
+        ("a.mkv", "-disposition:a 0 -default_mode passthrough -metadata:s:a:0 title=Commentary", 440),
+        ("a.mp4", "-disposition:a:0 default+visual_impaired+descriptions", 440),
+        ("a.mkv", "-disposition:a comment", 1500),
+        ("a.mkv", "-disposition:a:0 default", 1500),
+    ],
+)
+def test_main_audio_wins_over_a_description_or_a_commentary(name: str, tags: str, hertz: int, tmp_path: Path) -> None:
+    path = tmp_path / name
+    ffmpeg(f"{picture(1)} {tone(1, 1500)} {tone(1)} -map 0 -map 1 -map 2 {H264} -c:a aac {tags}", path)
+
+    def read_pitch(**settings: Any) -> int:
+        with open_video(path, **settings) as video:
+            return find_pitch(video.get_audio(RATE)[:RATE])
+
+    assert (read_pitch(), read_pitch(as_stored=True), read_pitch(audio_stream=1)) == (hertz, 1500, 1500)
+    stored, corrected = (ReadOptions.from_values({"as_stored": as_stored}) for as_stored in (True, False))
+    with open_source(path) as source:
+        assert decodes_differently(source, stored, corrected, ["audio"]) == (hertz != 1500)
+
+
+@pytest.mark.parametrize("name", ["a.ts", "a.mkv", "a.mp4"])
+def test_audio_without_packets_counts_as_absent(name: str, tmp_path: Path) -> None:
+    path = write_empty_audio(tmp_path / name)
+    with open_source(path) as source, pytest.raises(NotApplicableError, match="the declared audio stream is empty"):
+        source.sound_track(ReadOptions())
+    assert len(load("quality").extract(path).embeddings) == 15
+
+
+def test_pipe_whose_audio_has_no_packets_is_measured(tmp_path: Path) -> None:
+    path = write_empty_audio(tmp_path / "a.ts")
+    with path.open("rb") as file:
+        assert sum(len(piece.embeddings) for piece in load("quality").stream(file)) == 15
+
+
+def test_empty_audio_stream_yields_to_another(tmp_path: Path) -> None:
+    path = tmp_path / "a.mkv"
+    ffmpeg(f"{picture(1)} {tone(1, 1500)} {tone(1)} -map 0 -map 1 -map 2 {H264} -c:a aac -filter:a:0 aselect=0", path)
+    with open_video(path) as video:
+        assert find_pitch(video.get_audio(RATE)[:RATE]) == 440
