@@ -17,7 +17,7 @@ import pytest
 
 from support.mocks.servers import serving
 from support.warning_lists import assert_warnings
-from video_features import MediaError, extract, open_video, plan
+from video_features import MediaError, OutputError, extract, open_video, plan
 from video_features.media import identify, iter_frames, open_source
 from video_features.outputs.provenance import get_library_versions
 
@@ -263,14 +263,15 @@ def test_stack_has_one_frame_per_time_point(name: str, tmp_path: Path) -> None:
             assert video.end_seconds == len(expected) / 2
 
 
-@pytest.mark.parametrize(("description", "status"), [(HYPERSTACK, "failed"), ("ImageJ=1.54f\nframes=12\n", "skipped")])
-def test_pages_that_were_saved_as_frames_are_not_taken_for_time_points(
-    description: str, status: str, tmp_path: Path, installed_families: None
-) -> None:
-    path = write_numbered_pages(tmp_path / "a.tif", description)
-    options: dict[str, Any] = {"source_fps": 10, "output": tmp_path / "out"}
-    list(extract(path, "colour", as_stored=True, **options))
-    assert [outcome.status for outcome in extract(path, "colour", **options)] == [status]
+def test_pages_saved_as_frames_are_not_taken_for_time_points(tmp_path: Path, installed_families: None) -> None:
+    series = write_numbered_pages(tmp_path / "a.tif", "ImageJ=1.54f\nframes=12\n")
+    hyperstack = write_numbered_pages(tmp_path / "b.tif", HYPERSTACK)
+    for path in (series, hyperstack):
+        list(extract(path, "colour", as_stored=True, source_fps=10, output=tmp_path / path.stem))
+    (rerun,) = extract(series, "colour", source_fps=10, output=tmp_path / "a")
+    assert rerun.status == "skipped"
+    with pytest.raises(OutputError, match="as_stored was on and is off"):
+        list(extract(hyperstack, "colour", source_fps=10, output=tmp_path / "b"))
 
 
 def test_imagej_stack_over_4_gb_is_rejected(tmp_path: Path) -> None:

@@ -18,6 +18,7 @@ from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..media import MediaSource
 from ..media.audio.audio_track import AudioFileTrack
+from ..media.audio.stream_probes import complete_times
 from ..media.containers.container import get_stream, get_time_base, iter_packets
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
@@ -97,8 +98,7 @@ class CopyingPass:
         """Yield the packets until all clips have ended, seeking over long gaps between clips."""
         video = self._video
         handle = video.container.handle
-        streams = [track.stream for track in (video, self._audio) if track is not None]
-        packets = iter_packets(handle, *streams)
+        packets = self._demux()
         last_seek = Fraction(0)
         while self._active or self._waiting:
             if not self._active and is_seekable(video):
@@ -108,13 +108,20 @@ class CopyingPass:
                     start_ticks = video.container.start_ticks(video.stream)
                     ticks = start_ticks + int(target_seconds / get_time_base(video.stream))
                     handle.seek(ticks, stream=video.stream)
-                    packets = iter_packets(handle, *streams)
+                    packets = self._demux()
                     last_seek = target_seconds
             packet = next(packets, None)
             if packet is None:
                 return
             if packet.size and packet.pts is not None:
                 yield packet
+
+    def _demux(self) -> Iterator[Packet[Stream]]:
+        container = self._video.container
+        if self._audio is None:
+            return iter_packets(container.handle, self._video.stream)
+        packets = iter_packets(container.handle, self._video.stream, self._audio.stream)
+        return complete_times(container, self._audio.stream, packets)
 
     def _note_time(self, packet: Packet[Stream]) -> None:
         """Record how far the packet's stream has been read, and activate clips that start within `MARGIN_SECONDS`."""

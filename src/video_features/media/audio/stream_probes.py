@@ -7,13 +7,13 @@ start much later than its video.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from fractions import Fraction
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
-from ..containers.container import Container, get_same_stream, get_stream, iter_packets, once_per_stream
+from ..containers.container import Container, get_same_stream, get_stream, get_time_base, iter_packets, once_per_stream
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from .channel_layouts import is_custom
 
@@ -31,6 +31,7 @@ FORMATS_WITHOUT_AUDIO_HEADER = {"hls", "mpeg", "mpegts"}  # FFmpeg takes the sam
 class _AudioFormat(NamedTuple):
     rate: int
     layout: str
+    frame_samples: int
 
 
 def is_empty(container: Container, stream: AudioStream) -> bool:
@@ -57,7 +58,28 @@ def complete_format(container: Container, stream: AudioStream) -> None:
         return
     first = _decode_format(container, stream)
     if first is not None:
-        context.sample_rate, context.layout = first
+        context.sample_rate, context.layout = first.rate, first.layout
+
+
+def complete_times(
+    container: Container, stream: AudioStream, packets: Iterable[Packet[Stream]]
+) -> Iterator[Packet[Stream]]:
+    """Yield packets of any streams, and fill in the times of a transport stream's audio.
+
+    If the audio starts late, FFmpeg does not know how long a packet lasts, and times only the first one of each group.
+    """
+    previous_pts = None
+    next_pts = None
+    for packet in packets:
+        if container.format == "mpegts" and packet.size and packet.stream_index == stream.index:
+            first = None if packet.duration else _decode_format(container, stream)
+            if first is not None:
+                packet.duration = round(Fraction(first.frame_samples, first.rate) / get_time_base(stream))
+            if packet.pts in (None, previous_pts):
+                packet.pts = next_pts
+            previous_pts = packet.pts
+            next_pts = None if packet.pts is None else packet.pts + (packet.duration or 0)
+        yield packet
 
 
 @once_per_stream
@@ -69,7 +91,7 @@ def _decode_format(container: Container, stream: AudioStream) -> _AudioFormat | 
                 for frame in decoder.decode(packet):
                     layout = frame.layout
                     name = f"{layout.nb_channels} channels" if is_custom(layout.name) else layout.name
-                    return _AudioFormat(frame.sample_rate, name)
+                    return _AudioFormat(frame.sample_rate, name, frame.samples)
     return None
 
 

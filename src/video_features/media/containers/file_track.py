@@ -18,6 +18,7 @@ from ..._utils.process import leak_after_fork
 from ...errors import MediaError, raise_if_out_of_resources
 from ...storage.file_versions import is_unchanged_at
 from ..checks.encryption import EncryptionGuard
+from ..checks.program_change import continues_as_other_program
 from ..checks.skipped_bytes import (
     MAX_HEADER_BYTES,
     SkipDetector,
@@ -283,6 +284,8 @@ class FileTrack(Generic[S, StreamT_co]):
             has_all_packets = self._packets_end + END_ROUNDING_SECONDS >= expected_end
             if self.is_salvaged or (has_all_packets and end + MAX_LOST_SECONDS < (declared_end or 0)):
                 return
+        if continues_as_other_program(self.container, self._last_packet):
+            self.warn_about_loss(f"the {self.kind} after {float(end):.2f} s is not read: another program begins there")
         if has_unread_fragments(self.container):
             self.warn_about_loss(f"the {self.kind} after {float(end):.2f} s is lost: FFmpeg stops at a damaged place")
         if declared_end is None:  # use the end of the container, which any of its streams may reach

@@ -7,14 +7,14 @@ from collections.abc import Iterable
 from fractions import Fraction
 
 from ..timeline.segments import Segment
-from .container import Container, get_same_stream, iter_packets
+from .container import TRANSPORT_STREAM_FORMATS, Container, get_same_stream, iter_packets
 from .file_track import AnyFileTrack
 from .scan_cache import cached_scan
 
 
 def list_moved_packets(track: AnyFileTrack) -> list[Fraction]:
     """Return the start in seconds of each of a track's packets under another ID. Reads a broadcast twice."""
-    return _scan_moved_packets(track) if track.container.format in ("hls", "mpegts") else []
+    return _scan_moved_packets(track) if track.container.format in TRANSPORT_STREAM_FORMATS else []
 
 
 def reaches_any(segment: Segment, times: Iterable[Fraction]) -> bool:

@@ -262,6 +262,7 @@ class FrameFormatter:
         """Build the filters that rotate, crop, resize and convert frames like this one."""
         pixels = decoded.pixels
         filters = [create_hiding_filter(hides_matrix=FrameTags.read(pixels).is_matrix_refused)]
+        filters.append(("sidedata", "mode=delete:type=STEREO3D"))  # x264 would declare two views, even after a crop
         if decoded.is_transposed:
             filters.append(("transpose", "cclock_flip"))
         for axis in decoded.mirrored:
