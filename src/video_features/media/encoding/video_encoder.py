@@ -262,7 +262,8 @@ class FrameFormatter:
         """Build the filters that rotate, crop, resize and convert frames like this one."""
         pixels = decoded.pixels
         filters = [create_hiding_filter(hides_matrix=FrameTags.read(pixels).is_matrix_refused)]
-        filters.append(("sidedata", "mode=delete:type=STEREO3D"))  # x264 would declare two views, even after a crop
+        if self._box is not None or not self._keeps_size or decoded.is_transposed or decoded.mirrored:
+            filters.append(("sidedata", "mode=delete:type=STEREO3D"))  # or x264 would declare the source's two views
         if decoded.is_transposed:
             filters.append(("transpose", "cclock_flip"))
         for axis in decoded.mirrored:
