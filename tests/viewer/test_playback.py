@@ -164,6 +164,39 @@ def test_keys_act_once_after_a_click_on_the_player(open_page: Any, tmp_path: Pat
         page.close()
 
 
+def test_native_controls_work_with_the_mouse(browser: Any, open_page: Any, tmp_path: Path) -> None:
+    def click_control(x: float, above_bottom: float) -> None:
+        player.hover()
+        player.click(position={"x": x, "y": box["height"] - above_bottom}, delay=80)
+
+    def has_menu() -> bool:
+        nodes = devtools.send("Accessibility.getFullAXTree")["nodes"]
+        return any(node.get("role", {}).get("value") == "menuitem" for node in nodes)
+
+    if browser.browser_type.name != "chromium":
+        pytest.skip("the positions are those of Chromium's controls")
+    ffmpeg("-f lavfi -i color=s=64x48:r=1:d=900 -pix_fmt yuv420p", tmp_path / "a.mp4")
+    write_features(tmp_path / "out", tmp_path / "a.mp4", "net", np.eye(4), seconds=900)
+    with serving(tmp_path / "out") as served:
+        page = open_page(f"{served}#/videos/a.mp4")
+        player = wait_for_player(page)
+        box, devtools = player.bounding_box(), page.context.new_cdp_session(page)
+        click_control(24, 48)  # the play button
+        page.wait_for_url("**state=playing")
+        page.keyboard.press("Space")
+        is_paused, seconds = get_state(player)
+        page.keyboard.press("ArrowRight")
+        assert is_paused and get_state(wait_for_player(page)) == [True, pytest.approx(seconds + 1, abs=0.05)]
+        click_control(box["width"] / 2, 22)  # the seek bar
+        _, seconds = get_state(wait_for_player(page))
+        page.keyboard.press("ArrowRight")
+        assert seconds > 400 and get_state(wait_for_player(page)) == [True, pytest.approx(seconds + 1, abs=0.05)]
+        assert not has_menu()
+        click_control(box["width"] - 24, 48)
+        wait_for(page, has_menu)
+        page.close()
+
+
 def test_boxes_stay_in_fullscreen(open_page: Any, tmp_path: Path) -> None:
     with serving(extract_painted("plain", tmp_path)) as served:
         page = open_page(served)
