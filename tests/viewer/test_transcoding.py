@@ -14,7 +14,7 @@ from support.outputs.viewer_run import write_features
 from support.waiting import wait_until
 from video_features.analysis.search.folder_items import VideoItem
 from video_features.viewer.static_export import export_viewer
-from video_features.viewer.transcoding import PreviewTranscoder, is_played_as_original, write_preview
+from video_features.viewer.transcoding import PreviewTranscoder, copy_for_browser, is_played_as_original, write_preview
 
 VIDEO, AUDIO = "-f lavfi -i testsrc2=s=64x48:r=25:d=4", "-f lavfi -i sine=d=1"
 # {file: (ffmpeg's arguments, start of the video, start of the audio)}, in seconds
@@ -48,6 +48,26 @@ def test_preview_keeps_both_streams_in_sync(tmp_path: Path, name: str) -> None:
 def test_original_is_played_only_with_the_picture_of_the_models(tmp_path: Path, arguments: str, expected: bool) -> None:
     ffmpeg(VIDEO, arguments, tmp_path / "a.mp4")
     assert is_played_as_original(tmp_path / "a.mp4") == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "fps", "start", "expected"),
+    [("a.webm", 25, 0.014, True), ("a.webm", 100, 0.01, False), ("a.mp4", 25, 0.08, False), ("a.webm", 1, 0.4, False)],
+)
+def test_original_may_start_just_after_0(tmp_path: Path, name: str, fps: int, start: float, expected: bool) -> None:
+    ffmpeg(f"-f lavfi -i color=s=64x48:r={fps} -frames:v 5", tmp_path / f"plain_{name}")
+    ffmpeg("-i", tmp_path / f"plain_{name}", f"-c copy -output_ts_offset {start}", tmp_path / name)
+    with av.open(str(tmp_path / name)) as container:
+        assert container.start_time == pytest.approx(start * av.time_base)
+    assert is_played_as_original(tmp_path / name) == expected
+
+
+def test_copy_keeps_the_pixel_aspect_ratio_of_the_container(tmp_path: Path) -> None:
+    ffmpeg(VIDEO, tmp_path / "base.mp4")
+    ffmpeg("-i", tmp_path / "base.mp4", "-c copy -aspect 1:1", tmp_path / "square.mp4")
+    assert copy_for_browser(tmp_path / "square.mp4", tmp_path / "copy.mp4")
+    with av.open(str(tmp_path / "copy.mp4")) as container:
+        assert container.streams.video[0].sample_aspect_ratio == 48 / 64
 
 
 def test_encoder_failure_is_reported(

@@ -90,13 +90,16 @@ def has_browser_times(path: Path) -> bool:
     """Return whether a browser's clock agrees with the times of the features, which count from the file's start.
 
     Browsers differ in how they count if the first timestamp is not 0, and cannot seek without a declared duration.
+    A start within half a frame of 0, which audio priming leaves in many WebM files, is close enough.
     """
     with (
         log_and_ignore((av.FFmpegError, OSError), log, "Cannot probe"),
         av.open(f"file:{path}", **LENIENT_TAGS) as container,
     ):
         start_seconds = (container.start_time or 0) / av.time_base
-        return container.duration is not None and -MAX_AUDIO_PRIMING_SECONDS <= start_seconds <= 0
+        fps = container.streams.video[0].guessed_rate if container.streams.video else None
+        latest_start = min(MAX_AUDIO_PRIMING_SECONDS, 0.5 / fps) if fps else 0
+        return container.duration is not None and -MAX_AUDIO_PRIMING_SECONDS <= start_seconds <= latest_start
     return False
 
 
