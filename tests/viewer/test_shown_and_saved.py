@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import shutil
+import threading
 import zipfile
 from pathlib import Path
 from typing import Any
@@ -24,6 +26,7 @@ from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import address, run, serving, text_encoder, write_features
 from support.running import run_cli
 from video_features import Video, extract, read_list, read_segment_table, search
+from video_features.analysis.search.folder_items import VideoItem
 
 __all__ = ["address", "browser", "open_page", "run", "text_encoder"]
 pytestmark = [pytest.mark.slow, needs_chromium]
@@ -169,6 +172,40 @@ def test_durations_that_were_not_saved(open_page: Any, tmp_path: Path) -> None:
         page.get_by_label("Duration to").fill("5.5")
         export.click()
         page.get_by_text("there is no list to export").wait_for()
+        page.close()
+
+
+def test_duration_filter_measures_only_videos_with_features(
+    open_page: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def measure(video: VideoItem) -> float:
+        may_measure.wait()
+        measured.append(video.name)
+        return 9 if video.name == "long.mp4" else 2
+
+    for name in ("long.mp4", "short.mp4", "pending.mp4"):
+        ffmpeg("-f lavfi -i color=s=64x48:d=0.2", tmp_path / name)
+    list(extract(tmp_path / "pending.mp4", "quality", output=tmp_path / "out"))
+    shutil.rmtree(tmp_path / "out/quality")
+    for name in ("long.mp4", "short.mp4"):
+        write_features(tmp_path / "out", tmp_path / name, "vggish", AXES[:2], seconds=2, sample_rate=16_000)
+    measured: list[str] = []
+    may_measure = threading.Event()
+    monkeypatch.setattr("video_features.viewer.inspection.INSPECTION_SECONDS", 0)  # as in a large folder
+    monkeypatch.setattr("video_features.viewer.inspection._measure_seconds", measure)
+    monkeypatch.setattr("video_features.viewer.thumbnails.get_video_seconds", lambda video: 0.2)
+    with serving(tmp_path / "out") as served:
+        page = open_page(served)
+        names = page.locator(".videos .name")
+        expect(names).to_have_count(3)
+        page.get_by_label("Duration to").fill("5")
+        expect(names).to_have_text(["long.mp40:02", "short.mp40:02"])
+        may_measure.set()
+        expect(names).to_have_text(["short.mp40:02"])
+        expect(page.get_by_text("Checking the videos")).to_have_count(0)
+        export = page.get_by_role("button", name="Export list")
+        assert len(read_list(str(download(page, export, tmp_path / "videos.txt")))) == 1
+        assert measured == ["long.mp4", "short.mp4"]
         page.close()
 
 

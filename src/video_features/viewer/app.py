@@ -123,6 +123,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         _route("/api/tables/{id:int}/mistakes", mistakes),
         _route("/api/tables/{id:int}/scenes", scenes),
         _route("/api/silent", lambda request: api.silent_videos()),
+        _route("/api/durations", lambda request: api.measure_durations()),
         _route("/api/texts", lambda request: api.search.list_text_searchable()),
         _route("/api/said", lambda request: api.search.find_spoken(request.query_params["text"])),
         _route("/api/videos/{id:int}", lambda request, id: api.video(id)),

@@ -33,7 +33,7 @@ from ..results.selectors import format_model_title
 from ..runner.resume.pending import iter_unfinished
 from ..storage.caches.index_cache import IndexCache
 from ..storage.paths.locations import Location, get_address, parse_location
-from .inspection import Inspector, is_of_replaced_video
+from .inspection import Inspector
 
 log = logging.getLogger(__name__)
 
@@ -111,7 +111,7 @@ class FolderContents:
         """Leave out the features that describe a file's former content, and note that in the video."""
         candidates = dict.fromkeys(map(self.get_video_for, self.index.listing.iter_possibly_changed_videos()))
         for video in candidates:
-            outdated = list(filter(is_of_replaced_video, video.features))
+            outdated = list(filter(self.inspector.is_of_replaced_video, video.features))
             if not outdated:
                 continue
             self._outdated.update(outdated)

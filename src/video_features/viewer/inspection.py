@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import math
+import threading
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -22,6 +24,7 @@ log = logging.getLogger(__name__)
 
 DAMAGED_OUTPUT = "damaged; to repair it, repeat its run with `video-features extract --verify`"
 INSPECTION_SECONDS = 0.3  # per snapshot; later snapshots inspect the rest of a large folder
+MAX_LOADED_VALUES = 1 << 20  # a larger output is loaded only if it is memory-mapped
 
 
 class Inspector:
@@ -30,6 +33,8 @@ class Inspector:
     def __init__(self) -> None:
         self._damage: dict[str, str] = {}  # by the output's version; "" if it is intact
         self._seconds: dict[tuple[str, str], float] = {}  # by the video's location and file version
+        self._is_replaced: dict[tuple[str, str, str], bool] = {}  # by the output's version, the location and its stat
+        self._measuring = threading.Lock()  # held while all durations are measured
 
     def get_damage(self, item: FeatureItem) -> str:
         """Return the damage that has been found in an output so far, or ""."""
@@ -47,19 +52,51 @@ class Inspector:
             has_time = time.monotonic() < deadline
             for item in video.features:
                 if has_time and item.version not in self._damage:
-                    self._damage[item.version] = _describe_damage(item) if should_open(item) else ""
+                    self._damage[item.version] = _describe_obvious_damage(item) if should_open(item) else ""
                 if damage := self.get_damage(item):
                     video.unusable[item.title] = damage
-            if video.has_duration:
+            if not _needs_measuring(video):
                 continue
-            key = video.location, get_file_version(video)
-            if key not in self._seconds and has_time:
-                self._seconds[key] = _measure_seconds(video)
-            if key in self._seconds:
-                video.seconds, video.has_duration = self._seconds[key], True
+            if has_time and not self._measuring.locked():
+                self._measure_once(video)
+            seconds = self._seconds.get(_get_duration_key(video))
+            if seconds is not None:
+                video.seconds, video.has_duration = seconds, True
+
+    def start_measuring(self, videos: Iterable[VideoItem]) -> None:
+        """Measure all missing durations in the background, unless that has begun. `inspect` fills them in."""
+        if self._measuring.acquire(blocking=False):
+            threading.Thread(target=self._measure_all, args=(videos,), name="durations", daemon=True).start()
+
+    def _measure_all(self, videos: Iterable[VideoItem]) -> None:
+        try:
+            for video in filter(_needs_measuring, videos):
+                self._measure_once(video)
+        finally:
+            self._measuring.release()
+
+    def _measure_once(self, video: VideoItem) -> None:
+        key = _get_duration_key(video)
+        if key not in self._seconds:
+            self._seconds[key] = _measure_seconds(video)
+
+    def is_of_replaced_video(self, item: FeatureItem) -> bool:
+        """Return whether an output's video has been replaced. The file is read again only after it has changed."""
+        key = item.version, item.video.location, _stat_file_version(item.video.location)
+        if key not in self._is_replaced:
+            self._is_replaced[key] = _has_other_content(item)
+        return self._is_replaced[key]
 
 
-def is_of_replaced_video(item: FeatureItem) -> bool:
+def _needs_measuring(video: VideoItem) -> bool:
+    return bool(video.features) and not video.has_duration
+
+
+def _get_duration_key(video: VideoItem) -> tuple[str, str]:
+    return video.location, get_file_version(video)
+
+
+def _has_other_content(item: FeatureItem) -> bool:
     """Return whether the video's file certainly has other content than the output was extracted from."""
     source = item.metadata.source if item.metadata else None
     if source is None or source.size_bytes is None:
@@ -75,8 +112,12 @@ def get_file_version(video: VideoItem) -> str:
     source = next((item.metadata.source for item in video.features if item.metadata), None)
     if source is not None:
         return short_hash(f"{source.size_bytes} {source.modified_ns}", 8)
+    return _stat_file_version(video.location)
+
+
+def _stat_file_version(location: str) -> str:
     with log_and_ignore((OSError, ValueError), log, "A video has no file version"):
-        status = stat_source(video.location)
+        status = stat_source(location)
         return short_hash(f"{status.st_size} {status.st_mtime_ns}", 8)
     return ""
 
@@ -104,6 +145,22 @@ def _measure_seconds(video: VideoItem) -> float:
         with log_and_ignore((OutputError, ValueError), log, "A feature gives no duration"):
             ends.append(LaneBuilder(item.output.load()).end_seconds)
     return max(ends)
+
+
+def _describe_obvious_damage(item: FeatureItem) -> str:
+    """Like `_describe_damage`, but of a large local output, only compare the file sizes with the sidecar."""
+    output, metadata = item.output, item.metadata
+    if metadata is None:  # nothing says what the files should hold
+        return ""
+    if output.suffix == ".npy" or sum(map(math.prod, metadata.shapes.values())) <= MAX_LOADED_VALUES:
+        return _describe_damage(item)
+    saved_sizes = metadata.bytes or {}
+    with log_and_ignore(OSError, log, "Cannot inspect %s", output.name):
+        for file in output.files:
+            path = Path(str(file))
+            if path.suffix == output.suffix and saved_sizes.get(path.name) not in (None, path.stat().st_size):
+                return DAMAGED_OUTPUT
+    return ""
 
 
 def _describe_damage(item: FeatureItem) -> str:

@@ -110,6 +110,11 @@ class ViewerApi:
         """Return the ids of the videos known to have no audio. The first call opens every video."""
         return [video.id for video in self.contents.videos.values() if video_has_audio(video) is False]
 
+    def measure_durations(self) -> None:
+        """Start measuring the durations that the metadata lacks. Later responses of `run` have them."""
+        contents = self.contents
+        contents.inspector.start_measuring(contents.videos.values())
+
     def get_table(self, number: int) -> LabelTable:
         """Return a table with its rows matched to the videos. Waits until all videos are listed."""
         if not 0 <= number < len(self._tables):

@@ -105,7 +105,7 @@ class VideoList {
     const { neighbours: neighbors, labels } = this.overview;
     const [shortest, longest] = this.lengths.map((input) => input.valueAsNumber);
     const limitsDuration = !Number.isNaN(shortest) || !Number.isNaN(longest);
-    const fitsDuration = ({ seconds, has_duration: isKnown }) => !limitsDuration || (isKnown && seconds > 0 && !(seconds < shortest || seconds > longest));
+    const fitsDuration = ({ seconds }) => !limitsDuration || (seconds > 0 && !(seconds < shortest || seconds > longest));
     const [text, hasState] = [foldText(this.text.value.trim()), STATES[this.state.value]];
     const hasFolders = run.videos.some((video) => video.folder !== run.videos[0].folder);
     const hasSameFeatures = run.videos.every((video) => String(video.titles) === String(run.videos[0].titles));
@@ -119,7 +119,8 @@ class VideoList {
     shownLists.set(listKey({ list: "videos" }), this.listed);
     const needsTables = this.tables.chosen && this.tables.tables.length < run.tables?.length;
     const needsIndex = order.needs && run.searchable.length > 0 && this.overview.indexed !== 1;
-    const needsDurations = limitsDuration && run.videos.some((video) => !video.has_duration);
+    const needsDurations = limitsDuration && run.videos.some((video) => video.titles.length > 0 && !video.has_duration);
+    if (needsDurations) fetchJson("api/durations").catch(showError); // they arrive with the run; until then, the saved seconds count
     this.isPartial = Boolean(!run.is_whole || this.silentRequest || needsTables || needsIndex || needsDurations);
     this.items.end.textContent = this.describeEnd();
     this.heading.textContent = this.listed.length === run.videos.length ? "Videos" : `${this.listed.length.toLocaleString("en")} of ${pluralize(run.videos.length, "video")}`;
