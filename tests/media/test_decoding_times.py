@@ -11,6 +11,7 @@ import pytest
 
 import video_features as vf
 from support.media.media_files import gray_frames, write_video
+from support.running import extract_refused
 from video_features.media import open_source
 
 FPS = Fraction(10)
@@ -61,6 +62,5 @@ def test_affected_outputs_stop_a_run_until_they_are_replaced(tmp_path: Path) -> 
         metadata = json.loads(sidecar.read_text())
         metadata["versions"]["video_features_revision"] = "4"
         sidecar.write_text(json.dumps(metadata))
-    with pytest.raises(vf.OutputError, match="'b' has a defect"):
-        run()
+    assert "'b' has a defect" in extract_refused(paths, "quality", tmp_path / "out")
     assert [outcome.status for outcome in run(overwrite=True)] == ["skipped", "done", "skipped"]

@@ -177,6 +177,32 @@ def test_overwrite_computes_only_the_touched_outputs() -> None:
     assert "remove as_stored and remove colors to resume" in refuse(**OLD_DEFAULTS)
 
 
+def test_stereo_video_is_touched() -> None:
+    ffmpeg("-f lavfi -i testsrc2=4x4:d=1:r=4 -pix_fmt yuv420p -metadata:s:v stereo_mode=left_right", "v/a.mkv")
+    assert run(**OLD_DEFAULTS) == {"a": "done"}
+    assert "that changes this video" in refuse(square_pixels=False)
+
+
+def test_readers_refuse_a_folder_that_is_partly_overwritten() -> None:
+    write("plain")
+    for name in "ab":
+        write(name, is_tagged=True, color="red" if name == "a" else "blue")
+    run(**OLD_DEFAULTS)
+    files = {path: path.read_bytes() for path in Path("out/pixels").glob("b_*")}
+    log = Path("out/.video_features/verdicts.jsonl")
+    assert run(overwrite=True) == {"a": "done", "b": "done", "plain": "skipped"}
+    assert len(stack_features("out").embeddings) == 12
+    for path, content in files.items():  # as if the run had been killed before it reached b
+        path.unlink()
+        path.write_bytes(content)
+    log.write_text(log.read_text().splitlines()[0] + "\n")
+    for read in (stack_features, find_duplicates, lambda folder: convert(folder, format="pt", output="copy")):
+        with pytest.raises(OutputError, match="decoded with different corrections"):
+            read("out")
+    assert run(overwrite=True) == {"a": "skipped", "b": "done", "plain": "skipped"}
+    assert len(stack_features("out").embeddings) == 12
+
+
 def test_hint_restores_a_single_correction() -> None:
     write("a", is_tagged=True)
     run_as_old_release(tone_map="mobius", fps=2)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from contextlib import redirect_stderr, redirect_stdout
@@ -59,6 +60,8 @@ def extract_all(videos: Any, feature: Any, output: Any = "out", **settings: Any)
 
 def extract_refused(videos: Any, feature: Any, output: Any = "out", **settings: Any) -> str:
     """Return the error with which an extraction stops, because its output folder has other values."""
+    for folder, _, _ in os.walk(output):  # a cached listing does not notice that a test has edited a sidecar in place
+        os.utime(folder)
     with pytest.raises(OutputError, match="holds other values than this run gives") as caught:
         extract_all(videos, feature, output, **settings)
     return str(caught.value)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from fractions import Fraction
 from types import TracebackType
@@ -358,8 +358,12 @@ class ReadOptions:
         values["shorter_side"] = getattr(settings, "shorter_side", None)
         values["through_jpeg"] = getattr(settings, "through_jpeg", False)
         values["salvage"] = salvage
-        values["one_view"] = not values["as_stored"]
-        return cls(**values, gpu=gpu)
+        return cls.from_values(values | {"gpu": gpu})
+
+    @classmethod
+    def from_values(cls, values: Mapping[str, Any]) -> ReadOptions:
+        """Create the options from the values of settings. No setting but `as_stored` keeps both stereo views."""
+        return cls(**values, one_view=not values.get("as_stored", cls.as_stored))
 
 
 DEFAULT_READ_OPTIONS = ReadOptions()

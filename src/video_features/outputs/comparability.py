@@ -9,7 +9,7 @@
     anything else, such as a rate, a range or a scale   stops                      refuses
 
 The corrections leave most videos untouched, and only a video shows whether they do. Runs check that, so readers need
-not open any video.
+not open any video: see `decoding_verdicts`.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from ..errors import OutputError
 from ..model_info.trained_inputs import AUTO_STEP, get_effective_settings
 from ..results.selectors import name_model
 from ..results.vectors import SHOTS, SPEECH
-from ..settings.player_defaults import AS_STORED_VALUES
+from ..settings.player_defaults import DECODING_CORRECTIONS
 from ..settings.reference_config import MODEL_INPUTS
 from ..settings.shared import Group, get_group
 from .code_versions import find_differences
+from .decoding_verdicts import check_decoded_alike
 from .provenance import Provenance
 from .readers.base import SavedOutput
 
 # These select a track, a region or a language, so they may differ within a dataset.
 PER_VIDEO_SETTINGS = ("video_stream", "audio_stream", "box", "language")
-DECODING_CORRECTIONS = ("as_stored", "colours", *AS_STORED_VALUES)
 ROUNDING_SETTINGS = ("dtype", "precision", "tf32", "decoder")
 # These choose which time steps exist, or only affect predictions. Each embedding keeps its meaning.
 _NEUTRAL_SETTINGS = ("segments", "tail", "pred_texts")
@@ -181,6 +181,7 @@ def check_one_kind(outputs: Sequence[SavedOutput], folder: str) -> Provenance:
     """Return the settings that give all these outputs of one model. Raises OutputError if there are none."""
     common = find_common_provenance(list_examples(outputs))
     if isinstance(common, Provenance):
+        check_decoded_alike(outputs, folder)
         return common
     hints = [SAME_COMMAND_HINT]
     if "configuration" in common.differences and common.first.provenance.code is not None:

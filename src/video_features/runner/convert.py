@@ -19,6 +19,7 @@ from ..outputs.base import Sink, write_copy
 from ..outputs.comparability import check_one_kind
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import BackgroundPacker, create_background_packer
+from ..outputs.decoding_verdicts import check_decoded_alike
 from ..outputs.export.segment_exports import Per, export_segments
 from ..outputs.file_names import ExtraFiles, get_model_folder
 from ..outputs.formats import SEGMENT_FORMATS, list_format_names, normalize_format
@@ -115,13 +116,13 @@ def convert(
     on_extraction = normalize_format(format)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     warn_if_named_like_a_file(target)
-    _check_fits_target(outputs, run)
+    _check_fits_target(outputs, source, run)
     outputs += (output for output in index.former_outputs if output.matches(feature))
     return _as_run(_convert_all(outputs, create_sink(run, cache_listings=True, writes_copies=True), run), target)
 
 
-def _check_fits_target(outputs: Sequence[SavedOutput], run: RunSettings) -> None:
-    """Raise OutputError if the copies would be another kind of value than the outputs that the target keeps."""
+def _check_fits_target(outputs: Sequence[SavedOutput], source: Location, run: RunSettings) -> None:
+    """Raise OutputError if the target would get two kinds of value."""
     assert run.output_path is not None
     by_label = defaultdict[str, list[SavedOutput]](list)
     for output in outputs:
@@ -129,6 +130,7 @@ def _check_fits_target(outputs: Sequence[SavedOutput], run: RunSettings) -> None
     folders = [get_model_folder(copied[0].provenance) for copied in by_label.values()]
     saved, _ = list_permitted_outputs(run, folders)
     for label, copied in by_label.items():
+        check_decoded_alike(copied, display_location(source))
         names = {output.name for output in copied}  # an output of the same name is compared by itself
         others = [output for output in saved if output.model_label == label and output.name not in names]
         if others:

@@ -43,6 +43,7 @@ from ..outputs.readers.videos.expected_videos import ExpectedVideo, RunGroup, ge
 from ..outputs.readers.videos.saved_videos import may_differ_in_copy
 from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
 from ..outputs.sink_factory import create_sink
+from ..outputs.verdict_log import VerdictLog
 from ..results import NOT_APPLICABLE, Features
 from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
@@ -51,7 +52,7 @@ from ..storage.locks.leases import LeaseHolder
 from ..storage.paths.locations import EMPTY_PATH_MESSAGE, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
-from .corrections import DefectChecker, VerdictLog
+from .corrections import DefectChecker
 from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
 from .resume.settings_check import SettingsCheck

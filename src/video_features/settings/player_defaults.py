@@ -19,6 +19,7 @@ AS_STORED_VALUES: dict[str, Any] = {
     "container_crop": False,
     "channels": "mean",
 }
+DECODING_CORRECTIONS = ("as_stored", "colours", *AS_STORED_VALUES)
 # The other settings stay "auto", because their default is a rule that no value expresses.
 _PLAYER_VALUES: dict[str, Any] = {"tone_map": "mobius", "container_crop": True}
 

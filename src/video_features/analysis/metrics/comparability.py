@@ -20,6 +20,7 @@ from ...outputs.comparability import (
     list_examples,
     list_ineffective_settings,
 )
+from ...outputs.decoding_verdicts import check_decoded_alike
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key
@@ -64,6 +65,7 @@ class SetMetadata:
         sidecars = [video.metadata for video in feature_set.drop_unmeasured(key).videos]
         provenances: dict[str, Provenance] = {}
         circumstances: dict[str, dict[str, int]] = {}  # video counts, such as {"frame rate": {"25 fps": 2048}}
+        check_decoded_alike(feature_set.videos, display_location(feature_set.root))
         common = find_common_provenance(list_examples(feature_set.videos))
         for sidecar in sidecars:
             provenance = sidecar.provenance

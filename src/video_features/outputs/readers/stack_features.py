@@ -20,6 +20,7 @@ from ...results.video_means import average_video
 from ...settings import unknown_name_message
 from ..code_versions import find_differences
 from ..comparability import SAME_COMMAND_HINT, Example, Mixture, find_common_provenance, selects_region
+from ..decoding_verdicts import check_decoded_alike
 from ..provenance import Provenance
 from .base import SavedOutput, choose_vector_key
 from .feature_set import describe_default_key, get_single_feature_set
@@ -129,6 +130,7 @@ def _stack_folder(index: OutputIndex, feature: str | None, key: str | None, per:
     index = index.without_stray_arrays()
     feature_set = get_single_feature_set(index.select_embeddings(feature, key))
     outputs = [output for chosen in feature_set.videos for output in _list_outputs_by_id(index, chosen)]
+    check_decoded_alike(outputs, index.name)
     index.warn_about_changed()
     expected_rows = len(outputs) if per == "video" else sum(output.num_steps for output in outputs)
     stacker = _Stacker(key, per, expected_rows, in_one_folder=True)

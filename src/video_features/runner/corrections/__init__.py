@@ -12,7 +12,6 @@ Commands that only read outputs need two more parts, which are therefore in a lo
 
 from .checker import DefectChecker
 from .family_defects import align_legacy_settings
-from .verdict_log import VerdictLog, get_video_key
 from .video_probe import VideoProbe
 
-__all__ = ["DefectChecker", "VerdictLog", "VideoProbe", "align_legacy_settings", "get_video_key"]
+__all__ = ["DefectChecker", "VideoProbe", "align_legacy_settings"]

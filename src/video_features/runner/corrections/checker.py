@@ -13,11 +13,11 @@ from ...inputs.tasks import Task
 from ...messages import Message, to_message
 from ...outputs.provenance import DECODER_VERSION, RANGE_RULE_VERSION, REVISION, OutputMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
+from ...outputs.verdict_log import VerdictLog, get_video_key
 from ...results import Features
 from ...storage.atomic_write import short_hash
 from .decoding_defects import find_decoding_defect, has_legacy_reading, may_have_decoding_defect
 from .known_fixes import list_missing_corrections
-from .verdict_log import VerdictLog, get_video_key
 from .video_probe import VideoProbe
 
 log = logging.getLogger(__name__)

@@ -16,11 +16,10 @@ from ...inputs.tasks import Task
 from ...media.open_source import open_source
 from ...media.video_spec import Video
 from ...messages import Message, Setting
-from ...outputs.comparability import DECODING_CORRECTIONS
 from ...outputs.former_defaults import get_version_1_defaults
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...results import Features
-from ...settings.player_defaults import AS_STORED_VALUES
+from ...settings.player_defaults import AS_STORED_VALUES, DECODING_CORRECTIONS
 from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS, MODEL_INPUTS, get_reference_inputs
 from ..corrections import VideoProbe
 from .settings_check import SettingsCheck

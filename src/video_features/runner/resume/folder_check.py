@@ -303,7 +303,7 @@ class FolderCheck:
         """Return the options with which every model of the run continues its folder, if there are any."""
         all_options, unchanged = [], []
         for model in models:
-            if isinstance(model.saved_kind, Mixture):
+            if isinstance(model.saved_kind, Mixture) or self._has_uncheckable_output(model):
                 return None
             if model.saved_kind is None:
                 if _has_output_like(self._known.list_outputs().listing.outputs, model.provenance):
@@ -314,6 +314,12 @@ class FolderCheck:
                 return None
             all_options.append(options)
         return suggest_resuming(all_options, unchanged)
+
+    def _has_uncheckable_output(self, model: _ModelFolder) -> bool:
+        """Return whether an output may have a defect and has lost its video. It then stops any run."""
+        is_known_correct = self._decider.defects.is_known_correct
+        with_metadata = (output for output in model.outputs if output.entry.kind_text)
+        return any(not is_known_correct(one.entry, model.extractor) and _is_missing(one) for one in with_metadata)
 
     def _is_decoded_alike(self, model: _ModelFolder) -> bool:
         """Return whether a quick check shows that resuming needs no option that turns the corrections off."""

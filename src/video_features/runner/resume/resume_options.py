@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 from ...messages import Hint, Message, Setting, join_messages
 from ...model_info.trained_inputs import AUTO_STEP, UNSET_PIXEL_SETTINGS
-from ...outputs.comparability import DECODING_CORRECTIONS, is_decoding_correction
+from ...outputs.comparability import is_decoding_correction
 from ...settings import FeatureSettings
-from ...settings.player_defaults import AS_STORED_VALUES, AUTO, resolve_auto
+from ...settings.player_defaults import AS_STORED_VALUES, AUTO, DECODING_CORRECTIONS, resolve_auto
 from ...settings.shared import is_shared
 
 # With any of these settings, `frame_step="auto"` is off.

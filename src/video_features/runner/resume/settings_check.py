@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import logging
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import NamedTuple
@@ -14,34 +13,31 @@ from ...media import MediaSource, ReadOptions
 from ...messages import Message, Setting
 from ...model_info.trained_inputs import may_have_dropped_tail
 from ...outputs.comparability import (
-    DECODING_CORRECTIONS,
     PER_VIDEO_SETTINGS,
     is_decoding_correction,
     list_ineffective_settings,
 )
-from ...outputs.provenance import REVISION, OutputMetadata, Provenance, SourceMetadata
+from ...outputs.decoding_verdicts import READ_SETTINGS, get_decoding_question, is_array_of_frames
+from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
+from ...outputs.verdict_log import VerdictLog, get_video_key
 from ...settings.shared import is_shadowed
-from ...storage.atomic_write import short_hash
-from ..corrections import VerdictLog, get_video_key
 from .conflicts import add_resume_hint, align_settings, describe_settings_conflict, may_have_collapsed_rate
 from .resume_options import RequestedSettings, ResumeOptions, find_resume_options, suggest_resuming
 
 log = logging.getLogger(__name__)
 
-READ_SETTINGS = (*DECODING_CORRECTIONS, "video_stream", "audio_stream", "bit_depth")
 # {media type: the settings of which a model that takes it has at least one}
 MEDIA_SETTINGS = {"video": ("video_stream", "square_pixels"), "audio": ("audio_stream", "channels")}
 OpenVideo = Callable[[], AbstractContextManager[MediaSource]]
 
 
 class _DecodingChange(NamedTuple):
-    """The saved and the current way to decode a video for one model. `key` names this change in the `VerdictLog`."""
+    """The saved and the current way to decode a video for one model."""
 
     saved: ReadOptions
     current: ReadOptions
     media_types: tuple[str, ...]
-    key: str
 
 
 class SettingsCheck:
@@ -71,8 +67,9 @@ class SettingsCheck:
         self._overwrite = overwrite
         self._of_other_videos = of_other_videos
         self._ignored = ignored
-        # By kind of output and its settings without effect. None stands for a conflict in other settings.
-        self._changes: dict[tuple[str, ...], list[_DecodingChange] | None] = {}
+        # By kind of output and its settings without effect.
+        self._has_certain_conflict: dict[tuple[str, ...], bool] = {}
+        self._questions: dict[str, str | None] = {}  # by kind of output; None if its corrections are the run's
 
     def accepts(self, entry: CatalogEntry) -> bool:
         """Return True if an output is known to match. No file is opened, so False may only mean that it is unknown."""
@@ -80,17 +77,14 @@ class SettingsCheck:
         saved, settings = entry.kind.provenance.settings, self.provenance.settings
         if any(saved.get(name) != settings.get(name) for name in ("frame_step", "tail")):
             key += tuple(self._list_ineffective(entry.to_metadata()))
-        if key not in self._changes:
+        if key not in self._has_certain_conflict:
             metadata = entry.to_metadata()
-            if self.describe_certain_conflict(metadata):
-                self._changes[key] = None
-            else:
-                corrections = self._list_differing_corrections(metadata.provenance)
-                self._changes[key] = self._list_changes(metadata.provenance, corrections)
-        changes = self._changes[key]
-        if changes is None:
+            self._has_certain_conflict[key] = bool(self.describe_certain_conflict(metadata))
+            self._questions[entry.kind_text] = self._get_question(metadata.provenance)
+        if self._has_certain_conflict[key]:
             return False
-        return all(self._verdicts.get_answers(change.key).get(get_video_key(entry)) is False for change in changes)
+        question = self._questions[entry.kind_text]
+        return question is None or self._verdicts.get_answers(question).get(get_video_key(entry)) is False
 
     def describe_certain_conflict(self, stored: OutputMetadata) -> str | None:
         """Return an error message if the metadata alone shows that an output has other values."""
@@ -109,8 +103,7 @@ class SettingsCheck:
         corrections = self._list_differing_corrections(stored.provenance)
         conflict = self._describe(stored, source, corrections)
         if conflict is None and corrections:
-            changes = self._list_changes(stored.provenance, corrections)
-            is_touched = self._is_touched(stored.source, changes, open_video)
+            is_touched = self._is_touched(stored, open_video)
             if is_touched is not False:
                 effect = "that changes this video" if is_touched else "its video cannot be opened to check the effect"
                 conflict = Message("{}, and {}", self._describe(stored, source, ()), effect)
@@ -127,8 +120,7 @@ class SettingsCheck:
 
     def is_decoded_alike(self, stored: OutputMetadata, open_video: OpenVideo | None) -> bool:
         """Return whether the run's decoding corrections are known to give a video the stored frames and audio."""
-        changes = self._list_changes(stored.provenance, self._list_differing_corrections(stored.provenance))
-        return self._is_touched(stored.source, changes, open_video) is False
+        return self._is_touched(stored, open_video) is False
 
     def find_resume_options(self, stored: Provenance, *, keeps_decoding: bool = False) -> ResumeOptions | None:
         """Return how to change the command so that it has the stored settings, or None if that is unknown.
@@ -186,58 +178,53 @@ class SettingsCheck:
         """Return whether a user's model has its own setting with the name of a shared one."""
         return self.requested is not None and is_shadowed(self.requested.settings, name)
 
-    def _list_changes(self, stored: Provenance, corrections: Sequence[str]) -> list[_DecodingChange]:
+    def _get_question(self, stored: Provenance) -> str | None:
+        return get_decoding_question(stored, self.provenance) if self._list_differing_corrections(stored) else None
+
+    def _list_changes(self, stored: Provenance) -> list[_DecodingChange]:
         """Return the change for the model, and the change for its segmenter, which has keys like `shots.colours`."""
+        corrections = self._list_differing_corrections(stored)
         saved_settings, settings = stored.requested_settings, self.provenance.requested_settings
         changes = []
         for segmenter in sorted({name.rpartition(".")[0] for name in corrections}):
             prefix = f"{segmenter}." if segmenter else ""
             keys = {name: prefix + name for name in READ_SETTINGS if not self._is_own_setting(prefix + name)}
             values = {name: settings[key] for name, key in keys.items() if key in settings}
-            current = ReadOptions(**values)
             saved_values = {
                 name: saved_settings.get(key, getattr(ReadOptions, name))
                 for name, key in keys.items()
                 if key in corrections
             }
-            saved = replace(current, **saved_values)
             media_types = tuple(kind for kind, names in MEDIA_SETTINGS.items() if values.keys() & names)
-            compared = [[getattr(options, name) for name in READ_SETTINGS] for options in (saved, current)]
-            key = short_hash(json.dumps([REVISION, media_types, compared]), 8)
-            changes.append(_DecodingChange(saved, current, media_types, key))
+            saved, current = ReadOptions.from_values(values | saved_values), ReadOptions.from_values(values)
+            changes.append(_DecodingChange(saved, current, media_types))
         return changes
 
-    def _is_touched(
-        self, source: SourceMetadata, changes: Sequence[_DecodingChange], open_video: OpenVideo | None
-    ) -> bool | None:
-        """Return whether any of the changes alters a video's frames or audio, or None if that is unknown."""
-        if _is_array_of_frames(source):
+    def _is_touched(self, stored: OutputMetadata, open_video: OpenVideo | None) -> bool | None:
+        """Return whether the run's corrections alter a video's frames or audio, or None if that is unknown."""
+        question = self._get_question(stored.provenance)
+        if question is None or is_array_of_frames(stored.source):
             return False
-        video = get_video_key(source)
-        answers = [self._verdicts.get_answers(change.key).get(video) for change in changes]
-        if True in answers or None not in answers:
-            return any(answers)
-        if open_video is None:
-            return None
+        video = get_video_key(stored.source)
+        answers = self._verdicts.get_answers(question)
+        if video in answers or open_video is None:
+            return answers.get(video)
         from ...media.decoding_differences import decodes_differently  # imports FFmpeg
 
         try:
             with open_video() as opened:
-                for change in changes:
-                    is_touched = decodes_differently(opened, change.saved, change.current, change.media_types)
-                    self._verdicts.add(change.key, video, is_touched)
-                    if is_touched:
-                        return True
+                is_touched = any(
+                    decodes_differently(opened, *change) for change in self._list_changes(stored.provenance)
+                )
         except (MediaError, OSError) as error:
-            log.debug("Cannot check whether %s decodes differently now: %s", source.path, error)
+            log.debug("Cannot check whether %s decodes differently now: %s", stored.source.path, error)
             return None
-        return False
+        is_first_touched = is_touched and not any(answers.values())
+        self._verdicts.add(question, video, is_touched)
+        if is_first_touched:  # even if this run is killed, readers must learn that it has begun to replace outputs
+            self._verdicts.save()
+        return is_touched
 
 
 def _has_segment_table(provenance: Provenance) -> bool:
     return str(provenance.settings.get("segments")).startswith("table ")  # "table <digest>"
-
-
-def _is_array_of_frames(source: SourceMetadata) -> bool:
-    """Return whether the frames were given in memory. They were not decoded, and so belong to no stream."""
-    return source.path.startswith("array sha256:") and source.stream is None and source.sample_rate is None

@@ -80,11 +80,12 @@ from ...outputs.readers.videos.saved_videos import (
     outdates,
 )
 from ...outputs.sink_factory import create_sink
+from ...outputs.verdict_log import VerdictLog
 from ...results import Change, Features, Outcome
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...storage.paths.locations import Location, display_location, is_remote, local_address, to_local_path
 from ...storage.paths.member_paths import get_holding_file
-from ..corrections import DefectChecker, VerdictLog, VideoProbe
+from ..corrections import DefectChecker, VideoProbe
 from ..run_context import RunContext
 from .bare_arrays import describe_other_inputs, find_foreign_setting, find_mismatch
 from .conflicts import (

@@ -99,5 +99,5 @@ def find_output_root(output: SavedOutput) -> str | None:
     for ending in (model_folder + output.name, model_folder):
         root, found, _ = path.rpartition(ending)
         if found:
-            return root
+            return root.removeprefix("/") or "."
     return None

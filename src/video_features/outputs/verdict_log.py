@@ -11,10 +11,10 @@ import threading
 from collections import defaultdict
 from typing import Any
 
-from ...errors import OutputError, WriteError
-from ...outputs.provenance import SourceMetadata
-from ...outputs.readers.caching.catalog_entry import CatalogEntry
-from ...storage import Storage
+from ..errors import OutputError, WriteError
+from ..storage import Storage
+from .provenance import SourceMetadata
+from .readers.caching.catalog_entry import CatalogEntry
 
 log = logging.getLogger(__name__)
 
