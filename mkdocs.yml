@@ -66,6 +66,7 @@ nav:
           - reference/python.md
       - Outputs:
           - outputs.md
+          - reference/outputs.md
           - reference/updates.md
           - reference/recipes.md
       - Machines:
@@ -74,16 +75,13 @@ nav:
           - reference/runs.md
   - Project:
       - changelog.md
+      - upgrading.md
       - security.md
       - contributing.md
       - architecture.md
       - benchmarks.md
       - tests.md
       - parity-tests.md
-
-# Only the changelog links to the notes of older releases.
-not_in_nav: |
-  /changelogs/
 
 theme:
   name: material

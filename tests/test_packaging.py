@@ -88,7 +88,7 @@ def test_the_sdist_contains_what_the_tests_need(dist: Path) -> None:
     with tarfile.open(path) as archive:
         names = {name.partition("/")[2] for name in archive.getnames()}
     needed = ("LICENSE", "README.md", "CONTRIBUTING.md", "main.py", "pyproject.toml", "tests/conftest.py")
-    assert "changelogs/0.1.0.md" in names  # the changelog links to it
+    assert "UPGRADING.md" in names  # the changelog links to it
     assert ".gitattributes" in names  # for a repository that is made from the sdist
     assert names.issuperset(needed) and any(name.startswith("tests/golden/") for name in names)
     assert not [name for name in names if name.startswith((".venv", "dist", "output", "shared"))]

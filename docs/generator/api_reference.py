@@ -20,6 +20,8 @@ SOURCE = Path(__file__).parents[2] / "src"
 LINE_LENGTH = 88  # a longer signature gets one line per parameter
 STARS = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}
 ITEM_SECTIONS = ("parameters", "attributes")
+# Functions whose docstrings repeat parameters of another function. The page describes such a parameter once.
+SHARES_PARAMETERS_WITH = {"load": "extract", "read_segment_table": "read_list"}
 
 
 def render_api() -> str:
@@ -41,9 +43,7 @@ def render_model_api() -> str:
 
 def render_name(module: str, name: str) -> str:
     """Return the section of a function or a class, with a subsection for each listed method and property."""
-    # Look it up in the module that defines it, because a name such as `table` may also be that of a submodule.
-    public = getattr(importlib.import_module(module), name)
-    definition = _load_source()[f"{public.__module__}.{public.__name__}"]
+    definition = _find_definition(module, name)
     listed = MEMBERS.get(name, "").split()
     items = _list_items(definition)
     # A function has only public parameters, unless it has a list.
@@ -54,6 +54,12 @@ def render_name(module: str, name: str) -> str:
             assert member in definition.all_members, f"{name}.{member} is listed in public_names.py, but does not exist"
             blocks += [f"### {name}.{member}", *_describe(definition[member], hidden=set())]
     return "\n\n".join(blocks)
+
+
+def _find_definition(module: str, name: str) -> griffe.Object:
+    # Look it up in the module that defines it, because a name such as `table` may also be that of a submodule.
+    public = getattr(importlib.import_module(module), name)
+    return _load_source()[f"{public.__module__}.{public.__name__}"]
 
 
 @cache
@@ -91,8 +97,19 @@ def _describe(definition: griffe.Object, hidden: set[str]) -> Iterator[str]:
     for section in _parse_docstring(definition):
         if section.kind.value in ITEM_SECTIONS:
             section.value = [item for item in section.value if item.name not in hidden]
-        if section.value:
+        if section.kind.value == "parameters" and definition.name in SHARES_PARAMETERS_WITH:
+            yield _format_own_parameters(section, SHARES_PARAMETERS_WITH[definition.name])
+        elif section.value:
             yield _format_section(section)
+
+
+def _format_own_parameters(section: griffe.DocstringSection, other_name: str) -> str:
+    """Format the parameters, and refer to the function `other_name` for those that it describes in the same words."""
+    other_sections = _parse_docstring(_find_definition("video_features", other_name))
+    (other_parameters,) = (other.value for other in other_sections if other.kind.value == "parameters")
+    described = {(item.name, _unwrap(item.description)) for item in other_parameters}
+    section.value = [item for item in section.value if (item.name, _unwrap(item.description)) not in described]
+    return f"{_format_section(section)}\n\nThe other parameters are those of [`{other_name}`](#{other_name})."
 
 
 def _format_signature(function: griffe.Function | griffe.Class, hidden: set[str]) -> str:

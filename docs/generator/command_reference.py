@@ -18,6 +18,7 @@ from video_features.cli.runs.option_groups import GROUPS
 from video_features.models import registry
 
 UNIVERSAL_OPTIONS = ("-h", "--help", "-h, --help", "-v, --verbose")  # cli.md describes them once
+TABLE_OPTIONS = ("column-map", "precut")  # several commands have them, and the page of `extract` describes them
 DEFAULT = re.compile(r"\s*\[default: (.*?)\](?:\s+\[[^]]*\])?$")  # click may append the range of a number
 
 
@@ -76,12 +77,18 @@ def _iter_blocks(context: click.Context) -> Iterator[str]:
         return
     defaults = _collect_options(context)
     if defaults:
-        yield "\n".join(f"- `{option.usage}`: {_describe(option, default)}" for option, default in defaults.items())
+        yield "\n".join(_format_option(option, default) for option, default in defaults.items())
     if isinstance(command, click.Group):
         for name, subcommand in command.commands.items():
             if not subcommand.hidden:
                 yield f"## {context.info_name} {name}"
                 yield from _iter_blocks(click.Context(subcommand, context, info_name=name))
+
+
+def _format_option(option: Option, default: str) -> str:
+    if option.flag in TABLE_OPTIONS:
+        return f"- `{option.usage}`: As for [`extract`](extract.md#input)."
+    return f"- `{option.usage}`: {_describe(option, default)}"
 
 
 def _iter_extract_blocks() -> Iterator[str]:
@@ -107,7 +114,13 @@ def _format_flag(variants: Variants, all_features: Sequence[str]) -> str:
     if len(options) == 1:
         scope = _describe_scope(list(variants[usual]), all_features)
         return f"- `{usual.usage}`: {texts[usual]} {scope}".rstrip()
-    lines = [f"- `{usual.usage}`, by feature:"]
+    if len(variants[usual]) > len(all_features) / 2:  # name the few exceptions instead of most features
+        offered = [feature for features in variants.values() for feature in features]
+        scope = _describe_scope(offered, all_features)
+        lines = [f"- `{usual.usage}`: {texts[usual]} {scope}".rstrip()]
+        options.remove(usual)
+    else:
+        lines = [f"- `{usual.usage}`, by feature:"]
     for option in options:
         own_usage = "" if option.usage == usual.usage else f" (`{option.usage}`)"
         lines.append(f"    - *{', '.join(variants[option])}*{own_usage}: {texts[option]}")

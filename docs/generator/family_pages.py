@@ -24,6 +24,7 @@ from figures import draw_windows
 from site_links import read_for_folder
 
 from video_features._utils.option_names import ALIASES, preferred_option
+from video_features.cli.runs.option_groups import SENTENCE_END
 from video_features.extraction import ExtractorCore
 from video_features.model_info.feature_traits import get_traits
 from video_features.model_info.trained_inputs import AUTO_STEP
@@ -140,10 +141,11 @@ def _render_settings(info: FamilyInfo) -> Iterator[str]:
         if flag == "--weights" and info.weights_suffixes:  # I3D refuses the option without a suffix
             flags = [flag + suffix for suffix in info.weights_suffixes]
         option = options[flags[0]]
+        summary = SENTENCE_END.split(option.help)[0]
         usages = [option.usage.replace(flags[0], each) for each in flags]
-        rows.append([", ".join(f"`{usage}`" for usage in usages), defaults[option] or EMPTY_CELL, option.help])
+        rows.append([", ".join(f"`{usage}`" for usage in usages), defaults[option] or EMPTY_CELL, summary])
     yield format_table(["option", "default", "meaning"], rows)
-    yield f"`video-features extract {info.name} --help` also lists the [shared options](../cli/extract.md)."
+    yield "The [reference of `extract`](../cli/extract.md) has the details, and the shared options."
 
 
 def _render_output(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
@@ -278,7 +280,6 @@ def _render_models(info: FamilyInfo) -> Iterator[str]:
         rows.append([f"`{name}`", *_describe_weights(original)])
         rows += [[f"`{name}` (copy)", *_describe_weights(copy)] for copy in copies]
     yield format_table(["weights", "source", "digest", "license", "training"], rows)
-    yield "Checkpoints load without executing code, and all keys and shapes must match."
 
 
 def _render_model_shapes(info: FamilyInfo) -> Iterator[str]:
@@ -290,18 +291,14 @@ def _render_model_shapes(info: FamilyInfo) -> Iterator[str]:
     size = "" if info.extractor().audio else ", for frames of 640x272 pixels"
     yield f"Shapes per window, without the batch axis{size}:"
     named = info.model_setting
-    rows = []
+    models_by_shapes: dict[tuple[str, str], list[str]] = {}
     for name in info.models if named else [""]:
         extractor = info.extractor(name)
         for stream in extractor.streams:
-            shown = name or stream.model
-            rows.append(
-                [
-                    f"`{shown}`",
-                    describe_inputs(extractor, stream),
-                    f"{stream.dtype.__name__} {format_shape(*get_output_shape(stream))}",
-                ]
-            )
+            output = f"{stream.dtype.__name__} {format_shape(*get_output_shape(stream))}"
+            shapes = (describe_inputs(extractor, stream), output)
+            models_by_shapes.setdefault(shapes, []).append(f"`{name or stream.model}`")
+    rows = [[", ".join(models), *shapes] for shapes, models in models_by_shapes.items()]
     yield format_table(["`--model`" if named else "model", "input", "output"], rows)
 
 
@@ -325,25 +322,23 @@ def _describe_weights(weights: Weights) -> list[str]:
 
 
 def _render_parity(name: str) -> Iterator[str]:
-    folder = "docs/features"
-    compared = read_feature_rows(name, read_for_folder("tests/PARITY.md", folder), "Numerical comparisons")
-    differences = read_feature_rows(name, read_for_folder("docs/parity.md", folder), "Intended differences")
-    differences += read_feature_rows(name, read_for_folder("docs/migration.md", folder), "What changes in your arrays")
-    if not compared and not differences:
+    compared = read_feature_rows(name, read_for_folder("tests/PARITY.md", "docs/features"), "Numerical comparisons")
+    if not compared and name not in COMMITTED_FAMILIES:
         return
     yield "## Comparison with the original code"
     if compared:
-        yield "Compared with the original code, [mostly on synthetic weights](../parity.md). Tolerances are relative."
+        yield "The tests [mostly use synthetic weights](../parity.md). Tolerances are relative."
         yield format_table(["case", "compared", "tolerance"], [cells[1:] for cells in compared])
-    if differences:
-        yield "Intended differences:"
-        yield format_table(["", "v-iashin/video_features", "this package"], differences)
+    if name in COMMITTED_FAMILIES:
+        yield (
+            "See the [common](../migration.md#what-changes-in-your-arrays) and the "
+            "[rarer](../parity.md#intended-differences) differences from v-iashin/video_features."
+        )
 
 
 def _render_papers(info: FamilyInfo) -> Iterator[str]:
     if not info.card or not info.card.papers:
         return
     yield "## Papers"
-    yield "Please cite the models you use:"
-    yield "\n".join(f"- [{p.title}]({p.url}), {p.venue + ', ' if p.venue else ''}{p.year}" for p in info.card.papers)
+    yield "\n".join(f"- [{paper.title}]({paper.url})" for paper in info.card.papers)
     yield "```bibtex\n" + "\n\n".join(paper.bibtex for paper in info.card.papers) + "\n```"

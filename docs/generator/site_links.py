@@ -12,11 +12,11 @@ OUTSIDE_PAGES = {
     "README.md": "index.md",
     "CONTRIBUTING.md": "contributing.md",
     "CHANGELOG.md": "changelog.md",
+    "UPGRADING.md": "upgrading.md",
     "SECURITY.md": "security.md",
     "benchmarks/README.md": "benchmarks.md",
     "tests/PARITY.md": "parity-tests.md",
     "tests/README.md": "tests.md",
-    **{f"changelogs/{page.name}": f"changelogs/{page.name}" for page in sorted(ROOT.glob("changelogs/*.md"))},
 }
 RELATIVE_LINK = re.compile(r"\]\((?!\w+:)([^)#\s]+)")  # up to its anchor
 EXAMPLE_LINK = re.compile(r"^Source: \[(examples/\w+\.py)\]\(.*\)$", flags=re.MULTILINE)

@@ -40,6 +40,7 @@ def test_guide(workdir):
     assert session["embeddings"].shape == (4, 16)  # the videos last 4 s
     assert np.load("output/tiny/a_tiny.npy").shape == (4, 8)
     assert np.load("output/motion/a_change.npy").shape == (1, 3)
+    assert "score" in Path("keep.csv").read_text().splitlines()[0].split(",")
 
 
 @pytest.mark.parametrize(("reduction", "expected"), [("mean", 0.125), ("max", 0.25)])
