@@ -20,8 +20,8 @@ SOURCE = Path(__file__).parents[2] / "src"
 LINE_LENGTH = 88  # a longer signature gets one line per parameter
 STARS = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}
 ITEM_SECTIONS = ("parameters", "attributes")
-# Functions whose docstrings repeat parameters of another function. The page describes such a parameter once.
-SHARES_PARAMETERS_WITH = {"load": "extract", "read_segment_table": "read_list"}
+# Functions that repeat parameters of another function. The page gives such a parameter's type and description once.
+SHARES_PARAMETERS_WITH = {"load": "extract", "plan": "extract", "read_segment_table": "read_list"}
 
 
 def render_api() -> str:
@@ -128,6 +128,8 @@ def _format_signature(function: griffe.Function | griffe.Class, hidden: set[str]
         text = f"{parameter.name}: {_expand_names(parameter.annotation, function.module)}"
         if parameter.kind in STARS:
             text = STARS[parameter.kind] + text
+        elif _is_shared_setting(parameter, function.name):
+            text = f"{parameter.name}=DEFAULT"
         elif parameter.default is not None:
             text += f" = {_expand_names(parameter.default, function.module)}"
         parameters.append(text)
@@ -137,6 +139,12 @@ def _format_signature(function: griffe.Function | griffe.Class, hidden: set[str]
         return one_line
     lines = "".join(f"    {text},\n" for text in parameters)
     return f"{function.name}(\n{lines}){returns}"
+
+
+def _is_shared_setting(parameter: griffe.Parameter, function_name: str) -> bool:
+    if function_name not in SHARES_PARAMETERS_WITH or str(parameter.default) != "DEFAULT":
+        return False
+    return parameter.name in _find_definition("video_features", SHARES_PARAMETERS_WITH[function_name]).parameters
 
 
 def _expand_names(expression: object, module: griffe.Module) -> str:

@@ -143,12 +143,13 @@ class FamilyInfo:
         return [(paths.array(stream.key, NUMPY_FORMAT), stream) for stream in extractor.streams]
 
     def plan_examples(self) -> Iterator[tuple[Path, dict[str, Any], list[str]]]:
-        """Yield (demo video, settings, planned output shapes)."""
+        """Yield (demo video, settings, planned output shapes), for the first video that the feature applies to."""
         for settings in ({}, self.example):
             for video in map(packaged_video, VIDEOS):
                 (planned,) = plan(video, self.name, **self.required, **settings)
                 if shapes := planned.shapes.get(self.name):  # missing if the video has no audio
                     yield video, settings, [f"`{key}` {format_shape(*sizes)}" for key, sizes in shapes.items()]
+                    break
 
 
 def _is_listed(field: dataclasses.Field[Any]) -> bool:
@@ -249,16 +250,3 @@ def _describe_transform(transform: ImageTransform) -> dict[str, str]:
 def _format_size(size: tuple[int, ...]) -> str:
     """Return a (height, width) as `--resize` takes it: WIDTHxHEIGHT."""
     return "x".join(map(str, reversed(size)))
-
-
-def read_feature_rows(name: str, page: str, heading: str) -> list[list[str]]:
-    """Return the table rows in one section of a Markdown page whose first cell names this feature."""
-    _, section = page.split(f"\n## {heading}\n")
-    section = section.partition("\n## ")[0]
-    return [cells for cells in _parse_table_rows(section) if f"`{name}`" in cells[0]]
-
-
-def _parse_table_rows(text: str) -> Iterator[list[str]]:
-    rows = [line for line in text.splitlines() if line.startswith("|")]
-    for line in rows[2:]:
-        yield [cell.strip() for cell in re.split(r"(?<!\\)\|", line)[1:-1]]

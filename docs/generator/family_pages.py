@@ -18,10 +18,8 @@ from family_info import (
     format_table,
     get_output_shape,
     get_symbolic_shape,
-    read_feature_rows,
 )
 from figures import draw_windows
-from site_links import read_for_folder
 
 from video_features._utils.option_names import ALIASES, preferred_option
 from video_features.cli.runs.option_groups import SENTENCE_END
@@ -101,7 +99,7 @@ def _render_example(info: FamilyInfo) -> Iterator[str]:
         yield _describe_checkpoint_status(info)
     arguments = "".join(f", {ALIASES.get(name, name)}={value!r}".replace("'", '"') for name, value in settings.items())
     key = info.extractor().streams[0].key if info.shapes_are_known else info.name
-    yield "In Python, which can also [load saved features](../results.md#loading-features):"
+    yield "[In Python](../python.md):"
     yield (
         "```python\nfrom video_features import extract\n\n"
         f'for outcome in extract("video.mp4", "{info.name}"{arguments}):\n'
@@ -167,7 +165,7 @@ def _render_output(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
             info.extractor(**info.example).streams[0].frames_per_embedding, int(info.example["step_size"])
         )
     model = f" with {_format_settings(info.required)}" if info.required else ""
-    yield f"Output shapes for the demo videos{model}, from `--dry-run`:"
+    yield f"Output shapes for a demo video{model}, from `--dry-run`:"
     examples = info.plan_examples()
     yield format_table(
         ["video", "settings", "shapes"],
@@ -322,16 +320,11 @@ def _describe_weights(weights: Weights) -> list[str]:
 
 
 def _render_parity(name: str) -> Iterator[str]:
-    compared = read_feature_rows(name, read_for_folder("tests/PARITY.md", "docs/features"), "Numerical comparisons")
-    if not compared and name not in COMMITTED_FAMILIES:
-        return
     yield "## Comparison with the original code"
-    if compared:
-        yield "The tests [mostly use synthetic weights](../parity.md). Tolerances are relative."
-        yield format_table(["case", "compared", "tolerance"], [cells[1:] for cells in compared])
+    yield "See the [tests and their tolerances](../../tests/PARITY.md#numerical-comparisons)."
     if name in COMMITTED_FAMILIES:
         yield (
-            "See the [common](../migration.md#what-changes-in-your-arrays) and the "
+            "There are [common](../migration.md#what-changes-in-your-arrays) and "
             "[rarer](../parity.md#intended-differences) differences from v-iashin/video_features."
         )
 
@@ -340,5 +333,5 @@ def _render_papers(info: FamilyInfo) -> Iterator[str]:
     if not info.card or not info.card.papers:
         return
     yield "## Papers"
-    yield "\n".join(f"- [{paper.title}]({paper.url})" for paper in info.card.papers)
+    yield ", ".join(f"[`{paper.key}`]({paper.url})" for paper in info.card.papers)
     yield "```bibtex\n" + "\n\n".join(paper.bibtex for paper in info.card.papers) + "\n```"

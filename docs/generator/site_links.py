@@ -46,12 +46,3 @@ def rewrite_links(text: str, source: str, target: str) -> str:
 def read_page(source: str, target: str) -> str:
     """Return the text of the repository's file `source`, with links that work on the site's page `target`."""
     return rewrite_links((ROOT / source).read_text(encoding="utf-8"), source, target)
-
-
-def read_for_folder(source: str, folder: str) -> str:
-    """Return the text of the repository's file `source`, with links that work in the repository's `folder`."""
-
-    def rewrite(link: re.Match[str]) -> str:
-        return "](" + posixpath.relpath(f"/{posixpath.dirname(source)}/{link[1]}", f"/{folder}")
-
-    return RELATIVE_LINK.sub(rewrite, (ROOT / source).read_text(encoding="utf-8"))

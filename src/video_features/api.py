@@ -268,6 +268,7 @@ def extract(
     Raises:
         SettingsError: A feature or setting is invalid. Raised by the call itself, before iteration.
         WeightsError: The weights cannot be obtained or do not match the model. Also raised before iteration.
+        OutputError: The output folder holds outputs with other settings, weights or code.
 
     Examples:
         ```python
@@ -557,6 +558,7 @@ def plan(
         SettingsError: A feature or setting is invalid. Raised by the call itself, before iteration.
         WeightsError: `weights` is not a file, or a checkpoint's config cannot be obtained. If this affects only some of
             the features, the others are still planned.
+        OutputError: The output folder holds outputs with other settings, weights or code.
     """
     _check_argument_order("plan", paths, features)
     settings |= _drop_defaults(

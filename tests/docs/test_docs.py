@@ -46,6 +46,7 @@ sys.path += [str(ROOT), str(ROOT / "docs" / "generator")]
 
 from family_pages import COMMITTED_FAMILIES  # noqa: E402
 from hatch_build import with_addresses  # noqa: E402
+from site_links import OUTSIDE_PAGES  # noqa: E402
 from tables import TABLE, refresh_tables  # noqa: E402
 
 README = ROOT / "README.md"
@@ -180,14 +181,10 @@ def test_examples_run(page: Path, workdir: Path, fake_models: None, monkeypatch:
         Path("d.mp4").write_text("damaged")
         check_line("extract clip a.mp4 d.mp4 --fps 1 -o shared/features", exit_code=1)
         shutil.copy("a.mp4", "d.mp4")
-    if page.name == "view.md":  # compares two of the reader's tables
-        shutil.copy("labels.csv", "predicted.csv")
     run_page(text, workdir)
 
 
-@pytest.mark.parametrize(
-    "name", ["README.md", "CONTRIBUTING.md", "benchmarks/README.md", "tests/PARITY.md", "tests/README.md", *MODEL_PAGES]
-)
+@pytest.mark.parametrize("name", [*OUTSIDE_PAGES, *MODEL_PAGES])
 def test_repository_links_resolve(name: str) -> None:
     """The build of the site checks the links within docs/."""
     for target in re.findall(r"\]\((?!\w+:)([^)\s]+)\)", (ROOT / name).read_text(encoding="utf-8")):

@@ -68,7 +68,7 @@ class Features(Generic[Array]):
             model with a single output, the key is the feature name.
         start_seconds: float64 (N,). The start of each step, from the start of the container. Without
             `fps`, it is the presentation time of the step's first frame. With `fps`, it is a point of the
-            sampling grid, at which the frame is selected as by FFmpeg's `fps` filter.
+            sampling grid, and the step's middle frame is embedded unless `sampling` says otherwise.
         end_seconds: float64 (N,). The end of each step.
         fps: The rate of the sampled frames: the setting `fps`, or else the source's average rate. For audio, the number
             of steps per second.
