@@ -12,11 +12,11 @@ OUTSIDE_PAGES = {
     "README.md": "index.md",
     "CONTRIBUTING.md": "contributing.md",
     "CHANGELOG.md": "changelog.md",
+    "UPGRADING.md": "upgrading.md",
     "SECURITY.md": "security.md",
     "benchmarks/README.md": "benchmarks.md",
     "tests/PARITY.md": "parity-tests.md",
     "tests/README.md": "tests.md",
-    **{f"changelogs/{page.name}": f"changelogs/{page.name}" for page in sorted(ROOT.glob("changelogs/*.md"))},
 }
 RELATIVE_LINK = re.compile(r"\]\((?!\w+:)([^)#\s]+)")  # up to its anchor
 EXAMPLE_LINK = re.compile(r"^Source: \[(examples/\w+\.py)\]\(.*\)$", flags=re.MULTILINE)
@@ -46,12 +46,3 @@ def rewrite_links(text: str, source: str, target: str) -> str:
 def read_page(source: str, target: str) -> str:
     """Return the text of the repository's file `source`, with links that work on the site's page `target`."""
     return rewrite_links((ROOT / source).read_text(encoding="utf-8"), source, target)
-
-
-def read_for_folder(source: str, folder: str) -> str:
-    """Return the text of the repository's file `source`, with links that work in the repository's `folder`."""
-
-    def rewrite(link: re.Match[str]) -> str:
-        return "](" + posixpath.relpath(f"/{posixpath.dirname(source)}/{link[1]}", f"/{folder}")
-
-    return RELATIVE_LINK.sub(rewrite, (ROOT / source).read_text(encoding="utf-8"))
