@@ -210,7 +210,8 @@ def test_rerun_at_the_assumed_rate_skips_clips_and_opens_the_raw_stream_once(tmp
     video = tmp_path / "no_rate.h264"
     video.write_bytes(b"".join(h264(range(20, 220, 5), whole=range(40), rate=None)))
     rows = [SegmentRow(str(video), 0, 0.5), SegmentRow(str(video), 0.5, 1)]
-    cut(rows, output=tmp_path / "clips")
+    with patch("video_features.cutting.source_cutter.require_frame_rate"):  # older releases assumed 25 fps
+        cut(rows, output=tmp_path / "clips")
 
     with patch.object(tasks, "open_source", wraps=tasks.open_source) as open_source:
         clips = cut(rows, output=tmp_path / "clips", source_fps=25)
