@@ -262,7 +262,7 @@ def times(folder: Path) -> Items:
     negative = [write_video(folder / name, gray_frames(10), pts=lambda k: k - 5) for name in ("cut.mp4", "below 0.mkv")]
     return {
         raw: replace(FIVE, seconds=steady[:5]),
-        motion: replace(FIVE, seconds=steady[:5]),
+        motion: Item(reason="neither timestamps nor a frame rate"),
         negative[0]: Item(pictures=list(range(5, 10)), seconds=steady[:5]),  # the edit list starts at 0
         negative[1]: replace(ten, seconds=steady[:10]),
         wrapping(folder / "wraps.ts"): Item(pictures=list(range(20)), seconds=steady),
