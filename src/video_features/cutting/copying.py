@@ -18,6 +18,7 @@ from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..media import MediaSource
 from ..media.audio.audio_track import AudioFileTrack
+from ..media.audio.stream_probes import complete_times
 from ..media.containers.container import get_stream, get_time_base, iter_packets
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
@@ -58,7 +59,7 @@ class CopyingPass:
         self, source: MediaSource, video: VideoFileTrack, audio: AudioFileTrack | None, create_path: Callable[[], Path]
     ) -> None:
         self._source, self._video, self._audio = source, video, audio
-        self._planner = CopyPlanner(video)
+        self._planner = CopyPlanner(video, audio)
         self._create_path = create_path
         self._suffix = choose_suffix(video, audio, create_path(), self._planner.list_unfit_suffixes())
         self._waiting: deque[_Copy] = deque()
@@ -97,8 +98,7 @@ class CopyingPass:
         """Yield the packets until all clips have ended, seeking over long gaps between clips."""
         video = self._video
         handle = video.container.handle
-        streams = [track.stream for track in (video, self._audio) if track is not None]
-        packets = iter_packets(handle, *streams)
+        packets = self._demux()
         last_seek = Fraction(0)
         while self._active or self._waiting:
             if not self._active and is_seekable(video):
@@ -108,13 +108,20 @@ class CopyingPass:
                     start_ticks = video.container.start_ticks(video.stream)
                     ticks = start_ticks + int(target_seconds / get_time_base(video.stream))
                     handle.seek(ticks, stream=video.stream)
-                    packets = iter_packets(handle, *streams)
+                    packets = self._demux()
                     last_seek = target_seconds
             packet = next(packets, None)
             if packet is None:
                 return
             if packet.size and packet.pts is not None:
                 yield packet
+
+    def _demux(self) -> Iterator[Packet[Stream]]:
+        container = self._video.container
+        if self._audio is None:
+            return iter_packets(container.handle, self._video.stream)
+        packets = iter_packets(container.handle, self._video.stream, self._audio.stream)
+        return complete_times(container, self._audio.stream, packets)
 
     def _note_time(self, packet: Packet[Stream]) -> None:
         """Record how far the packet's stream has been read, and activate clips that start within `MARGIN_SECONDS`."""
@@ -179,7 +186,7 @@ class CopyingPass:
         return find_first_dependent_keyframe(self._video)
 
     def _has_all_audio(self, span: CopyRange) -> bool:
-        if self._audio is None or self._audio_until >= span.end_seconds:
+        if self._audio is None or self._audio_until >= span.audio_end_seconds:
             return True
         if self._audio.end_seconds is None:
             return False
@@ -208,7 +215,7 @@ class CopyingPass:
             self._source.warnings.add(
                 "a copied clip is silent, as no audio has timestamps in its range", hints=[REENCODE_HINT]
             )
-        start, end = float(span.start_seconds), float(span.end_seconds)
+        start, end = float(span.start_seconds), float(span.audio_end_seconds)
         # The seconds that stream copying has added before and after the requested range.
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
         return WrittenClip(copy.path, self._suffix, start, end, len(span.frame_seconds), widened)

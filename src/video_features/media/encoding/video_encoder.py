@@ -273,6 +273,8 @@ class FrameFormatter:
     def _list_cropping_filters(self, decoded: DecodedFrame, *, has_bars: bool) -> list[Filter]:
         """Return the filters that rotate and crop a frame."""
         filters = [create_hiding_filter(hides_matrix=FrameTags.read(decoded.pixels).is_matrix_refused)]
+        if self._box is not None or not self._keeps_size or decoded.is_transposed or decoded.mirrored:
+            filters.append(("sidedata", "mode=delete:type=STEREO3D"))  # or x264 would declare the source's two views
         if decoded.is_transposed:
             filters.append(("transpose", "cclock_flip"))
         for axis in decoded.mirrored:
