@@ -12,7 +12,7 @@ import resource
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import av
 import harness
@@ -23,7 +23,7 @@ import video_features
 from video_features.extraction import ImageTransform
 
 REPEATS = 3
-COMPARED_FRAMES = 24
+COMPARED_FRAMES = 8
 H264 = "-c:v libx264 -preset veryfast -crf 23 -colorspace bt709"
 HEVC = (
     "-c:v libx265 -preset ultrafast -crf 24 -x265-params log-level=error "
@@ -99,12 +99,13 @@ def run_hdr_script(path: Path) -> None:
 
 def measure_cosine(path: Path, interpolation: str | None) -> float:
     """Compare with the same frames from `open_video`, which corrects them at full size."""
-    settings: dict[str, Any] = {"device": "cpu", "runtime": "torch"}
-    clip = video_features.load("clip", interpolation=interpolation, **settings)
+    load_clip = partial(video_features.load, "clip", device="cpu", runtime="torch")
     with video_features.open_video(path) as video:
-        frames = np.stack(video.get_frames_at(list(range(COMPARED_FRAMES))))
-    expected = video_features.load("clip", **settings).extract(frames, source_fps=1).embeddings
-    return harness.min_cosine(clip.extract(path).embeddings[:COMPARED_FRAMES], expected)
+        indices = ((np.arange(COMPARED_FRAMES) + 0.5) * len(video) / COMPARED_FRAMES).astype(int)  # as `total` samples
+        frames = np.stack(video.get_frames_at(indices.tolist()))
+    expected = load_clip().extract(frames, source_fps=1).embeddings
+    found = load_clip(extraction_total=COMPARED_FRAMES, interpolation=interpolation).extract(path).embeddings
+    return harness.min_cosine(found, expected)
 
 
 def main() -> None:

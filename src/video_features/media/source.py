@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from .rendering.narrow_band import ValueBand
-    from .rendering.render_plan import RenderPlan
+    from .rendering.renderer import ColorTags
 
 log = logging.getLogger(__name__)
 
@@ -59,13 +59,20 @@ class YuvPlanes:
     layout: YuvLayout
 
 
+class HdrColors(NamedTuple):
+    """What tone mapping needs to know about an HDR frame."""
+
+    matrix: str  # as in `YuvLayout`
+    tags: ColorTags
+
+
 class DecodedFrame(NamedTuple):
     """A frame in the decoder's pixel format, and how to orient it for display. Read-only."""
 
     pixels: VideoFrame
     is_transposed: bool = False
     mirrored: tuple[int, ...] = ()  # the axes to flip after transposing
-    hdr_plan: RenderPlan | None = None  # of an HDR frame: it has the colors that tone mapping needs
+    hdr_colors: HdrColors | None = None  # None for SDR
 
 
 @dataclass(frozen=True)

@@ -171,7 +171,7 @@ class FrameFormatter:
             self._box = _to_stored_pixels(box, decoded, 1 / corrected if first.is_transposed else corrected)
         self.source_size = self._measure(decoded)
         is_tone_mapped = self._is_tone_mapped(first.decoded())
-        self.is_hdr = decoded.hdr_plan is not None and not is_tone_mapped
+        self.is_hdr = decoded.hdr_colors is not None and not is_tone_mapped
         self._crops = isinstance(size, tuple)
         self.has_added_bars = False
         self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
@@ -218,11 +218,11 @@ class FrameFormatter:
         has_bars = (width, height) != self.size
         self.has_added_bars |= has_bars
         filters = self._list_cropping_filters(decoded, has_bars=has_bars)
-        if self._curve is not None and decoded.hdr_plan is not None:
-            options = f"in_color_matrix={decoded.hdr_plan.matrix}:{ACCURATE_SCALING}"
+        if self._curve is not None and decoded.hdr_colors is not None:
+            options = f"in_color_matrix={decoded.hdr_colors.matrix}:{ACCURATE_SCALING}"
             filters += [("scale", f"{width}:{height}:{options}"), ("format", SHRUNK_HDR_FORMAT)]
             hdr = self._run_filters("resize", pixels, filters).to_ndarray()
-            pixels = _to_bt709_frame(tone_map(hdr, decoded.hdr_plan.tags, self._curve))
+            pixels = _to_bt709_frame(tone_map(hdr, decoded.hdr_colors.tags, self._curve))
             filters = [create_hiding_filter()]
         # interl=-1 converts the chroma of each field separately if the frame is interlaced.
         options = f"interl=-1:flags=bicubic+accurate_rnd:{CENTERED_CHROMA}:{self._colors}"
@@ -260,7 +260,7 @@ class FrameFormatter:
         return DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
 
     def _is_tone_mapped(self, decoded: DecodedFrame | None) -> bool:
-        return self._curve is not None and decoded is not None and decoded.hdr_plan is not None
+        return self._curve is not None and decoded is not None and decoded.hdr_colors is not None
 
     def _measure(self, decoded: DecodedFrame) -> Size:
         """Return the size of a frame after rotation and `box`. Raises MediaError if the box does not fit."""

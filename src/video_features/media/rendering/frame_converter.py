@@ -17,7 +17,7 @@ from ..._utils.process import get_architecture, get_cpu_share, leak_after_fork
 from ..checks.unsupported_colors import check_colors
 from ..containers.container import Container
 from ..containers.ffmpeg_calls import HAS_FFMPEG_9_1
-from ..source import RGB, DecodedFrame, Frame, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
+from ..source import RGB, DecodedFrame, Frame, HdrColors, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import (
     HeifAlpha,
     decode_first_frame,
@@ -125,7 +125,7 @@ class FrameConverter:
         is_transposed, _ = plan.orientation
         shape = (width, height) if is_transposed else (height, width)
         needs_cpu = plan.maps_tones or alpha is not None
-        hdr_plan = plan if plan.tags.transfer in HDR_TRANSFERS else None
+        hdr_colors = HdrColors(plan.matrix, plan.tags) if plan.tags.transfer in HDR_TRANSFERS else None
         # Compositing looks at the whole alpha channel. `bit_depth` rescales a frame in place, and so only once.
         is_divisible = not self.may_composite(decoded) and self._options.bit_depth is None
         has_regions = is_divisible and (plan.maps_tones or _can_convert_in_parts(decoded, plan))
@@ -141,7 +141,7 @@ class FrameConverter:
         return LazyFrame(
             to_rgb=lambda: self._render(frame_to_cpu(get_pixels()), plan, alpha),
             planes=lambda: None if needs_cpu else get_yuv_planes(get_pixels(), plan),
-            decoded=lambda: DecodedFrame(frame_to_cpu(get_pixels()), *plan.orientation, hdr_plan),
+            decoded=lambda: DecodedFrame(frame_to_cpu(get_pixels()), *plan.orientation, hdr_colors),
             is_transposed=is_transposed,
             is_tone_mapped=plan.maps_tones,
             shape=shape,
