@@ -124,7 +124,7 @@ def main() -> None:
         name = footage.name if interpolation is None else f"{footage.name}, `{interpolation}`"
         rows.append([name, f"{floor:.1f}", f"{script:.1f}", f"{ours:.1f}", f"{ours / script:.2f}", f"{cosine:.4f}"])
     header = ["video", "decoding alone", "script", "ours", "ours / script", "cosine"]
-    harness.print_table(header, rows, "av", "torch", "pillow")
+    harness.print_table(header, rows, "pillow")
 
 
 if __name__ == "__main__":

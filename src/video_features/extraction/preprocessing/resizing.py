@@ -50,7 +50,7 @@ HEIGHT_FIRST_RATIO = 2
 
 # PIL is faster per pixel, but always resizes the whole image. Computing only the crop is faster if the image is large
 # and the crop is small: a square crop of a 1080p frame saves 40%. These limits affect only speed.
-MIN_REGION_SOURCE_SIDE = 720  # pixels
+MIN_REGION_SOURCE_SIDE = 448  # pixels
 MAX_REGION_FRACTION = 2 / 3  # of the resized image's area
 
 # PyTorch's own uint8 kernel is about three times as fast as `AxisFilter`. Importing PyTorch costs as much time as the

@@ -201,8 +201,11 @@ class FrameConverter:
 
     def _to_hdr_rgb(self, decoded: VideoFrame, plan: RenderPlan) -> npt.NDArray[Any]:
         """Resize a frame and convert it to uint16 (H, W, 3), for tone mapping."""
-        format = SHRUNK_HDR_FORMAT if plan.is_draft else "rgb48le"
-        return self._scaler.to_rgb(decoded, plan.size, plan.matrix, format, ACCURATE_SCALING).to_ndarray()
+        if not plan.is_draft:
+            return self._scaler.to_rgb(decoded, plan.size, plan.matrix, "rgb48le", ACCURATE_SCALING).to_ndarray()
+        planar = self._scaler.to_rgb(decoded, plan.size, plan.matrix, SHRUNK_HDR_FORMAT, ACCURATE_SCALING)
+        green, blue, red = _color_samples(planar)
+        return np.stack([red, green, blue]).transpose(1, 2, 0)  # tone mapping reads one channel at a time
 
     def _convert(self, decoded: VideoFrame, format: str, plan: RenderPlan) -> npt.NDArray[Any]:
         """Resize a frame and convert it to a packed RGB format."""
