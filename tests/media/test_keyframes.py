@@ -345,12 +345,12 @@ def test_every_frame_of_an_array_is_a_keyframe(folder: Path) -> None:
     assert np.array_equal(found.values["given"], array[::5].reshape(3, -1))
 
 
-def test_settings_are_recorded_only_when_used(folder: Path) -> None:
+def test_default_gaps_are_recorded(folder: Path) -> None:
     def recorded(**settings: Any) -> dict[str, Any]:
         return frames(folder, **settings).provenance().settings
 
     expected = {"keyframes": True, "min_gap_seconds": 1, "max_gap_seconds": 10, "min_change": 0.04}
-    assert not expected.keys() & recorded().keys()
+    assert [recorded()[name] for name in expected] == [False, None, None, None]
     assert recorded(keyframes=True, min_change=0.04) == recorded(**expected) == recorded() | expected
 
 

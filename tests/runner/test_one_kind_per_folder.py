@@ -177,6 +177,17 @@ def test_overwrite_computes_only_the_touched_outputs() -> None:
     assert "remove as_stored and remove colors to resume" in refuse(**OLD_DEFAULTS)
 
 
+@pytest.mark.parametrize("pixel_format", ["yuv420p", "yuv420p10le"])
+def test_overwrite_gives_the_values_of_a_new_folder(pixel_format: str) -> None:
+    ffmpeg("-f lavfi -i testsrc2=64x64:d=1:r=4,scale=4:4 -c:v ffv1 -pix_fmt", pixel_format, "v/a.mkv")
+    run(as_stored=True, colors="tagged")
+    old = load_features("out").embeddings.copy()
+    run(output="new")
+    new = load_features("new").embeddings
+    assert run(overwrite=True) == {"a": "skipped" if np.array_equal(old, new) else "done"}
+    np.testing.assert_array_equal(load_features("out").embeddings, new)
+
+
 def test_stereo_video_is_touched() -> None:
     ffmpeg("-f lavfi -i testsrc2=4x4:d=1:r=4 -pix_fmt yuv420p -metadata:s:v stereo_mode=left_right", "v/a.mkv")
     assert run(**OLD_DEFAULTS) == {"a": "done"}

@@ -78,6 +78,8 @@ def _rendering_differs(source: MediaSource, one: VideoFileTrack, other: VideoFil
             plan = left.converter.planner.plan(decoded)
             if plan != right.converter.planner.plan(decoded):
                 return True
+            if not plan.maps_tones and not left.converter.converts_like(right.converter, decoded, plan):
+                return True
             if plan.maps_tones and one.options.tone_map != other.options.tone_map:
                 return True
             has_alpha = has_alpha or left.converter.may_composite(decoded) or right.converter.may_composite(decoded)

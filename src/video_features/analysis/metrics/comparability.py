@@ -12,7 +12,6 @@ from ...errors import SettingsError, pluralize
 from ...messages import Hint, either
 from ...outputs.code_versions import find_differences
 from ...outputs.comparability import (
-    DECODING_CORRECTIONS,
     changes_embedding_space,
     find_common_provenance,
     get_common_settings,
@@ -24,6 +23,7 @@ from ...outputs.decoding_verdicts import check_decoded_alike
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key
+from ...settings.player_defaults import DECODING_CORRECTIONS
 from ...storage.paths.locations import display_location
 from .standards import Standard, match_standard
 

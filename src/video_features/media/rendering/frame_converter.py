@@ -110,6 +110,12 @@ class FrameConverter:
             return True
         return self._uses_alpha and may_have_alpha(decoded.format.name)
 
+    def converts_like(self, other: FrameConverter, decoded: VideoFrame, plan: RenderPlan) -> bool:
+        """Return whether two converters with the same plan give a frame the same colors."""
+        if self._choose_scale_options(decoded, plan) == other._choose_scale_options(decoded, plan):
+            return True
+        return np.array_equal(self._convert(decoded, "rgb24", plan), other._convert(decoded, "rgb24", plan))
+
     def to_lazy_frame(self, decoded: VideoFrame, neighbors: Neighbors) -> LazyFrame:
         """Wrap a frame so that any thread can later get it as RGB, as YUV planes for a GPU, or unconverted."""
         plan = self.planner.plan(decoded)
