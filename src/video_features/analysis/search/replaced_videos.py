@@ -25,8 +25,11 @@ class ReplacedVideos:
     def drop_hits(self, hits: Iterable[SearchHit], models: Container[str]) -> Iterator[SearchHit]:
         """Yield the hits in unchanged videos. `models` are the labels of the searched models."""
         for hit in hits:
-            searched = [item for item in hit.video.features if item.is_chosen and item.model in models]
-            if not any(map(self._is_replaced, searched if hit.source is None else [hit.source])):
+            if hit.source is None:
+                searched = [item for item in hit.video.features if item.is_chosen and item.model in models]
+            else:
+                searched = [hit.source]
+            if not any(map(self._is_replaced, searched)):
                 yield hit
 
     def _is_replaced(self, item: FeatureItem) -> bool:
