@@ -379,13 +379,37 @@ class Archive:
             self.do("rerun")
         listed = len(open_index(self.outputs).videos)
         self.settings = {"frame_step": 2}  # one of the two frames
-        assert "failed" not in {outcome.status for outcome in self.extract(self.outputs)}
+        outcomes = self._extract_unless_refused(prune=False) or self._extract_unless_refused(prune=True)
+        if not outcomes:  # `prune` keeps the outputs of videos that were last seen outside of the input folder
+            self.outputs = self.base / f"fresh{self._count()}"
+            assert {outcome.status for outcome in self.extract(self.outputs)} == {"done"}
+            return
+        assert "failed" not in {outcome.status for outcome in outcomes}
         index = open_index(self.outputs)
         assert len(index.videos) <= listed, "a renamed video is listed twice"
-        assert {len(index.load(video)) for video in index.videos if not video.is_missing} == {1}
+        assert {len(index.load(video)) for video in index.videos} == {1}, "the folder has two kinds of value"
         for path in before - set(self.files):
             if len(self.contents_by_path[path.lower()]) == 1:
                 assert len(load_features(self.outputs, video=self.videos / path)) == 1, "the old path is stale"
+
+    def _extract_unless_refused(self, *, prune: bool) -> list[Any]:
+        """Return no outcomes if the run stops. Only the output of a deleted or replaced video may stop it."""
+        saved = read_files(self.outputs / "colour")
+        try:
+            return self.extract(self.outputs, prune=prune)
+        except OutputError as error:
+            refusal = re.search(r"gives: '(.*?)' .* not among the inputs.*another output folder", str(error))
+            if refusal is None:
+                raise
+        assert read_files(self.outputs / "colour") == saved, "a refused run has changed the outputs"
+        index = open_index(self.outputs)
+        orphans = [video for video in index.videos if video.is_missing or video.is_changed]
+        if prune:
+            orphans = [video for video in orphans if not Path(video.path).is_relative_to(self.videos)]
+        named = [output for video in orphans for output in video.all_outputs if output.name == refusal[1]]
+        contents = {to_content(output.load().embeddings[0]) for output in named}
+        assert contents - set(self.files.values()), f"{refusal[1]} has a video among the inputs, or was not pruned"
+        return []
 
     def compare_with_fresh_folder(self) -> None:
         fresh = self.base / f"fresh{self._count()}"
