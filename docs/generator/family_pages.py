@@ -84,7 +84,7 @@ def _render_example(info: FamilyInfo) -> Iterator[str]:
         f"```sh\nvideo-features extract {info.name} video.mp4{options} -o features\n"
         "# With the syntax and the inputs of v-iashin/video_features:\n"
         f"video-features feature_type={info.name} video_paths=video.mp4{pairs} on_extraction=save_numpy "
-        "output_path=features\n```"
+        "output_path=reference\n```"
     )
     if info.shapes_are_known:
         files = (

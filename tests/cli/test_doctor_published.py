@@ -35,13 +35,14 @@ from video_features.cli.main import cli
 from video_features.extraction.inference.model_host import ModelHost
 from video_features.extraction.predictions.zero_shot import ZeroShotHead, ZeroShotPrompts
 from video_features.media import iter_frames, open_source
-from video_features.models import vggish
+from video_features.models import registry, vggish
 from video_features.models.lookup import Selection
 from video_features.models.resnet import ResNet
 from video_features.models.timm import Timm
 from video_features.runtimes import devices, model_runner
 from video_features.runtimes.base import Placement
 from video_features.runtimes.pytorch import TorchRuntime
+from video_features.settings.reference_config import get_reference_inputs
 from video_features.weights import Weights
 from video_features.weights.resolve import resolve_weights
 
@@ -272,7 +273,8 @@ def test_each_excerpt_has_its_number_of_steps(tmp_path):
     video = write_video(tmp_path / "a.mp4", np.zeros((80, 48, 64, 3), np.uint8), fps=SAMPLE_FPS)
     for case in published_cases.CASES:
         if isinstance(case, FeaturesCase) and case.feature != "vggish":
-            (planned,) = plan(Video(video, end_seconds=case.seconds), case.feature, **case.settings)
+            settings = get_reference_inputs(case.feature, registry.family(case.feature).Settings) | dict(case.settings)
+            (planned,) = plan(Video(video, end_seconds=case.seconds), case.feature, **settings)
             (shape,) = planned.shapes[case.feature].values()
             assert shape[0] == case.num_steps, case.label
 

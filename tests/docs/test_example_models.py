@@ -220,7 +220,7 @@ def test_aesthetic(carphone):
     head = torch.nn.Linear(512, 1)
     torch.nn.init.normal_(head.weight)
     torch.save(head.state_dict(), "head.pth")
-    features, _ = run_twice("aesthetic.py", carphone, "--weights", "head.pth", "--fps", 0.5)
+    features, _ = run_twice("aesthetic.py", carphone, "--weights", "head.pth", "--fps", 0.5, "--as-stored")
     clip, _, preprocess = open_clip.create_model_and_transforms("ViT-B-32-quickgelu", pretrained="openai")
     frames = decode(carphone)
     with torch.no_grad():

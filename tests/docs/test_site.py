@@ -171,7 +171,8 @@ def test_the_formula_of_a_page_agrees_with_a_dry_run(name: str, tmp_path: Path) 
     rate, formula = re.search(r"For T sampled frames \((\d*).*N = (.*?)\. See", get_page(name)).groups()
     expression = formula.replace("−", "-").replace("⌊", "int(").replace("⌋", ")")
     (planned,) = video_features.plan(video, name)
-    assert {shape[0] for shape in planned.shapes[name].values()} == {eval(expression, {"T": 8 * int(rate or 30)})}
+    rate = rate or {"r21d": 15}.get(name, 30)  # the rate of torchvision's training
+    assert {shape[0] for shape in planned.shapes[name].values()} == {eval(expression, {"T": 8 * int(rate)})}
 
 
 def test_a_family_without_a_card_has_a_page(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -134,13 +134,11 @@ def test_outputs_without_it_are_done_and_are_not_mixed_with_normalized_ones(inst
 
 
 @pytest.mark.slow
-def test_released_command_with_several_models_keeps_its_meaning(installed_families, caplog):
-    """Before the setting was shared, only the user's model had it."""
+def test_it_applies_to_every_model_of_a_run(installed_families, caplog):
     plugin, own = save(["colour", "color.py"], normalize=True)
     assert_close(own.features.embeddings, unit(MEANS))
-    assert plugin.features.embeddings[0, -1] == 16
-    (warning,) = get_warnings(caplog)
-    assert "applies only to color" in warning and "for colour too" in warning
+    np.testing.assert_allclose(np.linalg.norm(plugin.features.embeddings, axis=1), 1, rtol=1e-5)
+    assert not get_warnings(caplog)
 
 
 def test_flow_is_refused():

@@ -223,9 +223,10 @@ def test_unfilled_end_of_a_fragmented_mp4_is_reported_at_a_low_rate():
 def test_unfilled_end_of_a_piped_video_is_reported_but_padding_is_not(name, codec, fps):
     ffmpeg(pattern(10), f"-c:v {codec} -deadline realtime -g 10 -seekable 0", name)
     data, extractor = Path(name).read_bytes(), load("colour", fps=fps)
+    source_fps = 25 if codec == "mjpeg" else None
     for zeros in (0, 4096, 200_000):
         Path(name).write_bytes(data + bytes(zeros))
-        assert get_losses(extractor.extract(name)) == []
+        assert get_losses(extractor.extract(name, source_fps=source_fps)) == []
     with av.open(name) as container:
         sizes = [packet.size for packet in container.demux()]
     frames = len(sizes) // 2
@@ -233,7 +234,7 @@ def test_unfilled_end_of_a_piped_video_is_reported_but_padding_is_not(name, code
     filled = headers + sum(sizes[:frames]) + sizes[frames] // 2
     Path(name).write_bytes(data[:filled].ljust(len(data), b"\0"))
     expected = f"the last {1 - filled / len(data):.0%} of the file is unreadable"
-    assert sum(expected in loss for loss in get_losses(extractor.extract(name))) == 1
+    assert sum(expected in loss for loss in get_losses(extractor.extract(name, source_fps=source_fps))) == 1
 
 
 @pytest.mark.slow

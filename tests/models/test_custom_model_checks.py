@@ -27,8 +27,9 @@ from support.models.custom_project import (
     project,
     run_cell,
     save,
+    try_saving,
 )
-from support.running import run_cli
+from support.running import extract_refused, run_cli
 from support.warning_lists import get_warnings
 from video_features import MediaError, OutputError, SettingsError, extract, load, load_features, plan
 
@@ -207,9 +208,9 @@ def test_random_weights_are_reported_and_still_resume(draw_gain, caplog):
 
 
 def test_another_seed_is_another_model():
-    for seed, status in [(0, "done"), (0, "skipped"), (1, "failed")]:
+    for seed, status in [(0, "done"), (0, "skipped"), (1, "refused")]:
         torch.manual_seed(seed)
-        assert save(make_scaled_color("torch.rand(())")).status == status
+        assert try_saving(make_scaled_color("torch.rand(())")) == status
 
 
 def test_probe_does_not_use_up_the_programs_random_numbers():
@@ -265,9 +266,9 @@ def test_edited_config_file_is_another_model(runtime):
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_rounding_is_no_change(format):
     model = Apply(lambda batch: mean_color(batch) * float(Path("gain.txt").read_text()))
-    for gain, status in [("1", "done"), ("1.0001", "skipped"), ("1.01", "failed")]:
+    for gain, status in [("1", "done"), ("1.0001", "skipped"), ("1.01", "refused")]:
         Path("gain.txt").write_text(gain)
-        assert save(model, format=format).status == status
+        assert try_saving(model, format=format) == status
 
 
 @pytest.mark.parametrize(
@@ -279,7 +280,7 @@ def test_rounding_is_no_change(format):
         (lambda batch: batch.flatten(2).argmax(2) + 60_000, {"dtype": "float16"}, 1, "integers"),
     ],
 )
-def test_legacy_output_is_kept_and_reported_once_if_wrong(function, settings, factor, defect):
+def test_legacy_output_stops_a_run_only_if_it_is_wrong(function, settings, factor, defect):
     save(Apply(function), **settings)
     sidecar, array = Path("out/module/frames_module.json"), Path("out/module/frames_module.npy")
     np.save(array, (np.load(array) * factor).astype(settings.get("dtype", "float32")))
@@ -289,9 +290,10 @@ def test_legacy_output_is_kept_and_reported_once_if_wrong(function, settings, fa
     record["runtime"]["module"] = "openvino 2026.4 fp32 on cpu"
     record["bytes"][array.name] = array.stat().st_size
     sidecar.write_text(json.dumps(record))
-    first, second = (save(Apply(function), **settings) for _ in range(2))
-    assert (first.status, second.status, second.warnings) == ("skipped", "skipped", ())
-    assert [defect in warning for warning in first.warnings] == ([True] if defect else [])
+    if defect:
+        assert defect in extract_refused("frames", Apply(function), source_fps=4, **CPU | settings)
+    else:
+        assert save(Apply(function), **settings).status == "skipped"
 
 
 def test_clamp_to_the_loudest_input_is_found_before_any_audio(caplog):
@@ -416,10 +418,10 @@ def test_conflict_names_what_differs():
 @pytest.mark.skipif(not hasattr(torch.jit, "freeze"), reason="this PyTorch has no TorchScript")
 @pytest.mark.filterwarnings("ignore:.*torch.jit")
 def test_slightly_other_weights_in_frozen_torchscript():
-    for shift, status in [(0, "done"), (0, "skipped"), (1e-6, "failed")]:
+    for shift, status in [(0, "done"), (0, "skipped"), (1e-6, "refused")]:
         model = make_module().eval()
         model[0].bias.data += shift
-        assert save(torch.jit.freeze(torch.jit.script(model))).status == status
+        assert try_saving(torch.jit.freeze(torch.jit.script(model))) == status
 
 
 @pytest.mark.sample(ci=1)
@@ -436,7 +438,7 @@ def test_what_a_run_leaves_in_globals_is_no_change(statement):
     model = Apply(cell["compute"])
     assert [save(model).status for _ in range(3)] == ["done", "skipped", "skipped"]
     cell["state"]["gain"] = 1.000001
-    assert save(model).status == "failed"
+    assert try_saving(model) == "refused"
 
 
 def test_worker_does_not_run_with_another_config(monkeypatch):

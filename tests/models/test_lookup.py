@@ -115,7 +115,7 @@ def test_errors_name_the_next_step(features: str, settings: dict[str, Any], mess
 def test_table_of_models_agrees_with_the_families(entry: Entry) -> None:
     family = registry.family(entry.feature)
     weights = family.published_weights(entry.model or family.list_models()[0])
-    assert weights.license == entry.license
+    assert (weights.license or "unknown") == entry.license
     assert weights.is_gated == entry.is_gated
     assert weights.size_bytes is None or round(weights.size_bytes / 1e6) == entry.megabytes
     assert not entry.model or entry.model in list_models(entry.feature)

@@ -51,7 +51,7 @@ hf_video, hf_image, hf_audio = tiny_hf_video.checkpoint, tiny_hf_image.checkpoin
 pe_av, embeddinggemma = tiny_pe_av.checkpoint, tiny_embeddinggemma.checkpoint
 
 
-def run_on_gpu(stream: Stream, item: Any, precision: str) -> npt.NDArray[np.float32]:
+def run_on_gpu(extractor: Extractor, stream: Stream, item: Any, precision: str) -> npt.NDArray[np.float32]:
     """Return the first output of a forward pass on the simulated GPU."""
     runtime = TorchRuntime(get_runner(extractor, stream).runtime.model, Placement(GPU, precision=precision))  # type: ignore[attr-defined]
     prepared = np.asarray(stream.preprocess(item))
@@ -87,7 +87,7 @@ def test_every_model_runs_in_half_precision(extractor: Extractor) -> None:
         value = make_input(extractor)
         with simulated_cuda():
             for link in stream.chain():
-                value = run_on_gpu(link, value, "bf16")
+                value = run_on_gpu(extractor, link, value, "bf16")
         expected = stream.output_shape(*FRAME.shape[:2]) if callable(stream.output_shape) else stream.output_shape
         assert (stream.join or value.shape[-len(expected) :] == expected) and value.dtype == np.float32
 

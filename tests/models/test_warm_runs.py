@@ -20,6 +20,7 @@ from support.models import tiny_embeddinggemma, tiny_hf_audio, tiny_hf_image, ti
 from support.models.cores import get_core
 from support.models.random_checkpoints import save_random, save_tokenizer
 from video_features import embed_text, load, load_features
+from video_features._utils.option_names import preferred_option
 from video_features.analysis.search.text_embeddings import TextEmbedder
 from video_features.extraction.predictions.zero_shot import Calibration
 from video_features.models.loading import build_extractor
@@ -120,7 +121,7 @@ def run_command(*arguments: Any, settings: dict[str, Any], forbidden: Path | Non
         for library in LIBRARIES:
             (forbidden / f"{library}.py").write_text("import os, traceback\ntraceback.print_stack()\nos._exit(9)")
         environment["PYTHONPATH"] = os.pathsep.join(filter(None, [str(forbidden), os.environ.get("PYTHONPATH")]))
-    options = [f"--{name.replace('_', '-')}={value}" for name, value in settings.items()]
+    options = [f"{preferred_option(name)}={value}" for name, value in settings.items()]
     command = [sys.executable, "-m", "video_features", *map(str, arguments), *options]
     result = subprocess.run(command, env=environment, capture_output=True, encoding="utf-8", errors="replace")
     assert result.returncode == 0, result.stderr

@@ -32,7 +32,7 @@ from ..settings.parsing import (
 from ..settings.player_defaults import AUTO
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
-from ..settings.shared import is_shadowed, is_shared
+from ..settings.shared import get_group, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.validation import is_switch, list_choices
 from ..settings.vision_language_settings import VisionLanguageSettings, count_requests
@@ -515,8 +515,8 @@ def _find_owners(
         return not choices or str(unprefixed[name]) in choices
 
     # A user's own setting, such as `window="hann"`, keeps its option. A flag is valid for all features.
-    if not all(is_flag(feature) for feature in owners):
-        owners = prefer(lambda feature: is_shadowed(classes[feature], name))
+    if get_group(name) is not None and not all(is_flag(feature) for feature in owners):
+        owners = prefer(lambda feature: not is_shared(classes[feature], name))
     owners = prefer(has_choice)  # only I3D has `--tail cycle`
     if name == "extraction_total":  # a few frames suit a per-frame model, but rarely fill a clip
         return prefer(lambda feature: not has_clip_total(classes[feature]))

@@ -186,7 +186,12 @@ FVD, VIDEOMAE = ("fvd-i3d-tfhub-16f", 1), ("fvd-videomae-ssv2-16f", 0)
             (*VIDEOMAE, UNKNOWN_WEIGHTS),
         ),
         ("vggish", {"recipe": "fad-vggish"}, VGGISH, ("fad-vggish", 1)),
-        ("vggish", {}, VGGISH, ("fad-vggish", 1, "before_relu is false, not true")),
+        (
+            "vggish",
+            {"as_stored": True, "before_relu": False},
+            VGGISH,
+            ("fad-vggish", 1, "before_relu is false, not true"),
+        ),
         (
             "hf_audio",
             {"recipe": "fad-clap"},

@@ -24,6 +24,7 @@ import pytest
 from plugins import colour
 from support.media.media_files import write_video
 from support.media.numbered_frames import cut_before, numbered, read_index
+from support.running import extract_refused
 from video_features import Features, MediaError, SettingsError, Video, convert, extract, load, plan, read_list
 from video_features.extraction import Window
 
@@ -255,11 +256,14 @@ def test_only_stored_outputs_with_wrong_frames_are_reported_and_replaced(
     if is_segment:
         settings["segments"] = write_table(video.parent / "ranges.csv", video, [(0, 0.4), times])
 
-    def run(**more: Any) -> tuple[str, bool]:
+    def run(**more: Any) -> str:
         (outcome,) = extract(given, "colour", **settings, **more)
-        return outcome.status, any("wrong frames for the range from" in text for text in outcome.warnings)
+        return outcome.status
 
-    assert [run(), run()] == [("done", False), ("skipped", False)]
+    assert [run(), run()] == ["done", "skipped"]
     as_legacy(video.parent / "out")
-    assert [run(), run()] == [("skipped", is_affected), ("skipped", False)]
-    assert [run(overwrite=True)[0] for _ in range(2)] == ["done" if is_affected else "skipped", "skipped"]
+    if is_affected:
+        assert "wrong frames for the range from" in extract_refused(given, "colour", **settings)
+    else:
+        assert run() == "skipped"
+    assert [run(overwrite=True) for _ in range(2)] == ["done" if is_affected else "skipped", "skipped"]

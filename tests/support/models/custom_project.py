@@ -9,7 +9,7 @@ import pytest
 import torch
 from torch import nn
 
-from video_features import extract, load
+from video_features import OutputError, extract, load
 
 FRAMES = np.random.default_rng(0).integers(0, 256, (8, 16, 16, 3), np.uint8)
 PIXELS = torch.tensor(FRAMES).permute(0, 3, 1, 2)
@@ -55,6 +55,15 @@ def embed(model, **settings):
 def save(model, **settings):
     (outcome,) = extract("frames", model, source_fps=4, output="out", **CPU | settings)
     return outcome
+
+
+def try_saving(model, **settings):
+    """Return the video's status, or "refused" if the folder holds the values of another model."""
+    try:
+        return save(model, **settings).status
+    except OutputError as error:
+        assert "holds other values" in str(error)
+        return "refused"
 
 
 def assert_close(actual, expected):
