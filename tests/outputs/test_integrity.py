@@ -394,14 +394,19 @@ def test_verify_on_the_command_line(way: str, tmp_path: Path) -> None:
 @pytest.mark.sample(ci=2)
 @pytest.mark.parametrize(("format", "before"), list(zip(FORMATS, [12, 12, 14, 14, 14, 16, 14], strict=True)))
 def test_only_verify_adds_requests_to_object_storage(format: str, before: int, s3: str, tmp_path: Path) -> None:
-    """`before` counts the requests of the same rerun at commit 99bda59, which had no checksums."""
+    """`before` counts the requests of the same rerun at commit 99bda59, which had no checksums.
+
+    The check of the folder's settings adds 7: two listings and the 5 sidecars (of at most 8), or a dataset's listings.
+    A Lance dataset has subfolders, which cost 6 more.
+    """
     extracted(given := videos(5), root := f"{s3}/{tmp_path.name}", format)
     with delayed(seconds=0) as server:
         assert set(extracted(given, root, format).values()) == {SKIPPED}
-        assert len(server.requests) <= before
+        rerun = len(server.requests)
+        assert rerun <= before + (13 if format == "lance" else 7)
         server.requests.clear()
         assert set(extracted(given, root, format, verify=True).values()) == {SKIPPED}
-        assert len(server.requests) > before
+        assert len(server.requests) > rerun
 
 
 def test_a_rerun_rewrites_a_zero_filled_config(tmp_path):

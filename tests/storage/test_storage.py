@@ -129,7 +129,10 @@ def test_listing_is_paginated(s3: str) -> None:
 
 @pytest.mark.slow
 def test_object_storage_requests_are_concurrent(s3: str, tmp_path: Path) -> None:
-    """Each video costs one request, for its sidecar, and a listing returns up to 1,000 files."""
+    """Each video costs one request, for its sidecar, and a listing returns up to 1,000 files.
+
+    The check of the folder's settings reads 8 more sidecars, however many there are.
+    """
     given: dict[str, Any] = {f"v{k}": np.full((1, 4, 6, 3), k % 251, np.uint8) for k in range(120)}
     extracted(given, tmp_path, "numpy")
     outputs = {path.relative_to(tmp_path).as_posix(): path for path in tmp_path.glob("colour/*")}
@@ -137,7 +140,7 @@ def test_object_storage_requests_are_concurrent(s3: str, tmp_path: Path) -> None
     with delayed(awaited_at_once=10) as store:
         assert set(extracted(given, f"{s3}/slow", "numpy").values()) == {"already extracted"}
         kinds = Counter("list" if "list-type" in request else request.split()[0] for request in store.requests)
-    assert kinds["GET"] <= len(given) + 2 and kinds["list"] <= 8 and store.most_at_once >= 10, kinds
+    assert kinds["GET"] <= len(given) + 2 + 8 and kinds["list"] <= 8 and store.most_at_once >= 10, kinds
 
 
 def test_interrupt_does_not_wait_for_hung_calls() -> None:

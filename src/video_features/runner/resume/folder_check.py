@@ -20,6 +20,7 @@ from ...messages import AnyHint, Hint, Message, either, to_message
 from ...outputs.code_versions import get_scheme
 from ...outputs.comparability import Mixture, find_common_provenance, list_examples
 from ...outputs.file_names import get_model_folder
+from ...outputs.file_sink import FileSink
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import CatalogedFeatures, SavedOutput
 from ...outputs.readers.index import OutputIndex
@@ -134,7 +135,9 @@ class FolderCheck:
             ignored=() if self._run.show_pred else ("pred_texts",),  # prompts do not affect the embeddings
         )
         model = _ModelFolder(extractor, settings)
-        if self._has_local_videos or self._known.is_listed:
+        # A run lists the folder anyway for a new local video, which may be a renamed one.
+        needs_listing = self._has_local_videos and not self._has_all_remote_sidecars(provenance)
+        if needs_listing or self._known.is_listed:
             outputs = _select_outputs(self._known.list_outputs().listing.outputs, provenance)
         else:
             outputs = self._list_folder(provenance, MAX_SAMPLED_OUTPUTS)
@@ -142,6 +145,22 @@ class FolderCheck:
         if _has_output_like(outputs, provenance) and all(self._is_settled(output, model) for output in outputs):
             return model
         return replace(model, outputs=self._list_folder(provenance, None) or outputs)
+
+    def _has_all_remote_sidecars(self, provenance: Provenance) -> bool:
+        """Return whether the run's cached listing of object storage shows that it neither adds nor replaces a video."""
+        sink = self._decider.context.sink
+        if self._inputs is None or self._run.overwrite or self._known.is_listed or not is_remote(str(self._root)):
+            return False
+        if not isinstance(sink, FileSink) or not sink.storage.has_fast_size:
+            return False
+        with log_and_ignore(OutputError, log, "Cannot list %s", get_model_folder(provenance)):  # the run reports it
+            for group in self._inputs.iter_groups():
+                if isinstance(group, ArchiveTasks):
+                    return False
+                if group.error is None and sink.storage.size(sink.get_marker_name(group.name, provenance)) is None:
+                    return False
+            return True
+        return False
 
     def _list_folder(self, provenance: Provenance, count: int | None) -> list[SavedOutput]:
         folder = get_model_folder(provenance)

@@ -8,6 +8,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cached_property, lru_cache
+from pathlib import Path
 
 from ...errors import OutputError, VideoFeaturesError, is_access_error, iter_causes
 from ...inputs.tasks import Task
@@ -54,8 +55,10 @@ def list_run_outputs(
     their outputs for absent. With `skips_forbidden`, a permission error is only a warning, as it is for other models.
     """
     assert run.output_path is not None
+    is_local = isinstance(run.output_path, Path)  # in object storage, a missing folder has an empty listing
     try:
-        is_folder(run.output_path)  # raises if the path does not exist
+        if is_local:
+            is_folder(run.output_path)  # raises if the path does not exist
     except VideoFeaturesError as error:
         if is_access_error(error):
             raise
@@ -66,7 +69,13 @@ def list_run_outputs(
     required = () if skips_forbidden else own
     try:
         return list_outputs(
-            run.output_path, subfolders=subfolders, required=required, limit=limit, omissions=None, **options
+            run.output_path,
+            subfolders=subfolders,
+            required=required,
+            limit=limit,
+            omissions=None,
+            checks_root=is_local,
+            **options,
         )
     except OutputError as error:
         if not any(isinstance(cause, PermissionError) for cause in iter_causes(error)):

@@ -40,6 +40,7 @@ class CachedFolder:
         trusts_folders: Take a folder's outputs from the catalog if no file in it was created, renamed or removed.
         omissions: If given, records what is left out.
         required: The folders in which anything that is forbidden raises an error, instead of being skipped.
+        batch_size: The most sidecars to request at once, for a caller that stops early.
     """
 
     storage: Storage
@@ -50,6 +51,7 @@ class CachedFolder:
     trusts_folders: bool = False
     omissions: Omissions | None = field(default=None, compare=False, repr=False)
     required: tuple[str, ...] = ()
+    batch_size: int | None = field(default=None, compare=False, repr=False)
 
     def __reduce__(self) -> Any:
         return type(self), (self.storage, self.name)  # another process lists the folder again

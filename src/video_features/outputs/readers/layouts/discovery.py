@@ -58,6 +58,7 @@ def list_outputs(
     trusts_folders: bool = False,
     limit: int | None = None,
     omissions: Omissions | None = None,
+    checks_root: bool = True,
 ) -> list[SavedOutput]:
     """Return the finished outputs in a folder and its subfolders, and bring its catalog up to date.
 
@@ -70,11 +71,13 @@ def list_outputs(
             that it uses.
         limit: Stop after this many outputs.
         omissions: Records what is left out. A cached listing does not show that, see `trusts_folders`.
+        checks_root: Check that `root` is a folder, which costs two requests in object storage.
 
     Raises:
         OutputError: `root` is not a folder, or a part of it cannot be read.
     """
-    _check_is_folder(root)
+    if checks_root:
+        _check_is_folder(root)
     catalog = open_catalog(root)
     catalog.entries.read_new_files()
     trusts_folders = trusts_folders and isinstance(root, Path) and updates_folder_times(root / RUNS_FOLDER)
@@ -103,7 +106,8 @@ def iter_outputs(
 
 def list_first_outputs(root: Location, subfolder: str, count: int | None) -> list[SavedOutput]:
     """Return up to `count` outputs in a subfolder, without reading the sidecars of the others. None means all."""
-    return list(islice(_walk_outputs(CachedFolder(open_storage(root), subfolder, open_catalog(root))), count))
+    folder = CachedFolder(open_storage(root), subfolder, open_catalog(root), batch_size=count)
+    return list(islice(_walk_outputs(folder), count))
 
 
 def iter_named_outputs(location: Location, names: Sequence[str], feature: str | None) -> Iterator[list[SavedOutput]]:

@@ -146,7 +146,10 @@ def _get_name_prefix(folder: str, parts: tuple[str, ...], model_folder: str) -> 
 
 def iter_sidecars(folder: CachedFolder, names: Sequence[str]) -> Iterator[CatalogEntry]:
     """Yield a catalog entry for each of the named files that is a readable sidecar."""
-    return filter(None, folder.storage.map(partial(_read_if_permitted, folder), names))
+    read = partial(_read_if_permitted, folder)
+    batch_size = folder.batch_size or max(len(names), 1)
+    for start in range(0, len(names), batch_size):
+        yield from filter(None, folder.storage.map(read, names[start : start + batch_size]))
 
 
 def _read_if_permitted(folder: CachedFolder, name: str) -> CatalogEntry | None:
