@@ -387,7 +387,11 @@ class Archive:
         assert "failed" not in {outcome.status for outcome in outcomes}
         index = open_index(self.outputs)
         assert len(index.videos) <= listed, "a renamed video is listed twice"
-        assert {len(index.load(video)) for video in index.videos} == {1}, "the folder has two kinds of value"
+        for video in index.videos:
+            features = index.load(video)
+            # The folder check takes a deleted video for a renamed one if an identical copy is among the inputs.
+            is_deleted_copy = video.is_missing and to_content(features.embeddings[0]) in self.files.values()
+            assert len(features) == 1 or is_deleted_copy, "the folder has two kinds of value"
         for path in before - set(self.files):
             if len(self.contents_by_path[path.lower()]) == 1:
                 assert len(load_features(self.outputs, video=self.videos / path)) == 1, "the old path is stale"
