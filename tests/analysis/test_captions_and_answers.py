@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 import video_features as vf
-from support.media.media_files import write_video
+from support.media.media_files import gray_frames, write_video
 from support.outputs.saved_captions import MODEL, write_answers, write_captions, write_shots, write_steps
 from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import write_features
@@ -158,6 +158,7 @@ def test_several_models_get_a_column_each(video: Path, caplog: pytest.LogCapture
 
 
 def test_said_finds_captions_and_prints_no_control_sequence(video: Path, caplog: pytest.LogCaptureFixture) -> None:
+    write_video(video, gray_frames(2))  # an empty file would count as a replaced video
     write_captions(RUN, video, SHOTS, ["A cat.", "A \x1b[2Jdog\x07 runs.", ""])
     for line in ("search run --said runs", "table run"):
         output = check_line(line)

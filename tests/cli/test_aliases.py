@@ -41,6 +41,6 @@ def test_model_option_sets_the_setting_that_selects_the_model(video: Path) -> No
     assert "kitti" in invoke("extract", "raft", video, "--model", "kiti", "--dry-run").stderr
 
 
-def test_config_file_error_names_the_setting_behind_an_alias(tmp_path: Path) -> None:
+def test_config_file_takes_the_name_of_an_option(tmp_path: Path) -> None:
     (file := tmp_path / "run.yaml").write_text("feature: s3d\nformat: 1\n")
-    assert "did you mean on_extraction" in invoke("extract", "--config", file, "a.mp4").stderr
+    assert "unknown format '1'" in invoke("extract", "--config", file, "a.mp4").stderr

@@ -221,7 +221,7 @@ def test_names_may_repeat_in_a_list() -> None:
         assert result.exit_code == 0, result.output
     index = open_index("out")
     found = {video.name: to_content(index.load(video).embeddings[0]) for video in index.videos}
-    assert found == {"a_0_0.04": 1, "wrist/a_0_0.04": 2, "y/wrist/a_0_0.04": 3}
+    assert found == {"top/a_0_0.04": 1, "wrist/a_0_0.04": 2, "y/wrist/a_0_0.04": 3}
 
 
 @pytest.mark.parametrize("format", ["numpy", "safetensors"])
