@@ -381,7 +381,7 @@ def extract_with_lite0(num_frames: int, **settings: Any) -> Any:
 
 @on_stub(capability=80)
 def test_error_in_an_optimization_names_plain_pytorch_which_avoids_it() -> None:
-    assert extract_with_lite0(1).status == "done"
+    assert extract_with_lite0(1, fast=True).status == "done"  # checks the GPU's resizing, once per filter
     # Resizing on the GPU, the copy stream, the asynchronous copy to the host, and graphs
     for function in ("Tensor.addcmul_", "Tensor.record_stream", "cuda.Event.synchronize", "cuda.CUDAGraph.replay"):
         error = RuntimeError("CUDA error: unknown error")
