@@ -181,6 +181,8 @@ def test_examples_run(page: Path, workdir: Path, fake_models: None, monkeypatch:
         Path("d.mp4").write_text("damaged")
         check_line("extract clip a.mp4 d.mp4 --fps 1 -o shared/features", exit_code=1)
         shutil.copy("a.mp4", "d.mp4")
+    if page.name == "view.md":  # compares two of the reader's tables
+        shutil.copy("labels.csv", "predicted.csv")
     if page.name == "classify.md":  # identical files would share one fold
         for index, video in enumerate([*workdir.glob("*.mp4"), *workdir.glob("ucf/*/*.avi")]):
             padding_box = b"\0\0\0\x09free" + bytes([index])

@@ -40,6 +40,12 @@ def test_guide(workdir):
     assert session["embeddings"].shape == (4, 16)  # the videos last 4 s
     assert np.load("output/tiny/a_tiny.npy").shape == (4, 8)
     assert np.load("output/motion/a_change.npy").shape == (1, 3)
+
+
+@pytest.mark.slow
+def test_guide_puts_a_score_into_a_table(workdir):
+    save_tiny_checkpoint(workdir)
+    run_page(GUIDE.read_text(encoding="utf-8"), workdir)
     assert "score" in Path("keep.csv").read_text().splitlines()[0].split(",")
 
 
