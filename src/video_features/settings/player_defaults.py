@@ -1,4 +1,4 @@
-"""The corrections that give a model the picture and the sound of a player, and which `as_stored` turns off.
+"""The corrections that give a model the frames and the audio of a player, and which `as_stored` turns off.
 
 Each correction that has a setting defaults to "auto". Any other value is the user's choice, with or without
 `as_stored`.

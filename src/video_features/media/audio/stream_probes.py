@@ -1,4 +1,4 @@
-"""Reads from an audio stream's packets what its header does not tell: whether it has any, their format and their end.
+"""Reads from an audio stream's packets what its header lacks: whether there are any, their format and their end.
 
 FFmpeg probes only the first seconds of a file. A camera may declare audio and record none, and a broadcast's audio may
 start much later than its video.

@@ -46,11 +46,11 @@ def may_have_alpha(format_name: str) -> bool:
 
 @once_per_stream
 def has_unused_alpha(container: Container, stream: VideoStream) -> bool:
-    """Return whether the frames' alpha is 0 from the start and stays so, although there is a picture behind it."""
+    """Return whether the frames' alpha is 0 from the start and stays so, although the colors are not blank."""
     format = stream.codec_context.format
     if format is None or not may_have_alpha(format.name):
         return False
-    hides_picture = False
+    hides_content = False
     with container.probe() as handle:
         unread = get_same_stream(handle, stream)
         unread.codec_context.thread_count = 1
@@ -59,8 +59,8 @@ def has_unused_alpha(container: Container, stream: VideoStream) -> bool:
             rgba: Any = frame.reformat(format="rgba", threads=1).to_ndarray()
             if rgba[..., 3].any():
                 return False
-            hides_picture = hides_picture or is_alpha_unused(rgba[..., :3], rgba[..., 3])
-    return hides_picture
+            hides_content = hides_content or is_alpha_unused(rgba[..., :3], rgba[..., 3])
+    return hides_content
 
 
 def has_webm_alpha(container: Container, stream: VideoStream) -> bool:

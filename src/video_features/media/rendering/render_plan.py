@@ -41,7 +41,7 @@ MAX_SDR_DRAFT_AREA = 1 / 2  # of the displayed frame; a larger draft takes FFmpe
 
 
 class RenderPlan(NamedTuple):
-    """The steps for one frame. Equal plans give the same picture."""
+    """The steps for one frame. Equal plans give the same pixels."""
 
     deinterlaces: bool = False
     margins: Margins = NO_MARGINS

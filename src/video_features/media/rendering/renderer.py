@@ -128,7 +128,7 @@ class Renderer:
 
 
 def is_alpha_unused(rgb: RGB, alpha: npt.NDArray[np.uint8]) -> bool:
-    """Return whether an alpha of 0 hides a whole picture. Screen recorders leave an unused alpha channel at 0."""
+    """Return whether an alpha of 0 hides a whole frame. Screen recorders leave an unused alpha channel at 0."""
     return not alpha.any() and bool((rgb != rgb[0, 0]).any())
 
 

@@ -131,7 +131,7 @@ class OutputNames:
 
     @cached_property
     def _list_depth(self) -> int:
-        """The fewest parent folders that tell the listed videos apart. All new output names start with that many."""
+        """The fewest parent folders that make the listed names unique. All new output names have that many."""
         videos = [video for video in self._videos if video.id is None and not video.is_in_memory]
         videos = [video for video in videos if not is_http_url(video.path) and not is_series_path(video.path)]
         videos = [video for video in videos if get_holding_file(video.path) == video.path]
