@@ -13,7 +13,15 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
-from ..containers.container import Container, get_same_stream, get_stream, get_time_base, iter_packets, once_per_stream
+from ..containers.container import (
+    TRANSPORT_STREAM_FORMATS,
+    Container,
+    get_same_stream,
+    get_stream,
+    get_time_base,
+    iter_packets,
+    once_per_stream,
+)
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from .channel_layouts import is_custom
 
@@ -39,7 +47,10 @@ def is_empty(container: Container, stream: AudioStream) -> bool:
     context = stream.codec_context
     if container.is_live or context is None or not container.handle.streams.video:
         return False
-    if len(stream.index_entries) or (container.format in FORMATS_WITHOUT_AUDIO_HEADER and context.sample_rate):
+    if len(stream.index_entries) and container.format != "flv":  # which also indexes the codec's configuration
+        return False
+    has_fixed_rate = context.codec.canonical_name == "opus"
+    if container.format in FORMATS_WITHOUT_AUDIO_HEADER and context.sample_rate and not has_fixed_rate:
         return False
     return _lacks_packets(container, stream)
 
@@ -71,7 +82,7 @@ def complete_times(
     previous_pts = None
     next_pts = None
     for packet in packets:
-        if container.format == "mpegts" and packet.size and packet.stream_index == stream.index:
+        if container.format in TRANSPORT_STREAM_FORMATS and packet.size and packet.stream_index == stream.index:
             first = None if packet.duration else _decode_format(container, stream)
             if first is not None:
                 packet.duration = round(Fraction(first.frame_samples, first.rate) / get_time_base(stream))
@@ -93,6 +104,16 @@ def _decode_format(container: Container, stream: AudioStream) -> _AudioFormat | 
                     name = f"{layout.nb_channels} channels" if is_custom(layout.name) else layout.name
                     return _AudioFormat(frame.sample_rate, name, frame.samples)
     return None
+
+
+@once_per_stream
+def read_packets_start(container: Container, stream: AudioStream) -> Fraction:
+    """Return the start of a stream's first packet in seconds, or 0 if it has no timestamp."""
+    with container.probe() as handle:
+        first = next(_iter_own_packets(handle, stream), None)
+        if first is not None and first.pts is not None:
+            return container.to_seconds(stream, first.pts)
+    return Fraction(0)
 
 
 @once_per_stream

@@ -17,8 +17,8 @@ from ..._utils.logs import log_and_ignore
 from ..._utils.process import leak_after_fork
 from ...errors import MediaError, raise_if_out_of_resources
 from ...storage.file_versions import is_unchanged_at
+from ..checks.broadcast_changes import create_id_filter
 from ..checks.encryption import EncryptionGuard
-from ..checks.program_change import continues_as_other_program
 from ..checks.skipped_bytes import (
     MAX_HEADER_BYTES,
     SkipDetector,
@@ -97,6 +97,7 @@ class FileTrack(Generic[S, StreamT_co]):
         self._last_packet: Packet[Stream] | None = None
         self._read_failed = False  # the file could not be read to its end
         self._has_timestamps = True  # False if the file has none and FFmpeg generates them
+        self._id_filter = create_id_filter(container, stream)
 
     @property
     def start_seconds(self) -> Fraction:
@@ -185,6 +186,8 @@ class FileTrack(Generic[S, StreamT_co]):
         A decoding error is not raised at once. It is kept in `_error` until the next decoded sample shows how much data
         was lost. A live stream only reports the error.
         """
+        if self._id_filter is not None and not self._id_filter.accepts(packet):
+            return
         if packet.size:  # an empty packet only flushes the decoder
             self._last_packet = packet
             # Durations may be stored in decoding order. A reordered packet then gets the length of an earlier pause.
@@ -206,7 +209,7 @@ class FileTrack(Generic[S, StreamT_co]):
             if self.container.is_live:
                 detail = f"it is skipped ({ffmpeg_error_text(error)})"
                 self._report_live_fault(f"a packet of the {self.kind} cannot be decoded", detail)
-            else:
+            elif self._id_filter is None or self._id_filter.accepts(packet, has_failed=True):
                 self._note_error(error, packet)
 
     def _note_error(self, error: Exception, packet: Packet[Stream]) -> None:
@@ -253,7 +256,7 @@ class FileTrack(Generic[S, StreamT_co]):
 
     def close(self) -> None:
         """Free the decoder, with its threads and buffers. PyAV does so only when nothing refers to the stream."""
-        self._last_packet = None
+        self._last_packet = self._id_filter = None
         for name in ("stream", "decoder", "encryption_guard"):
             vars(self).pop(name, None)
 
@@ -284,7 +287,7 @@ class FileTrack(Generic[S, StreamT_co]):
             has_all_packets = self._packets_end + END_ROUNDING_SECONDS >= expected_end
             if self.is_salvaged or (has_all_packets and end + MAX_LOST_SECONDS < (declared_end or 0)):
                 return
-        if continues_as_other_program(self.container, self._last_packet):
+        if self._id_filter is not None and self._id_filter.continues_as_other_program():
             self.warn_about_loss(f"the {self.kind} after {float(end):.2f} s is not read: another program begins there")
         if has_unread_fragments(self.container):
             self.warn_about_loss(f"the {self.kind} after {float(end):.2f} s is lost: FFmpeg stops at a damaged place")
@@ -309,7 +312,8 @@ class FileTrack(Generic[S, StreamT_co]):
 
     def raise_unless_salvaging(self, error: MediaError) -> None:
         """Raise the error for a loss beyond the limits. `salvage` accepts the loss, unless the file has changed."""
-        if not self.options.salvage:
+        has_changed_codec = self._id_filter is not None and self._id_filter.has_changed_codec  # the file is intact
+        if not self.options.salvage and not has_changed_codec:
             raise MediaError(error, hints=[SALVAGE_HINT])
         identity = self.container.identity
         is_plain_file = identity.local_path is not None and identity.packed is None and self.container.format != "hls"
