@@ -50,6 +50,33 @@ def test_audio_that_starts_late_is_kept(codec: str, copy: bool, tmp_path: Path) 
     assert (find_pitch(audio[: RATE // 2]), find_pitch(audio[-RATE:])) == (0, 440)
 
 
+def test_copy_of_a_playlist_keeps_audio_that_starts_late(tmp_path: Path) -> None:
+    source, muxer = tmp_path / "late.m3u8", "-max_interleave_delta 0 -hls_time 2 -hls_list_size 0"
+    ffmpeg(f"{picture(20)} -itsoffset 12 {tone(8)} {H264} -c:a aac {muxer}", source)
+    audio = read_audio(cut_one(source, tmp_path / "clips", 15, 18, copy=True))
+    assert len(audio) / RATE == pytest.approx(3, abs=0.1)
+    assert [find_pitch(audio[k * RATE :][: RATE // 2]) for k in range(3)] == [440] * 3
+
+
+@pytest.mark.parametrize("name", ["a.ts", "a.mkv"])
+def test_copy_from_before_the_audio_is_not_reported_as_silent(
+    name: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    ffmpeg(f"{picture(20)} -itsoffset 12 {tone(8)} {H264} -c:a aac -ac 2 -max_interleave_delta 0", tmp_path / name)
+    cut_one(tmp_path / name, tmp_path / "clips", 1, 3, copy=True)
+    assert get_warnings(caplog) == []
+
+
+@with_and_without_copy
+def test_wmv_whose_audio_outlasts_the_video_is_not_truncated(
+    copy: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    ffmpeg(f"{picture(4)} {tone(12)} -c:v wmv2 -c:a wmav2", tmp_path / "a.wmv")
+    audio = read_audio(cut_one(tmp_path / "a.wmv", tmp_path / "clips", 2, 10, copy=copy))
+    assert len(audio) / RATE >= 7.9 and find_pitch(audio[-RATE:]) == 440
+    assert get_warnings(caplog) == []
+
+
 @pytest.mark.parametrize(
     ("name", "options"),
     [("a.mp4", {}), ("a.mp4", {"fps": 5}), ("a.mp4", {"copy": True}), ("a.ts", {}), ("live.mkv", {})],
@@ -141,10 +168,14 @@ def test_tags_that_no_longer_hold_are_dropped(
         ("-x264-params frame-packing=3", True),
     ],
 )
-def test_clip_has_the_same_left_view(declaration: str, is_left_view_white: bool, tmp_path: Path) -> None:
-    source = tmp_path / "a.mkv"
-    ffmpeg(f"{picture(2, 'black')} -vf drawbox=w=32:c=white:t=fill {H264} {declaration}", source)
-    with open_video(cut_one(source, tmp_path / "clips", 0.5, 1.5)) as video:
+@with_and_without_copy
+@pytest.mark.parametrize("codec", ["aac", "pcm_alaw"])  # a copy with A-law audio is a MOV file
+def test_clip_has_the_same_left_view(
+    declaration: str, is_left_view_white: bool, copy: bool, codec: str, tmp_path: Path
+) -> None:
+    source, left_half = tmp_path / "a.mkv", "-vf drawbox=w=32:c=white:t=fill"
+    ffmpeg(f"{picture(2, 'black')} {tone(2)} {left_half} {H264} -c:a {codec} {declaration}", source)
+    with open_video(cut_one(source, tmp_path / "clips", 0.5, 1.5, copy=copy)) as video:
         frame = next(iter(video))
     assert (frame.shape[:2], frame.mean() > 128) == ((32, 32), is_left_view_white)
 
@@ -166,11 +197,13 @@ def test_only_affected_clips_of_an_older_release_are_cut_again(tmp_path: Path) -
     ffmpeg(f"{picture(2)} {tone(4)} {H264} -c:a aac", screen := tmp_path / "screen.mp4")
     sphere = write_sphere(tmp_path / "sphere.mp4", EQUIRECTANGULAR)
     broadcast = write_broadcast(tmp_path / "tv.ts", Part("black", 440, 256, 257), Part("white", 880, 300, 301))
+    ffmpeg("-i", screen, "-c copy", stream := tmp_path / "stream.flv")  # declares no end for its video
     ranges = [(screen, 0, 1), (screen, 1, 3), (sphere, 0, 1), (broadcast, 1, 2), (broadcast, 7, 9)]
+    ranges += [(stream, 0, 1), (stream, 1, 3)]
     rows = [SegmentRow(str(path), start, end) for path, start, end in ranges]
     with pytest.MonkeyPatch.context() as older:
         older.setitem(job.REVISION, "revision", 1)
         cut(rows, output=tmp_path / "clips")
     statuses = [clip.status for clip in cut(rows, output=tmp_path / "clips")]
-    assert statuses == ["skipped", "done", "done", "skipped", "done"]
+    assert statuses == ["skipped", "done", "done", "skipped", "done", "skipped", "done"]
     assert {clip.status for clip in cut(rows, output=tmp_path / "clips")} == {"skipped"}

@@ -18,7 +18,7 @@ from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
 from ..media import MediaSource
 from ..media.audio.audio_track import AudioFileTrack
-from ..media.audio.stream_probes import complete_times
+from ..media.audio.stream_probes import complete_times, read_packets_start
 from ..media.containers.container import get_stream, get_time_base, iter_packets
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
@@ -203,15 +203,13 @@ class CopyingPass:
         fault = remuxer.find_fault()
         if fault is not None:
             raise self._error(f"a {self._suffix} copy of this range {fault}")
-        audio = self._audio
-        expects_audio = audio is not None and audio.start_seconds <= span.start_seconds < (audio.end_seconds or 0)
         if remuxer.audio_error_seconds >= MIN_AUDIO_GAP_SECONDS:
             self._source.warnings.add(
                 f"the audio of the clip {copy.task.name} starts {float(remuxer.audio_error_seconds):.2f} s off, "
                 f"because a {self._suffix} file cannot start within an audio packet",
                 hints=[REENCODE_HINT],
             )
-        elif expects_audio and not remuxer.has_audio:
+        elif not remuxer.has_audio and self._has_audio_at(span.start_seconds):
             self._source.warnings.add(
                 "a copied clip is silent, as no audio has timestamps in its range", hints=[REENCODE_HINT]
             )
@@ -219,6 +217,12 @@ class CopyingPass:
         # The seconds that stream copying has added before and after the requested range.
         widened = float(span.widened_seconds[0]), float(span.widened_seconds[1])
         return WrittenClip(copy.path, self._suffix, start, end, len(span.frame_seconds), widened)
+
+    def _has_audio_at(self, seconds: Fraction) -> bool:
+        audio = self._audio
+        if audio is None or not audio.start_seconds <= seconds < (audio.end_seconds or 0):
+            return False
+        return read_packets_start(audio.container, audio.stream) <= seconds  # FFmpeg declares no start that is late
 
     def _error(self, cause: str) -> MediaError:
         return MediaError(f"{self._source.location}: {cause}", hints=[REENCODE_HINT])

@@ -66,13 +66,17 @@ class LegacyClipChecker:
         tags = read_spatial_tags(self.video, self.audio)
         if tags.ambisonics is not None:
             return "ambisonic tag"
-        kept_tags = self.settings.copy or self.settings.box is not None  # a box has no projection
+        # A copy lost its tags only in a MOV file, and a box has no projection.
+        is_mov = self.source.location.lower().endswith(".mov")
+        kept_tags = (self.settings.copy and not is_mov) or self.settings.box is not None
         return "360° or stereo tags" if (tags.spherical or tags.stereo) and not kept_tags else None
 
     def _list_without_last_audio(self, tasks: Sequence[ClipTask]) -> list[ClipTask]:
         if self.audio is None or self.video is None or self.settings.frames is not None:
             return []
         video_end = self.video.end_seconds
+        if isinstance(self.video, VideoFileTrack) and self.video.declared_end() is None:  # that is the file's end
+            video_end = self.source.read_frame_times(self.settings.read_options).end
         if video_end is None:
             return []
         late = [task for task in tasks if not task.segment.ends_by(video_end)]

@@ -72,6 +72,7 @@ class SpatialTags(NamedTuple):
             if len(tracks) > 1:  # first, so that the video track stays in place
                 existing = {box.name for box in iter_audio_entry_boxes(io.BytesIO(index), tracks[1])}
                 index = _extend_sample_entry(index, tracks[1], _join_missing(audio_boxes, existing))
+            index = _blank_vexu(index, tracks[0])
             existing = {box.name for box in iter_sample_entry_boxes(io.BytesIO(index), tracks[0])}
             index = _extend_sample_entry(index, tracks[0], _join_missing(video_boxes, existing))
             unused_bytes = placeholder.end - moov.start - len(index) - BOX_HEADER_BYTES
@@ -118,6 +119,14 @@ def _read_video_tags(container: Container, stream: VideoStream) -> SpatialTags:
         return SpatialTags()
     spherical = read_side_data(frame).get("SPHERICAL")
     return SpatialTags(None if spherical is None else bytes(spherical), read_display_layout(frame).stereo)
+
+
+def _blank_vexu(index: bytes, track: Element) -> bytes:
+    """Turn FFmpeg's own `vexu` into free space. It lacks the packing, and FFmpeg cannot read it beside `st3d`."""
+    for box in iter_sample_entry_boxes(io.BytesIO(index), track):
+        if box.name == b"vexu":
+            return index[: box.start - len(box.name)] + b"free" + index[box.start :]
+    return index
 
 
 def _build_sv3d(spherical: bytes) -> bytes:
