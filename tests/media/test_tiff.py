@@ -229,6 +229,7 @@ FILE_PER_CHANNEL = "".join(
     for channel in range(2)
 )
 SECOND_POSITION = '<Image><Pixels SizeT="6"><TiffData IFD="6" PlaneCount="6"/></Pixels></Image>'
+FURTHER_FRAMES = "".join(f'<Image><Pixels><TiffData IFD="{page}"/></Pixels></Image>' for page in range(1, 12))
 ALL_PAGES = list(range(12))
 # The pages follow from the specifications: ImageJ's order is CZT, and in OME's the first axis changes fastest.
 STACKS = {
@@ -248,6 +249,11 @@ STACKS = {
     "listed pages": (describe_ome('SizeT="12"', BACKWARD), ALL_PAGES[::-1]),
     "file per channel": (describe_ome('DimensionOrder="XYTCZ" SizeC="2" SizeT="12"', FILE_PER_CHANNEL), ALL_PAGES),
     "positions": (describe_ome('SizeT="6"', '<TiffData PlaneCount="6"/>', SECOND_POSITION), ALL_PAGES[:6]),
+    "image per frame": (describe_ome("", '<TiffData IFD="0"/>', FURTHER_FRAMES), ALL_PAGES),
+    "array": ('{"shape": [2, 3, 2, 16, 16], "axes": "TZCYX"}', [2, 8]),
+    "array with channels first": ('{"shape": [2, 6, 16, 16], "axes": "CTYX"}', ALL_PAGES[:6]),
+    "array without axes": ('{"shape": [2, 6, 16, 16]}', ALL_PAGES),
+    "one array per page": ('{"shape": [16, 16], "axes": "YX"}', ALL_PAGES),
     "size of 0": (describe_ome('SizeC="0" SizeT="12"'), ALL_PAGES),
     "broken XML": ("<OME><Image>", ALL_PAGES),
 }

@@ -1,4 +1,4 @@
-"""Finds the page of each time point in a microscope's TIFF stack, from the description that ImageJ or OME writes.
+"""Finds the page of each time point in a microscope's TIFF stack, from the description of ImageJ, OME or tifffile.
 
 page        0   1   2   3   4   5   6   7   8   9   10  11
 channel     0   1   0   1   0   1   0   1   0   1   0   1
@@ -9,6 +9,7 @@ selected            ^                       ^                 the first channel,
 
 from __future__ import annotations
 
+import json
 import logging
 import math
 import re
@@ -52,9 +53,8 @@ class _Axes(NamedTuple):
 def select_time_points(description: str, num_pages: int) -> list[int]:
     """Return one page number for each time point. Without a valid description, every page is a time point."""
     try:
-        read_planes = _read_imagej_planes if description.startswith("ImageJ=") else _read_ome_planes
-        pages = read_planes(description, num_pages)
-    except (ElementTree.ParseError, ArithmeticError, KeyError, ValueError) as error:
+        pages = _read_planes(description, num_pages)
+    except (ElementTree.ParseError, ArithmeticError, KeyError, RecursionError, TypeError, ValueError) as error:
         log.debug("Ignoring the description of a TIFF stack: %r", error)
         pages = {}
     if not pages:
@@ -70,6 +70,27 @@ def select_time_points(description: str, num_pages: int) -> list[int]:
     return [pages[plane] for plane in first_channel if plane.depth == depths[len(depths) // 2]]
 
 
+def _read_planes(description: str, num_pages: int) -> dict[_Plane, int]:
+    """Return the page number of each plane, or nothing if the description does not assign the pages."""
+    if description.startswith("ImageJ="):
+        return _read_imagej_planes(description, num_pages)
+    if description.startswith("{"):
+        return _read_tifffile_planes(description, num_pages)
+    return _read_ome_planes(description, num_pages)
+
+
+def _read_tifffile_planes(description: str, num_pages: int) -> dict[_Plane, int]:
+    """Read the shape and the axes of the saved array, such as `{"shape": [4, 2, 32, 48], "axes": "TCYX"}`."""
+    array = json.loads(description.rstrip("\0"))
+    sizes = dict(zip(array["axes"], map(int, array["shape"]), strict=True))
+    names = array["axes"].partition("Y")[0].replace("S", "")  # each page has the axes from Y on, and all samples
+    if not set(names) <= set("CZT"):
+        return {}
+    unused = "".join(axis for axis in "CZT" if axis not in names)
+    axes = _Axes(names[::-1] + unused, {axis: sizes[axis] if axis in names else 1 for axis in "CZT"})
+    return {axes.get_plane(page): page for page in range(num_pages)} if axes.num_planes == num_pages else {}
+
+
 def _read_imagej_planes(description: str, num_pages: int) -> dict[_Plane, int]:
     values = dict(re.findall(r"^(\w+)=(\S+)", description, re.MULTILINE))
     sizes = {axis: int(values.get(key, 1)) for axis, key in IMAGEJ_SIZE_KEYS.items()}
@@ -80,7 +101,10 @@ def _read_imagej_planes(description: str, num_pages: int) -> dict[_Plane, int]:
 
 
 def _read_ome_planes(description: str, num_pages: int) -> dict[_Plane, int]:
-    """Return the pages of the first image in this file. Further images are other positions of the stage."""
+    """Return the pages of the file's first stack. Further stacks are other positions of the stage.
+
+    An image with one page is no stack: a loop that writes frame after frame makes an image of each.
+    """
     if "<OME" not in description and ":OME" not in description:
         return {}
     if "<!ENTITY" in description:
@@ -97,7 +121,7 @@ def _read_ome_planes(description: str, num_pages: int) -> dict[_Plane, int]:
             file_id = block.findtext("{*}UUID")  # a dataset may be spread over several files
             if file_id is None or root.get("UUID") in (None, file_id.strip()):
                 pages.update(_read_ome_block(block, axes, num_pages))
-        if pages:
+        if len(pages) > 1:
             return pages
     return {}
 
