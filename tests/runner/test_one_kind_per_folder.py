@@ -134,6 +134,16 @@ def test_overwrite_must_cover_all_outputs_that_differ() -> None:
     assert run(overwrite=True) == {"a": "skipped", "b": "done"}
 
 
+def test_overwrite_does_not_take_a_deleted_video_for_its_identical_copy() -> None:
+    write("a")
+    shutil.copy2("v/a.mp4", "v/b.mp4")
+    run(frame_step=2)
+    Path("v/a.mp4").unlink()
+    assert "'a' was extracted with other settings" in refuse(overwrite=True)
+    assert run(overwrite=True, prune=True)["b"] == "done"
+    assert [len(features) for features in iter_features("out")] == [4]
+
+
 def test_untouched_old_outputs_stay_done_and_are_checked_once(
     checks: mock.Mock, caplog: pytest.LogCaptureFixture
 ) -> None:

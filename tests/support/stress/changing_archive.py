@@ -388,10 +388,7 @@ class Archive:
         index = open_index(self.outputs)
         assert len(index.videos) <= listed, "a renamed video is listed twice"
         for video in index.videos:
-            features = index.load(video)
-            # The folder check takes a deleted video for a renamed one if an identical copy is among the inputs.
-            is_deleted_copy = video.is_missing and to_content(features.embeddings[0]) in self.files.values()
-            assert len(features) == 1 or is_deleted_copy, "the folder has two kinds of value"
+            assert len(index.load(video)) == 1, "the folder has two kinds of value"
         for path in before - set(self.files):
             if len(self.contents_by_path[path.lower()]) == 1:
                 assert len(load_features(self.outputs, video=self.videos / path)) == 1, "the old path is stale"
@@ -412,7 +409,10 @@ class Archive:
             orphans = [video for video in orphans if not Path(video.path).is_relative_to(self.videos)]
         named = [output for video in orphans for output in video.all_outputs if output.name == refusal[1]]
         contents = {to_content(output.load().embeddings[0]) for output in named}
-        assert contents - set(self.files.values()), f"{refusal[1]} has a video among the inputs, or was not pruned"
+        # A file that has its own outputs is a copy of the deleted video, and not that video under a new name.
+        with_outputs = {Path(video.path) for video in index.videos if not video.is_missing and not video.is_changed}
+        renamed = {content for path, content in self.files.items() if self.videos / path not in with_outputs}
+        assert contents - renamed, f"{refusal[1]} has a video among the inputs, or was not pruned"
         return []
 
     def compare_with_fresh_folder(self) -> None:
@@ -554,7 +554,8 @@ def main() -> None:
             patch.setenv("TORCH_HOME", folder)
             patch.setattr("video_features.runtimes.model_runner.has_openvino", lambda: False)
             runs += check_sequence(Path(folder), seed, patch, is_limited=arguments.limited)
-            check_users_outputs(Path(folder, "with_copies"), seed)
+            with tempfile.TemporaryDirectory() as other:  # inside `folder`, readers would find its identical videos
+                check_users_outputs(Path(other), seed)
     print(f"{arguments.sequences} sequences passed, with these runs: {dict(runs.most_common())}")
 
 

@@ -194,7 +194,7 @@ class FolderCheck:
     def _is_replaced(self, output: SavedOutput) -> bool:
         if self._inputs is None:
             return False
-        if self._run.overwrite and self._inputs.has_video_of(output):
+        if self._run.overwrite and self._inputs.has_video_of(output, self._known):
             return True
         return self._run.prune and output.version in self._pruned_versions
 

@@ -257,6 +257,14 @@ class KnownVideos:
                 return None  # the video is still where it was recorded
         return self._find_gone_original(task)
 
+    def is_separate_copy(self, task: Task, saved: SourceMetadata) -> bool:
+        """Return whether the task's file has outputs of its own, and has never been where the `saved` video was."""
+        address = task.fingerprint.identity.address
+        own = [source for source in self.list_sources_at(task) if source.metadata.path == address]
+        if not any(is_unchanged(source.metadata, task.fingerprint) for source in own):
+            return False
+        return all(set(saved.known_paths).isdisjoint(source.metadata.known_paths) for source in own)
+
     def _find_gone_original(self, task: Task) -> SavedSource | None:
         """Return a missing file with the task's content, unless the file was already matched to another moved video."""
         fingerprint = task.fingerprint

@@ -17,6 +17,7 @@ from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.locations import Location, is_redacted, is_remote
 from ...storage.paths.member_paths import get_holding_file
+from .known_videos import KnownVideos
 
 
 @dataclass
@@ -52,7 +53,7 @@ class RunInputs:
         """Yield the inputs with a saved video's content, even if it was moved."""
         return (task for task in self._tables.by_size.get(source.size_bytes, ()) if _has_content(task, source))
 
-    def has_video_of(self, output: SavedOutput) -> bool:
+    def has_video_of(self, output: SavedOutput, known: KnownVideos) -> bool:
         """Return whether a run with `overwrite` gives the output's video a new output."""
         if output.name in self._tables.by_name:
             return True
@@ -64,8 +65,11 @@ class RunInputs:
         # The output of a copy that still exists stays in use.
         is_in_place = locate_video(source, output.local_folder, in_full=False).unchanged_path == source.path
         for task in self.find_content(source):
-            is_same_file = task.fingerprint.identity.address == source.path
-            if source.has_segment(task.video.segment) and (is_same_file or not is_in_place):
+            if not source.has_segment(task.video.segment):
+                continue
+            if task.fingerprint.identity.address == source.path:
+                return True
+            if not is_in_place and not known.is_separate_copy(task, source):
                 return True
         return False
 

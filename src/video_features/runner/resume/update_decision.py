@@ -777,6 +777,8 @@ def add_replaceable_outputs(
         replacements = []
         for own_outputs in outputs_by_copy:
             replacement = next((own for own in own_outputs if can_replace(own, output)), None)
+            if replacement is None and not is_renamed:
+                replacement = next((own for own in own_outputs if _is_overwritten_copy(own, output)), None)
             if replacement is not None:
                 replacements.append(replacement)
         every_copy_has_replacement = len(replacements) == len(outputs_by_copy)  # also true without copies
@@ -785,3 +787,8 @@ def add_replaceable_outputs(
             removal.replacements.extend(replacements)
         else:
             log.debug("Keeping %s (%s): an existing file may have no other", output.name, output.feature)
+
+
+def _is_overwritten_copy(own: SavedOutput, deleted: SavedOutput) -> bool:
+    """Return whether a copy has other settings in the same model's folder, which cannot keep both kinds of value."""
+    return own.metadata.source.has_segment(deleted.metadata.source.segment) and outdates(own, deleted)
