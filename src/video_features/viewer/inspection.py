@@ -15,7 +15,7 @@ from ..errors import DamagedError, MediaError, OutputError
 from ..media import open_source
 from ..media.source import PLAYBACK_READ_OPTIONS
 from ..media.sources.source_paths import stat_source
-from ..outputs.readers.videos.saved_videos import FileState, get_file_state
+from ..outputs.readers.videos.saved_videos import has_other_content
 from ..results.lanes import LaneBuilder
 from ..storage.atomic_write import short_hash
 from .transcoding import IMAGE_FOLDER_FPS
@@ -82,9 +82,12 @@ class Inspector:
 
     def is_of_replaced_video(self, item: FeatureItem) -> bool:
         """Return whether an output's video has been replaced. The file is read again only after it has changed."""
-        key = item.version, item.video.location, _stat_file_version(item.video.location)
-        if key not in self._is_replaced:
-            self._is_replaced[key] = _has_other_content(item)
+        if item.metadata is None:
+            return False
+        location = item.video.location
+        key = item.version, location, _stat_file_version(location)
+        if key not in self._is_replaced:  # a request cannot wait until a large file is hashed
+            self._is_replaced[key] = has_other_content(location, item.metadata.source, in_full=False)
         return self._is_replaced[key]
 
 
@@ -94,17 +97,6 @@ def _needs_measuring(video: VideoItem) -> bool:
 
 def _get_duration_key(video: VideoItem) -> tuple[str, str]:
     return video.location, get_file_version(video)
-
-
-def _has_other_content(item: FeatureItem) -> bool:
-    """Return whether the video's file certainly has other content than the output was extracted from."""
-    source = item.metadata.source if item.metadata else None
-    if source is None or source.size_bytes is None:
-        return False
-    if source.sample_digest is not None:
-        return get_file_state(item.video.location, source) is FileState.REPLACED
-    path = Path(item.video.location)  # a legacy output has no digest, and a new modification time proves nothing
-    return path.is_file() and path.stat().st_size != source.size_bytes
 
 
 def get_file_version(video: VideoItem) -> str:

@@ -5,9 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Container, Iterable, Iterator
 
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex, describe_paths
-from ...outputs.readers.videos.saved_videos import SavedVideo, get_fingerprint
+from ...outputs.readers.videos.saved_videos import SavedVideo, has_other_content
 from .folder_items import FeatureItem
 from .ranking import SearchHit
 
@@ -36,7 +35,7 @@ class ReplacedVideos:
         if item not in self._new_paths:
             video = self._index.get_video(item.output)
             path = video.find_changed_path(in_full=True)
-            if path is not None and not _has_other_content(path, item.output.metadata.source):
+            if path is not None and not has_other_content(path, item.output.metadata.source, in_full=True):
                 self._unverified.append(video)
                 path = None
             self._new_paths[item] = path
@@ -48,15 +47,3 @@ class ReplacedVideos:
         if paths:
             message = "%s: changed since extraction, and so not searched; run `extract --overwrite` on it"
             log.warning(message, describe_paths(paths))
-
-
-def _has_other_content(path: str, saved: SourceMetadata) -> bool:
-    """Return True only with proof. Without a saved hash, a new modification time may just mean that it was copied."""
-    file = get_fingerprint(path)
-    if file is None:  # no longer a video
-        return True
-    if saved.size_bytes not in (None, file.size_bytes):
-        return True
-    if saved.sample_digest is not None and saved.sample_digest != file.sample_digest:
-        return True
-    return saved.sha256 is not None and saved.sha256 != file.sha256

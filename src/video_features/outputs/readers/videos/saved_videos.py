@@ -306,6 +306,15 @@ def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False
     return FileState.PRESENT if is_same else FileState.REPLACED
 
 
+def has_other_content(path: str, metadata: SourceMetadata, *, in_full: bool) -> bool:
+    """Return whether a file has certainly replaced the recorded video. A new modification time alone is no proof."""
+    if metadata.sample_digest is not None:
+        is_hashed = metadata.sha256 is not None
+        return get_file_state(path, metadata, in_full=in_full and is_hashed) is FileState.REPLACED
+    file = get_fingerprint(path) if metadata.is_local else None  # legacy metadata has no digest
+    return file is not None and metadata.size_bytes not in (None, file.size_bytes)
+
+
 def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) -> bool:
     """Return whether a file has the content that the metadata describes. Raises OSError or MediaError if unreadable.
 
