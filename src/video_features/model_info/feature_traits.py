@@ -22,7 +22,7 @@ class FeatureTraits:
         finds_words: Each time step is a spoken word.
         measures_quality: The array's columns are the quality measures.
         prompts_chat_model: The outputs are a chat model's texts or answers. A user's model may have the family's name.
-        is_normalized: The embeddings have unit length without `normalize`.
+        has_normalized_models: Some of its models return embeddings of unit length without `normalize`.
         encodes_hub_models: `model_name` is an encoder's repository on the Hugging Face Hub, or its folder.
         library_config: The config file of a folder that the family's library has saved, such as timm or open_clip.
         fixed_size_reason: Why a visual family has no `resize` and `crop_size`.
@@ -32,7 +32,7 @@ class FeatureTraits:
     finds_words: bool = False
     measures_quality: bool = False
     prompts_chat_model: bool = False
-    is_normalized: bool = False
+    has_normalized_models: bool = False
     encodes_hub_models: bool = False
     library_config: str = ""
     fixed_size_reason: str = ""
@@ -53,13 +53,13 @@ TRAITS = {
     "ask": FeatureTraits(prompts_chat_model=True),
     "caption": FeatureTraits(prompts_chat_model=True),
     "clip": FeatureTraits(library_config="open_clip_config.json"),
-    "hf_audio": FeatureTraits(encodes_hub_models=True),
+    "hf_audio": FeatureTraits(encodes_hub_models=True, has_normalized_models=True),
     "hf_image": FeatureTraits(encodes_hub_models=True),
-    "hf_video": FeatureTraits(encodes_hub_models=True),
+    "hf_video": FeatureTraits(encodes_hub_models=True, has_normalized_models=True),
     "pe_av": FeatureTraits(encodes_hub_models=True),
     "embeddinggemma": FeatureTraits(
         encodes_hub_models=True,
-        is_normalized=True,
+        has_normalized_models=True,
         fixed_size_reason=Message("it takes whole frames, at the size that fills {image_tokens}"),
     ),
     "pwc": _FLOW,
@@ -67,7 +67,7 @@ TRAITS = {
     "raft": _FLOW,
     "shots": FeatureTraits(finds_shots=True, fixed_size_reason="its model takes whole frames of 48x27 pixels"),
     "speech": FeatureTraits(finds_words=True),
-    "sscd": FeatureTraits(is_normalized=True),
+    "sscd": FeatureTraits(has_normalized_models=True),
     "timm": FeatureTraits(library_config="config.json"),
 }
 _USUAL = FeatureTraits()

@@ -30,8 +30,8 @@ def average_video(features: Features[Any], key: str) -> Features:
     if is_measured.any() and not is_measured.all():
         values, weights = values[is_measured], weights[is_measured]
     mean = np.einsum("n,n...->...", weights / weights.sum(), values).astype(np.float32)[None]
-    # The lengths are checked too, because a plug-in's own setting `normalize` may mean something else.
-    if values.ndim > 1 and (settings.get("normalize") or get_traits(features.feature).is_normalized):
+    # The lengths decide, because a family has other models too, and a plug-in's `normalize` may mean something else.
+    if values.ndim > 1 and (settings.get("normalize") or get_traits(features.feature).has_normalized_models):
         lengths = np.linalg.norm(values, axis=-1)
         if np.allclose(lengths, 1, atol=UNIT_LENGTH_TOLERANCE):
             mean = l2_normalize(mean)

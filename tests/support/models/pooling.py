@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from video_features import load
+from video_features import load, stack_features
 
 
 def check_pooled_norm(feature: str, path: Path, seconds: float, folder: Path, **settings: Any) -> None:
@@ -15,7 +15,11 @@ def check_pooled_norm(feature: str, path: Path, seconds: float, folder: Path, **
     table = folder / "segments.csv"
     table.write_text(f"path,start_seconds,end_seconds\n{path},0,{seconds}\n")
     settings |= {"segments": str(table), "device": "cpu", "runtime": "torch"}
-    mean = load(feature, **settings).extract(path).embeddings.mean(axis=0, dtype=np.float64)
+    steps = load(feature, **settings).extract(path)
+    mean = steps.embeddings.mean(axis=0, dtype=np.float64)
     (pooled,) = load(feature, per="shot", **settings).extract(path).embeddings
     assert np.linalg.norm(mean) < 1 - 2e-6, "the embeddings are too similar to tell"
     assert abs(np.linalg.norm(pooled) - 1) < 5e-7 and np.abs(pooled - mean / np.linalg.norm(mean)).max() < 1e-6
+    (stacked,) = stack_features([steps], per="video").embeddings
+    assert np.abs(stacked - mean / np.linalg.norm(mean)).max() < 1e-6
+    assert abs(np.linalg.norm(stacked) - 1) < 5e-7
