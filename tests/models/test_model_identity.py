@@ -447,6 +447,18 @@ def test_hint_for_random_weights_ends_the_conflicts(caplog):
     assert get_warnings(caplog) == []
 
 
+@pytest.mark.parametrize("has_weights_option", [False, True])
+def test_saved_classifier_names_no_folder(has_weights_option, tmp_path):
+    Path("one").write_text("1")
+    toy = write_toy(body=f"weights = Weights(path={str(tmp_path / 'one')!r})")
+    run(str(tmp_path / toy), "abc", **({"weights": tmp_path / "one"} if has_weights_option else {}))
+    Path("labels.csv").write_text("path,label,split\na,x,train\nb,y,train\nc,x,test\n")
+    classify("out", labels="labels.csv").save_classifier("kinds.safetensors")
+    assert tmp_path.name.encode() in next(Path("out/toy").rglob("*.json")).read_bytes()
+    assert tmp_path.name.encode() not in Path("kinds.safetensors").read_bytes()
+    classify("out", classifier="kinds.safetensors")
+
+
 def test_analysis_accepts_a_legacy_folder_with_only_the_first_checkpoint():
     toy = Path(write_toy_with_two_checkpoints())
     toy.write_text(toy.read_text().replace("return frames", "return [frames, 1.0]"))

@@ -17,6 +17,7 @@ import safetensors.numpy
 from ...errors import MissingInputError, OutputError, SettingsError, failure_reason
 from ...inputs.segment_tables import parse_names
 from ...outputs.comparability import find_conflicts
+from ...outputs.export.public_metadata import PublicPaths, to_public_json
 from ...outputs.metadata_format import NewerFormatError
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import SavedOutput
@@ -77,11 +78,14 @@ class Classifier:
                 )
 
     def save(self, location: str | os.PathLike[str], guard: WriteGuard | None = None) -> None:
+        provenance = self.provenance.as_json()
+        # A classifier is passed on, and checkpoints are compared by their hashes, so their folders are left out.
+        provenance["weights"] = to_public_json(provenance["weights"], PublicPaths([]))
         description = {name: value for name, value in vars(self).items() if name != "parameters"} | {
             "version": FILE_VERSION,
             "method": next(name for name, kind in METHODS.items() if isinstance(self.method, kind)),
             "method_settings": asdict(self.method),
-            "provenance": self.provenance.as_json(),
+            "provenance": provenance,
             "fingerprint": self.provenance.get_fingerprint(),
         }
         content = safetensors.numpy.save(self.parameters, {HEADER_KEY: json.dumps(description)})
