@@ -662,6 +662,23 @@ def test_server_that_answers_to_any_name_gets_no_frames_for_an_unlisted_one(serv
     assert not server.questions
 
 
+def test_server_with_one_model_does_not_serve_another_tag_of_it(server):
+    server.models = ["vision"]
+    server.edit = lambda completion: completion.update(model=server.chats[-1].body["model"])
+    with pytest.raises(SettingsError, match=r"has no model named vision:32b \(it answers to any name\)"):
+        caption(server, model="vision:32b")
+
+
+@pytest.mark.parametrize("status", [401, 503])
+def test_gateway_may_refuse_unknown_models_with_any_status(server, clock, status):
+    server.intercept = lambda chat, request: chat.body["model"] != "alias" and send_error(request, status, "No route")
+    (outcome,) = caption(server, model="alias")
+    assert outcome.features.texts == ["5 15"]
+    with pytest.raises(SettingsError, match=rf"has no model named typo \(a request returned {status}.*No route"):
+        caption(server, model="typo")
+    assert clock.waited == 0
+
+
 def test_reply_may_be_a_list_of_parts(server):
     thoughts = {"type": "thinking", "thinking": [{"type": "text", "text": "Gray."}]}
     parts = [thoughts, {"type": "text", "text": "Two "}, {"type": "text", "text": "frames."}]
@@ -693,6 +710,22 @@ def test_quota_that_other_requests_use_up_only_delays_a_request(server, clock, c
     assert_warnings(get_warnings(caplog), "slows down")
     if headers:
         assert len(server.chats) <= 16  # one per minute
+
+
+def test_time_under_a_quota_is_no_outage(server, clock):
+    connection = server_connection.ServerConnection(server.address)
+    statuses = iter([429, 429, 429, 503])
+
+    def limit_and_then_fail_once(chat, request):
+        connection.send("models")
+        status = next(statuses, None)
+        if status is None:
+            return send_json(request, {"choices": []})
+        return send_error(request, status, "Wait", Retry_After=60 if status == 429 else 1)
+
+    server.intercept = limit_and_then_fail_once
+    assert connection.send("chat/completions", b"{}").document == {"choices": []}
+    assert clock.waited > 180
 
 
 @pytest.mark.parametrize("headers", [{"Retry_After": 60}, {}])

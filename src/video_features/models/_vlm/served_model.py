@@ -6,12 +6,13 @@ import difflib
 import logging
 import threading
 from http import HTTPStatus
+from typing import Any
 
 from ...errors import MediaError, ServerError, SettingsError
 from ...messages import Hint, either
 from ...storage.atomic_write import short_hash
 from ...storage.http.retries import RetryableError
-from .chat_protocol import COMPLETIONS_PATH, REFUSAL_STATUSES, build_request_body, create_gray_frames
+from .chat_protocol import COMPLETIONS_PATH, build_request_body, create_gray_frames
 from .request_form import LIMIT_FIELDS, MIN_TOKEN_LIMIT
 from .server_connection import ADDRESS_HINT, ServerConnection, ServerReply, StatusError
 
@@ -20,6 +21,10 @@ log = logging.getLogger(__name__)
 NO_LIST_STATUSES = (404, 405, 501)
 MAX_SHOWN_NAMES = 5
 ABSENT_NAME = "video-features-no-such-model"
+
+
+class _NameRefusedError(Exception):
+    """The server does not answer under a name. The text says how it has refused."""
 
 
 class ServedModel:
@@ -54,7 +59,7 @@ class ServedModel:
             return
         names = self._list_names()
         is_missing = names is not None and self.name not in names
-        if is_missing and not (self._is_unlisted and self._serves_unlisted_name(names or [])):
+        if is_missing and not (self._is_unlisted and self._explain_unserved(names or []) is None):
             cause = f"{self._connection.address} no longer serves {self.name}"
             raise ServerError(cause, hints=["restart it with that model"])
         self._num_checked_reconnects = num_reconnects
@@ -127,51 +132,69 @@ class ServedModel:
             return names[0]
         if f"{self._requested}:latest" in names:  # Ollama's default tag
             return f"{self._requested}:latest"
-        if self._requested and self._serves_unlisted_name(names):
+        refusal = self._explain_unserved(names) if self._requested else ""
+        if refusal is None:
             self._is_unlisted = True
             return self._requested
         if not names:
             raise ServerError(f"{address} lists no model", hints=["load one into the server"])
         problem = "has several models; it lists"
         if self._requested:
-            problem = f"has no model named {self._requested}; the closest that it lists:"
+            problem = f"has no model named {self._requested} ({refusal}); the closest that it lists:"
             names = _find_closest(self._requested, names)
         hint = Hint("choose one, as in {model_name}", model_name=quote(names[0]))
         raise SettingsError(f"{address} {problem} {quote(', '.join(names))}", hints=[hint])
 
-    def _serves_unlisted_name(self, listed: list[str]) -> bool:
-        """Return whether the requested name selects a model, as `NAME:nitro` on OpenRouter or a deployment on Azure.
+    def _explain_unserved(self, listed: list[str]) -> str | None:
+        """Return why the requested name selects no model, or None if it does, as `NAME:nitro` or an Azure deployment.
 
         An answer alone proves nothing: llama-server answers to any name with its only model, and may repeat the name.
         """
-        reply_name = self._request_reply_name(self._requested)
-        if reply_name is None:
-            return False
+        try:
+            reply_name = self._request_reply_name(self._requested)
+        except _NameRefusedError as error:
+            return str(error)
         base_name = self._requested.rpartition(":")[0] or self._requested
-        is_confirmed = reply_name in (self._requested, base_name)
-        if is_confirmed and (len(listed) > 1 or base_name in listed):
-            return True
-        return self._request_reply_name(ABSENT_NAME) is None
+        if reply_name in (self._requested, base_name) and len(listed) > 1:
+            return None
+        try:
+            self._request_reply_name(ABSENT_NAME)
+        except _NameRefusedError:
+            return None
+        return "it answers to any name"
 
-    def _request_reply_name(self, name: str) -> str | None:
-        """Send the gray image under a name. Return the reply's `model`, or None if the server refuses the request."""
+    def _request_reply_name(self, name: str) -> str:
+        """Send the gray image under a name, and return the reply's `model`. Raises _NameRefusedError."""
         connection = self._connection
+        refusal = ""
         for limit_field in LIMIT_FIELDS:
             body = build_request_body(name, create_gray_frames(), "Say OK.", {limit_field: MIN_TOKEN_LIMIT})
             try:
-                reply = connection.send(COMPLETIONS_PATH, body).document
+                reply = self._send_probe(body)
             except StatusError as error:
-                if error.status not in (*REFUSAL_STATUSES, HTTPStatus.NOT_FOUND):
+                if error.status == HTTPStatus.PAYMENT_REQUIRED:
                     raise connection.explain_status(error) from None
                 log.debug("A request for %s with %s is refused: %s", name, limit_field, error)
+                refusal = refusal or f"a request returned {error}"
             except RetryableError as error:
                 raise connection.explain_outage(error) from None
             except MediaError as error:
                 raise ServerError(error, hints=[ADDRESS_HINT]) from None
             else:
-                is_completion = isinstance(reply, dict) and "choices" in reply
-                return str(reply.get("model") or "") if is_completion else None
-        return None
+                if not isinstance(reply, dict) or "choices" not in reply:
+                    raise _NameRefusedError("its reply is no chat completion")
+                return str(reply.get("model") or "")
+        raise _NameRefusedError(refusal)
+
+    def _send_probe(self, body: bytes) -> Any:
+        """Like `send`, but raise StatusError for HTTP 5xx at once: some gateways refuse an unknown model that way."""
+        try:
+            return self._connection.send_once(COMPLETIONS_PATH, body, self._connection.max_silence_seconds)
+        except RetryableError as error:
+            if error.status is not None and error.status >= 500:
+                raise StatusError(str(error), error.status) from None
+            log.debug("Retrying a request that checks a name: %s", error)
+        return self._connection.send(COMPLETIONS_PATH, body).document
 
     def _list_names(self) -> list[str] | None:
         """Return None if the server has no list, and the user has named the model."""

@@ -43,11 +43,12 @@ class Deadline(NamedTuple):
     seconds: float
     get_answered_at: Callable[[], float] = lambda: -math.inf
 
-    def is_missed(self, error: RetryableError, failing_since: float) -> bool:
+    def is_missed(self, error: RetryableError, failing_since: float, limited_until: float) -> bool:
+        """`failing_since` is the request's first failure, and `limited_until` the end of its last wait for a quota."""
         now = time.monotonic()
         retry_after = error.retry_after or 0.0
         if error.status != HTTPStatus.TOO_MANY_REQUESTS:
-            return now + retry_after >= failing_since + self.seconds
+            return now + retry_after >= max(failing_since, limited_until) + self.seconds
         unanswered_seconds = now - max(failing_since, self.get_answered_at())
         return unanswered_seconds >= self.seconds or retry_after >= self.seconds
 
@@ -120,6 +121,7 @@ def call_with_retries(
     waited = 0.0
     attempts = 0
     failing_since = math.inf
+    limited_until = -math.inf
     log_level = logging.WARNING if deadline is None else logging.DEBUG
     while True:
         attempts += 1
@@ -139,7 +141,7 @@ def call_with_retries(
             now = time.monotonic()
             retry_after = error.retry_after
             failing_since = min(failing_since, now)
-            if deadline is not None and deadline.is_missed(error, failing_since):
+            if deadline is not None and deadline.is_missed(error, failing_since, limited_until):
                 raise
             # Time that other requests have already spent waiting for this host also counts toward `max_wait`.
             refused_seconds = 0.0 if retry_after is None else _record_refusal(host, now)
@@ -156,6 +158,8 @@ def call_with_retries(
                 raise
             waited += pause
             _wait(pause, f"{host}: {error}", log_level)
+            if error.status == HTTPStatus.TOO_MANY_REQUESTS:
+                limited_until = time.monotonic()
         else:
             _refused_since.pop(host, None)
             return result
