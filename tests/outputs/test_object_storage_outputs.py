@@ -7,6 +7,7 @@ import json
 import subprocess
 import sys
 from collections import Counter
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -150,6 +151,18 @@ def test_overwrite_fails_if_the_former_arrays_would_remain(videos: list[Path], o
     assert not [name for name in objects(out) if name.endswith(".pkl")]
 
 
+@pytest.mark.usefixtures("denied_deletes")
+def test_later_videos_are_packed_although_their_single_files_remain(
+    videos: list[Path], out: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The lock remains too. It would be stale if the first run's process had ended.
+    monkeypatch.setattr("video_features.outputs.datasets.packer.folder_lock", lambda *_, **__: nullcontext(True))
+    for count in (1, 2):
+        with pytest.raises(OutputError, match=r"cannot be removed .*all videos are packed"):
+            extract_colour(videos[:count], out, format="parquet")
+        assert len([name for name in objects(out) if name.endswith(".parquet")]) == count
+
+
 def test_rerun_reads_each_sidecar_once_and_writes_nothing(
     videos: list[Path], out: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -271,6 +284,9 @@ def test_videos_are_read_from_a_bucket(videos: list[Path], out: str) -> None:
         ("take[1]/", None, ["take[1]/d.mp4"]),
         ("take[1]/*.mp4", None, ["take[1]/d.mp4"]),
         ("take[12]/*.mp4", None, ["take1/e.mp4"]),
+        ("take[12]/", None, ["take1/e.mp4"]),
+        ("take?/", "*.mp4", ["take1/e.mp4"]),
+        ("reel[2]/day[12]/*.mp4", None, ["reel[2]/day1/g.mp4"]),
         ("ucf101.v2", None, ["ucf101.v2/f.mp4"]),
         ("camera.xyz", None, ["camera.xyz"]),
     ],
@@ -278,7 +294,7 @@ def test_videos_are_read_from_a_bucket(videos: list[Path], out: str) -> None:
 def test_bucket_is_scanned_like_a_folder(s3: str, location: str, pattern: str | None, expected: list[str]) -> None:
     out = f"{s3}/scanned"  # the fixture `out` has the test's name, with its wildcards
     names = "cards/a.mp4 cards/B.MP4 cards/day2/c.mp4 take[1]/d.mp4 take1/e.mp4 ucf101.v2/f.mp4 camera.xyz"
-    for name in names.split():
+    for name in [*names.split(), "reel[2]/day1/g.mp4"]:
         put(f"{out}/{name}", b"video")
     planned = plan(f"{out}/{location}", "colour", recursive=True, pattern=pattern)
     assert [video.location for video in planned] == [f"{out}/{name}" for name in expected]

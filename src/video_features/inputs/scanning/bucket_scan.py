@@ -29,12 +29,16 @@ def is_remote_folder(location: str) -> bool:
 
 def expand_remote_folder(url: str, pattern: str | None) -> list[str]:
     """Return the URLs of the inputs at any depth below a prefix. Raises SettingsError if no file matches."""
-    root = url.rstrip("/")
-    selector = Glob(pattern or None, recursive=True)
-    urls = _find_matches(root, selector)
-    if not urls:
-        raise SettingsError(f"{display_location(root)}/{'/'.join(selector.parts)}: no file matches this pattern")
-    return _select(root, selector, urls, PATTERN if pattern else BUCKET)
+    folder = url.rstrip("/")
+    files = "/".join(Glob(pattern or None, recursive=True).parts)
+    readings = [(folder, Glob(pattern or None, recursive=True))]
+    # No shell expands `day[12]/` in a URL.
+    readings += [(root, Glob(f"{subfolders}/{files}")) for root, subfolders in _split_at_wildcards(folder)]
+    for root, selector in readings:
+        urls = _find_matches(root, selector)
+        if urls:
+            return _select(root, selector, urls, PATTERN if pattern else BUCKET)
+    raise SettingsError(f"{display_location(folder)}/{files}: no file matches this pattern")
 
 
 def expand_remote_glob(url_pattern: str) -> list[str]:
@@ -49,15 +53,20 @@ def expand_remote_glob(url_pattern: str) -> list[str]:
 
 def _iter_readings(url_pattern: str) -> Iterator[tuple[str, str]]:
     """Yield the ways to split a URL into a folder and a pattern. A folder named `take[1]` comes before `take1`."""
-
-    def split_before(wildcards: str) -> tuple[str, str]:
-        root = re.split(f"[{re.escape(wildcards)}]", url_pattern)[0].rpartition("/")[0]
-        return root, url_pattern[len(root) + 1 :]
-
-    root, pattern = split_before("*")
+    root = url_pattern.partition("*")[0].rpartition("/")[0]
+    pattern = url_pattern[len(root) + 1 :]
     yield root, pattern
-    yield split_before("*?[")
+    for parent, subfolders in _split_at_wildcards(root):
+        yield parent, f"{subfolders}/{pattern}"
     yield root, pattern.replace("[", "[[]")
+
+
+def _split_at_wildcards(folder: str) -> Iterator[tuple[str, str]]:
+    """Yield (parent, rest) for each name in a URL that may be a pattern, from the last to the first."""
+    names = folder.split("/")
+    for position in reversed(range(len(names))):
+        if glob.has_magic(names[position]):
+            yield "/".join(names[:position]), "/".join(names[position:])
 
 
 def _find_matches(root: str, selector: Glob) -> dict[PurePosixPath, str]:

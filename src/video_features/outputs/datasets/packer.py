@@ -50,6 +50,10 @@ class _ConcurrentChangeError(OutputError):
     """Another run has changed a video that was being packed. That run packs the folder when it ends."""
 
 
+class _LeftoverError(WriteError):
+    """All videos are packed, but their single files cannot be removed."""
+
+
 @dataclass(frozen=True)
 class _UnpackedVideo:
     video: ShardVideo
@@ -80,6 +84,7 @@ class Packer:
         self._feature = feature
         self._is_claimed = is_claimed
         self._schemas: dict[tuple[str, str], TableSchema] = {}  # by file and `ShardEntry.id`; a shard needs no id
+        self._removal_error: WriteError | None = None
 
     def is_needed(self) -> bool:
         """Return whether there is anything to pack or to clean up."""
@@ -95,6 +100,7 @@ class Packer:
         A shard is written atomically, and only then are its source files removed. Leftovers of an interrupted call are
         cleaned up. With `everything`, also write partial shards and drop superseded versions of videos.
         """
+        self._removal_error = None
         self._finish_previous_call()
         for file in self._shards.damaged:
             self._shards.set_aside(file)
@@ -107,6 +113,9 @@ class Packer:
             count += len(group)
         if everything:
             self._remove_stale()
+            if self._removal_error is not None:
+                hint = "all videos are packed; allow deleting, and the next run removes their single files"
+                raise _LeftoverError(self._removal_error, hints=[hint])
         return count
 
     def drop(self, entries: Collection[ShardEntry]) -> None:
@@ -166,7 +175,10 @@ class Packer:
     def _remove_unpacked(self, stats: dict[str, FileStat]) -> None:
         """Remove the single-video files that were packed, unless another process has rewritten or claimed them."""
         self._schemas = {key: schema for key, schema in self._schemas.items() if key[0] not in stats}
-        self._storage.remove_unchanged({file: stat for file, stat in stats.items() if not self._is_claimed(file)})
+        try:
+            self._storage.remove_unchanged({file: stat for file, stat in stats.items() if not self._is_claimed(file)})
+        except WriteError as error:  # a leftover file must not keep the other videos from being packed
+            self._removal_error = self._removal_error or error
 
     def _group_into_shards(self, *, everything: bool) -> Iterator[list[_UnpackedVideo]]:
         """Yield groups of as many videos as fit into a shard. If the format has a schema, group by schema too.
@@ -496,9 +508,9 @@ class BackgroundPacker:
                 if everything and failure is None and not isinstance(error, _ConcurrentChangeError):
                     failure = error
                 else:
-                    log.warning(to_message(error, hints=[UNPACKED_HINT]))
+                    log.warning(to_message(error, hints=_suggest_packing(error)))
         if failure is not None:
-            raise WriteError(failure, hints=[UNPACKED_HINT]) from failure
+            raise WriteError(failure, hints=_suggest_packing(failure)) from failure
 
     def _pack_folder(self, packer: Packer, folder: str, *, everything: bool) -> None:
         if not packer.is_needed():
@@ -511,6 +523,10 @@ class BackgroundPacker:
 
     def _is_claimed(self, file: str) -> bool:
         return self._storage.get_claim_holder(file) is not None
+
+
+def _suggest_packing(error: VideoFeaturesError) -> list[str]:
+    return [] if isinstance(error, _LeftoverError) else [UNPACKED_HINT]
 
 
 def create_background_packer(
