@@ -92,8 +92,15 @@ def test_names_have_as_many_folders_as_tell_the_videos_apart() -> None:
     assert list_names() == [path.removesuffix(".avi") for path in paths]
 
 
-def test_existing_outputs_keep_their_names_when_names_begin_to_repeat() -> None:
+def test_names_lack_the_folders_that_all_videos_share() -> None:
+    Path("c.avi").write_bytes(encode(9))
+    extract_list("run1/a.avi", "run2/a.avi", "c.avi")
+    assert list_names() == ["c", "run1/a", "run2/a"]
+
+
+def test_existing_outputs_keep_their_names_when_names_begin_to_repeat(caplog: pytest.LogCaptureFixture) -> None:
     extract_list("run1/a.avi", "run1/b.avi")
     Path("run1/b.avi").rename("run2/b.avi")
     extract_list("run1/a.avi", "run2/a.avi", "run2/b.avi")
     assert list_names() == ["a", "b", "run2/a"]
+    assert_warnings(get_warnings(caplog), "as run2/a", "kept 2 outputs")

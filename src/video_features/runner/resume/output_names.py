@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
+from itertools import takewhile
 from pathlib import Path, PurePosixPath, PureWindowsPath
 
 from ...errors import escape_unprintable
@@ -112,15 +113,15 @@ class OutputNames:
         name = self._find_legacy_link_name(task, candidates)
         if name is not None:
             return name
-        depth = 0
-        if self._is_named_by_list(task):
-            depth = min(self._list_depth, len(candidates) - 2)  # the last candidate has a hash instead of folders
+        depth = self._choose_depth(task) if self._is_named_by_list(task) else 0
         # A shorter name is only for a moved video whose outputs already have that name.
-        usable = [*filter(self._known.list_holders, candidates[:depth]), *candidates[depth:]]
-        free_names = (candidate for candidate in usable if self._is_free(candidate, task))
+        shorter = list(filter(self._known.list_holders, candidates[:depth]))
+        free_names = (candidate for candidate in [*shorter, *candidates[depth:]] if self._is_free(candidate, task))
         name = next(free_names, candidates[-1])
         if self._may_lengthen_names and name in candidates[depth + 1 :]:
             self._warn_about_taken_name(task, candidates[depth], name)
+        elif shorter and name not in shorter:  # the list has grown, and the older outputs keep their shorter names
+            self._warn_about_taken_name(task, shorter[0], name)
         return name
 
     def _is_named_by_list(self, task: Task) -> bool:
@@ -129,18 +130,37 @@ class OutputNames:
             return False
         return self._find_parent(task.video.path) is None
 
+    def _choose_depth(self, task: Task) -> int:
+        """Return how many parent folders a listed video's new name has. Folders that all videos share do not count."""
+        assert task.identity is not None
+        if not self._list_depth:
+            return 0
+        num_own_folders = len(_split_folder(task.identity.address)) - self._num_common_folders
+        return max(0, min(self._list_depth, num_own_folders))
+
     @cached_property
-    def _list_depth(self) -> int:
-        """The fewest parent folders that make the listed names unique. All new output names have that many."""
+    def _listed_files(self) -> list[Video]:
+        """The listed videos that are named after their files."""
         videos = [video for video in self._videos if video.id is None and not video.is_in_memory]
         videos = [video for video in videos if not is_http_url(video.path) and not is_series_path(video.path)]
-        videos = [video for video in videos if get_holding_file(video.path) == video.path]
+        return [video for video in videos if get_holding_file(video.path) == video.path]
+
+    @cached_property
+    def _num_common_folders(self) -> int:
+        folders = {_split_folder(get_address(video.path)) for video in self._listed_files}
+        levels = zip(*folders, strict=False)
+        return len(list(takewhile(lambda names: len(set(names)) == 1, levels)))
+
+    @cached_property
+    def _list_depth(self) -> int:
+        """The fewest parent folders that make the listed names unique."""
+        videos = self._listed_files
         names = [video.named(PureWindowsPath(video.path).stem).casefold() for video in videos]
         name_counts = Counter(names)
         namesakes = {
             (name, get_address(video.path)) for name, video in zip(names, videos, strict=True) if name_counts[name] > 1
         }
-        max_depth = max((len(PureWindowsPath(address).parts) for _, address in namesakes), default=0)
+        max_depth = max((len(_split_folder(address)) for _, address in namesakes), default=0)
 
         def count_names(depth: int) -> int:
             return len({qualify_name(name, address, depth).casefold() for name, address in namesakes})
@@ -312,6 +332,11 @@ class OutputNames:
     @cached_property
     def _real_folders(self) -> list[Path]:
         return [folder.resolve() for folder in self._folders if isinstance(folder, Path)]
+
+
+def _split_folder(address: str) -> tuple[str, ...]:
+    """Return the folders of a path or URL that `qualify_name` can use."""
+    return PureWindowsPath(address).parts[1:-1]
 
 
 def _may_have_content(task: Task, source: SavedSource) -> bool:
