@@ -51,6 +51,12 @@ def test_long_lines_of_json_stay_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     assert list(limits.iter_limited_lines(io.StringIO("".join(lines)))) == lines
 
 
+def test_later_line_that_resembles_json_does_not_lift_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_LINE_CHARACTERS", 8)
+    with pytest.raises(SettingsError, match="line 4 is too long"):
+        list(limits.iter_limited_lines(io.StringIO("\na.mp4\n[\n123456789\n")))
+
+
 @pytest.mark.parametrize("depth", [101, 900, 100_000])
 def test_deeply_nested_json_is_refused(depth: int) -> None:
     cell = "[" * depth + '"x"' + "]" * depth

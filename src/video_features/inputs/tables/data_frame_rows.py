@@ -69,8 +69,8 @@ def _read_all_batches(reader: Any) -> Any:
     except (pa.ArrowException, OSError) as error:  # DuckDB runs the query only now
         raise SettingsError(f"its batches cannot be read ({one_line_message(error)})") from None
     if not table.num_rows:
-        hint = "a RecordBatchReader can be read only once, so pass the table from its read_all()"
-        raise SettingsError("the reader has no rows left", hints=[hint])
+        hint = "a RecordBatchReader can be read only once; to use it again, pass the table from its read_all()"
+        raise SettingsError("the reader is empty, or has been read before", hints=[hint])
     return table
 
 

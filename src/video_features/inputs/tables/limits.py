@@ -19,18 +19,19 @@ MAX_DEPTH = 100  # of lists and objects. Code that formats or copies a cell is r
 
 CONTAINER_TYPES = (list, tuple, dict)
 TOO_DEEP = f"nested too deeply: the limit is {MAX_DEPTH} levels"
+BLANK_CHARACTERS = "\ufeff \t\r\n"
 JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file named `{a} b` or `[1] a`
 
 
 def iter_limited_lines(file: IO[str]) -> Iterator[str]:
     """Yield a file's lines, and refuse an overlong line without reading the rest of it."""
-    may_be_json = False
+    may_be_json = None  # the first line that is not blank decides
     for number in count(1):
         line = file.readline(MAX_LINE_CHARACTERS + 1)
         if not line:
             return
-        if not may_be_json:
-            may_be_json = JSON_START.match(line.lstrip("\ufeff \t")) is not None
+        if may_be_json is None and line.lstrip(BLANK_CHARACTERS):
+            may_be_json = JSON_START.match(line.lstrip(BLANK_CHARACTERS)) is not None
         if len(line) > MAX_LINE_CHARACTERS:
             if not may_be_json or "\0" in line:  # JSON has no NUL, but an unfinished download has
                 check_line_length(number, line)
