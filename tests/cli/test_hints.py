@@ -184,7 +184,7 @@ FAILURES = {
     "embed-text clip --queries @.jsonl": "no such file",
     "push @ hf://datasets/me/videos --dry-run": "no such",
     "status @": "no run",
-    "config colour -o @.mp4": "already exists",
+    "config colour -o @.mp4/run.yaml": "is not a folder",
     "recipes @.yaml": "no such file",
     "models @": "unknown",
     "weights fetch resnet --model @": "unknown",
