@@ -11,7 +11,7 @@ import pytest
 
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.recordings import H264, RATE, Part, find_pitch, picture, tone, write_broadcast, write_empty_audio
-from support.warning_lists import assert_warnings
+from support.warning_lists import assert_warnings, get_warnings
 from video_features import Video, extract, load, open_video
 from video_features.errors import NotApplicableError
 from video_features.media import ReadOptions, open_source
@@ -96,6 +96,23 @@ def test_change_of_the_stream_id_between_keyframes_is_reported(tmp_path: Path, i
     np.concatenate(halves).tofile(tmp_path / "tv.ts")
     (outcome,) = extract(tmp_path / "tv.ts", "colour", output=tmp_path / "out")
     assert any("is damaged up to the next keyframe, because its stream ID" in text for text in outcome.warnings)
+
+
+@pytest.mark.parametrize("size", [192, 204])
+def test_added_bytes_of_a_packet_are_not_taken_for_its_id(
+    size: int, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """M2TS has a timestamp before each packet, and DVB parity after it. Here, both resemble the video's header."""
+    variable_rate = "-vf select=lt(mod(n\\,7)\\,5) -fps_mode vfr"
+    ffmpeg(f"{picture(6)} {tone(6)} {variable_rate} {H264} -c:a ac3", tmp_path / "plain.ts")
+    packets = np.fromfile(tmp_path / "plain.ts", np.uint8).reshape(-1, 188)
+    added = np.resize(np.array([0, 0x47, 0x41, 0], np.uint8), (len(packets), size - 188))
+    added[::2, 1] = 0  # or FFmpeg could synchronize on it
+    np.hstack([added, packets] if size == 192 else [packets, added]).tofile(tmp_path / "padded.ts")
+    with open_video(tmp_path / "plain.ts") as plain, open_video(tmp_path / "padded.ts") as padded:
+        assert len(list(padded)) == len(list(plain)) == 44
+        np.testing.assert_array_equal(padded.get_audio(RATE), plain.get_audio(RATE))
+    assert get_warnings(caplog) == []
 
 
 def test_audio_of_another_program_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -21,6 +21,8 @@ from ...errors import MediaError
 from ..containers.container import Container, get_stream, get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..losses import LossWarning
+from .skipped_bytes import TS_SYNC_BYTE
+from .truncation import TS_LAYOUTS
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -31,8 +33,9 @@ log = logging.getLogger(__name__)
 MIN_UNREAD_SHARE = 0.05
 MAX_SAMPLE_BYTES = 1 << 21  # broadcasts repeat their program map at least twice a second
 SAMPLE_ERRORS = (MediaError, *FFMPEG_ERRORS)
-SYNC_BYTE = 0x47
-HEADER_BYTES = 7  # in M2TS, four bytes precede the sync byte
+SYNC_BYTES = bytes([TS_SYNC_BYTE]) * 4  # this many packets show which layout a file has
+MAX_PACKET_BYTES = max(size for size, _ in TS_LAYOUTS)
+MAX_REMOTE_FALSE_ALARMS = 8  # each check may fetch a block again, and a variable frame rate is always irregular
 PID_MASK = 0x1FFF
 # An ID that has been replaced may still have packets for this long. One that has any in the second after that goes on.
 HANDOVER_SECONDS = 0.5
@@ -41,8 +44,8 @@ HANDOVER_SECONDS = 0.5
 class StreamIdFilter:
     """Rejects the packets that FFmpeg has wrongly joined to a stream.
 
-    A packet's ID must be read from the file. For local audio, which has few payloads, that is always done. Otherwise it
-    is done where the stream is irregular, and from the first rejected ID on.
+    A packet's ID must be read from the file, so it is checked only where the stream is irregular. All payloads are
+    checked after an ID was rejected, and in local audio with long payloads, of which even one would be audible.
     """
 
     def __init__(self, container: Container, stream: Stream) -> None:
@@ -54,15 +57,18 @@ class StreamIdFilter:
         self._is_accepted = {self._current_id: True}  # by ID
         self._accepts_payload = True  # of the packets that share a payload, only the first has a position
         self._next_dts: int | None = None
-        self._checks_all = container.is_local and stream.type == "audio"
+        self._checks_all = False
         self._was_irregular = False
+        self._num_false_alarms = 0
 
     def accepts(self, packet: Packet[Stream], *, has_failed: bool = False) -> bool:
         """Return whether a packet belongs to the stream. If it then fails to decode, ask again with `has_failed`."""
         if not packet.size:
             return True
-        if packet.pos is not None:
-            is_irregular = has_failed or not self._is_on_time(packet)
+        if packet.pos is None:
+            self._checks_all |= self._container.is_local and self._stream.type == "audio"
+        else:
+            is_irregular = has_failed or self._is_off_time(packet)
             # Of two streams that take turns, one always seems to be on time.
             if self._checks_all or is_irregular or self._was_irregular:
                 self._accepts_payload = self._check_id(packet, packet.pos)
@@ -73,20 +79,26 @@ class StreamIdFilter:
             self._next_dts = packet.dts + packet.duration if packet.dts is not None and packet.duration else None
         return self._accepts_payload
 
-    def _is_on_time(self, packet: Packet[Stream]) -> bool:
+    def _is_off_time(self, packet: Packet[Stream]) -> bool:
+        if self._num_false_alarms >= MAX_REMOTE_FALSE_ALARMS and not self._container.is_local:
+            return False
         if self._next_dts is None or packet.dts is None or not packet.duration:
-            return self.last_position is not None  # after a seek, the first packet may have any ID
-        return abs(packet.dts - self._next_dts) <= packet.duration // 4
+            return self.last_position is None  # after a seek, the first packet may have any ID
+        return abs(packet.dts - self._next_dts) > packet.duration // 4
 
     def _check_id(self, packet: Packet[Stream], position: int) -> bool:
         stream_id = _read_stream_id(self._container, position)
+        if stream_id is None:  # as in the last packets of the file
+            return self._accepts_payload
+        if stream_id == self._current_id:
+            self._num_false_alarms += 1
+            return True
         if stream_id not in self._is_accepted:
             self._is_accepted[stream_id] = self._is_successor(stream_id, packet, position)
         if not self._is_accepted[stream_id]:
             self._checks_all = True
             return False
-        is_change = stream_id != self._current_id and self.last_position is not None
-        if is_change and self._stream.type == "video" and not packet.is_keyframe:
+        if self.last_position is not None and self._stream.type == "video" and not packet.is_keyframe:
             self._warn(packet, "is damaged up to the next keyframe, because its stream ID changes there")
         self._current_id = stream_id
         return True
@@ -136,12 +148,15 @@ def create_id_filter(container: Container, stream: Stream) -> StreamIdFilter | N
     return StreamIdFilter(container, stream) if container.format == "mpegts" and not container.is_live else None
 
 
-def _read_stream_id(container: Container, position: int) -> int:
+def _read_stream_id(container: Container, position: int) -> int | None:
+    """Return the ID of the packet at a position, or None if too few intact packets follow."""
     with container.open_binary() as file:
         file.seek(position)
-        header = file.read(HEADER_BYTES)
-    start = header.find(SYNC_BYTE) + 1
-    return int.from_bytes(header[start : start + 2], "big") & PID_MASK
+        content = file.read(len(SYNC_BYTES) * MAX_PACKET_BYTES)
+    for size, start in TS_LAYOUTS:
+        if content[start::size].startswith(SYNC_BYTES):
+            return int.from_bytes(content[start + 1 : start + 3], "big") & PID_MASK
+    return None
 
 
 def _open_sample(container: Container, position: int) -> closing[Container]:

@@ -48,7 +48,8 @@ IVF_FRAME_HEADER_BYTES = 12  # the position of a packet includes them, but its s
 JPEG_END = b"\xff\xd9"
 ID3_HEADER_BYTES = 10  # of an ID3v2 tag at the start of a file
 MP3_LENGTH_HEADERS = (b"Xing", b"Info", b"VBRI")  # in the first frame
-TS_LAYOUTS = ((188, 0), (192, 0), (192, 4), (204, 0))  # (bytes per packet, offset of the sync byte); M2TS has 192
+# (bytes per packet, offset of the sync byte from FFmpeg's position). M2TS adds a timestamp, and DVB may add parity.
+TS_LAYOUTS = ((188, 0), (192, 0), (192, 4), (204, 0), (204, 16))
 PACK_BYTES = 2048  # of most MPEG program streams
 ID3_TAG_BYTES = 128  # an ID3v1 tag at the end of a file
 CRC_POLYNOMIAL = 0x8005
