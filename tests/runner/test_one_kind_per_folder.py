@@ -144,6 +144,16 @@ def test_overwrite_does_not_take_a_deleted_video_for_its_identical_copy() -> Non
     assert [len(features) for features in iter_features("out")] == [4]
 
 
+def test_prune_keeps_the_only_output_of_a_region_that_an_identical_copy_still_has() -> None:
+    write("a")
+    shutil.copy2("v/a.mp4", "v/b.mp4")
+    run()
+    assert run("v/a.mp4", box=(0, 0, 4, 4), overwrite=True) == {"a": "done"}
+    Path("v/a.mp4").unlink()
+    run(prune=True)
+    assert Path("out/pixels/a_pixels.npy").exists()
+
+
 def test_untouched_old_outputs_stay_done_and_are_checked_once(
     checks: mock.Mock, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -526,7 +526,7 @@ def test_run_stops_if_it_cannot_list_its_outputs(format: str, ending: str, is_li
         fail_to_read(patch, ending, number)
         with pytest.raises(OutputError, match=re.escape(os.strerror(number))):
             update("v/sub/a.avi", "v/b.avi")
-    assert {features.name for features in iter_features("out")} == {"v/a" if is_list else "a", "sub/a"}
+    assert {features.name for features in iter_features("out")} == {"a", "sub/a"}
 
 
 @pytest.mark.parametrize("number", [errno.EACCES, errno.EIO])

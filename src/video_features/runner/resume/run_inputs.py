@@ -12,6 +12,7 @@ from ...media.identification.fingerprint import may_be_same_content
 from ...media.video_spec import Video
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.videos.name_origins import may_have_default_name
 from ...outputs.readers.videos.saved_videos import locate_video
 from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
@@ -69,7 +70,9 @@ class RunInputs:
                 continue
             if task.fingerprint.identity.address == source.path:
                 return True
-            if not is_in_place and not known.is_separate_copy(task, source):
+            # No run updates the path in a user's backup or under an ID, so it may be from before any move.
+            is_deleted_copy = may_have_default_name(output) and known.is_separate_copy(task, source)
+            if not is_in_place and not is_deleted_copy:
                 return True
         return False
 

@@ -65,7 +65,8 @@ from ...media.identification.fingerprint import Content, Fingerprint, may_be_sam
 from ...media.video_spec import Video
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult
-from ...outputs.code_versions import lacks_link
+from ...outputs.code_versions import find_differences, lacks_link
+from ...outputs.comparability import PER_VIDEO_SETTINGS
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
@@ -791,4 +792,7 @@ def add_replaceable_outputs(
 
 def _is_overwritten_copy(own: SavedOutput, deleted: SavedOutput) -> bool:
     """Return whether a copy has other settings in the same model's folder, which cannot keep both kinds of value."""
-    return own.metadata.source.has_segment(deleted.metadata.source.segment) and outdates(own, deleted)
+    if not own.metadata.source.has_segment(deleted.metadata.source.segment) or not outdates(own, deleted):
+        return False
+    differences = find_differences(own.metadata.provenance, deleted.metadata.provenance)
+    return differences.keys().isdisjoint(PER_VIDEO_SETTINGS)  # another region or track is other content
