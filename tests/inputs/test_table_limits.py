@@ -47,7 +47,7 @@ def test_preallocated_file_is_refused_before_it_is_in_memory(reader: str, start:
 
 def test_long_lines_of_json_stay_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_LINE_CHARACTERS", 5)
-    lines = ['{"a": 1234}\n', '["b"]\n', "[]"]
+    lines = ["# a\n", '{"a": 1234}\n', '["b"]\n', "[]"]
     assert list(limits.iter_limited_lines(io.StringIO("".join(lines)))) == lines
 
 

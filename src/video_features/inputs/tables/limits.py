@@ -25,13 +25,15 @@ JSON_START = re.compile(r'\{\s*("|\}|$)|\[\s*(["{\[\]]|$)')  # but not a file na
 
 def iter_limited_lines(file: IO[str]) -> Iterator[str]:
     """Yield a file's lines, and refuse an overlong line without reading the rest of it."""
-    may_be_json = None  # the first line that is not blank decides
+    may_be_json = None  # the first line that is neither blank nor a comment decides
     for number in count(1):
         line = file.readline(MAX_LINE_CHARACTERS + 1)
         if not line:
             return
-        if may_be_json is None and line.lstrip(BLANK_CHARACTERS):
-            may_be_json = JSON_START.match(line.lstrip(BLANK_CHARACTERS)) is not None
+        if may_be_json is None:
+            text = line.lstrip(BLANK_CHARACTERS)
+            if text and not text.startswith(("#", "//")):
+                may_be_json = JSON_START.match(text) is not None
         if len(line) > MAX_LINE_CHARACTERS:
             if not may_be_json or "\0" in line:  # JSON has no NUL, but an unfinished download has
                 check_line_length(number, line)
