@@ -72,7 +72,8 @@ class SpatialTags(NamedTuple):
             if len(tracks) > 1:  # first, so that the video track stays in place
                 existing = {box.name for box in iter_audio_entry_boxes(io.BytesIO(index), tracks[1])}
                 index = _extend_sample_entry(index, tracks[1], _join_missing(audio_boxes, existing))
-            index = _blank_vexu(index, tracks[0])
+            if self.stereo is not None:
+                index = _blank_vexu(index, tracks[0])
             existing = {box.name for box in iter_sample_entry_boxes(io.BytesIO(index), tracks[0])}
             index = _extend_sample_entry(index, tracks[0], _join_missing(video_boxes, existing))
             unused_bytes = placeholder.end - moov.start - len(index) - BOX_HEADER_BYTES
