@@ -154,6 +154,18 @@ def test_prune_keeps_the_only_output_of_a_region_that_an_identical_copy_still_ha
     assert Path("out/pixels/a_pixels.npy").exists()
 
 
+def test_prune_keeps_a_backup_with_other_settings_while_a_copy_of_its_video_exists() -> None:
+    write("a")
+    shutil.copy2("v/a.mp4", "v/b.mp4")
+    run(frame_step=2)
+    Path("out/pixels/before").mkdir()
+    backup = [Path(shutil.copy2(file, "out/pixels/before")) for file in Path("out/pixels").glob("a_*")]
+    run(overwrite=True)
+    Path("v/a.mp4").unlink()
+    run(overwrite=True, prune=True)
+    assert backup and all(file.exists() for file in backup)
+
+
 def test_untouched_old_outputs_stay_done_and_are_checked_once(
     checks: mock.Mock, caplog: pytest.LogCaptureFixture
 ) -> None:

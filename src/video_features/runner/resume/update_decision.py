@@ -792,6 +792,8 @@ def add_replaceable_outputs(
 
 def _is_overwritten_copy(own: SavedOutput, deleted: SavedOutput) -> bool:
     """Return whether a copy has other settings in the same model's folder, which cannot keep both kinds of value."""
+    if not may_have_default_name(deleted):  # the user's backup or ID, which may be kept for its settings
+        return False
     if not own.metadata.source.has_segment(deleted.metadata.source.segment) or not outdates(own, deleted):
         return False
     differences = find_differences(own.metadata.provenance, deleted.metadata.provenance)
