@@ -637,6 +637,19 @@ def run_extractors(
     Raises MediaError if the source is unreadable or lacks a track, and raises the error of a segmenter that fails.
     """
     batcher = Batcher()
+    # After a failure, no pass may still be running when the caller gets the model back. Ctrl+C does not wait.
+    try:
+        results = _run_pipelines(source, extractors, cells, batcher)
+    except Exception:
+        batcher.wait_until_idle()
+        raise
+    batcher.wait_until_idle()
+    return results
+
+
+def _run_pipelines(
+    source: MediaSource, extractors: Sequence[ExtractorCore], cells: Mapping[str, Any] | None, batcher: Batcher
+) -> list[Features | Exception]:
     pipelines: dict[int, Pipeline] = {}  # by the `id` of the extractor, because names may repeat outside a run
 
     def create_pipeline(extractor: ExtractorCore, shots: Features | ShotFollower | None) -> Pipeline:

@@ -346,6 +346,14 @@ class Batcher:
             raise_if_stopped()
             on_wait()
 
+    def wait_until_idle(self) -> None:
+        """Wait for all started batches. A pass that is running cannot be canceled."""
+        self._forget_finished()
+        while self._started:
+            wait([self._started[0].results], POLL_SECONDS)
+            raise_if_stopped()
+            self._forget_finished()
+
     def is_behind(self) -> bool:
         self._forget_finished()
         counts = Counter(batch.model for batch in self._started)
