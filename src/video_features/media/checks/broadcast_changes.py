@@ -37,7 +37,7 @@ SYNC_BYTES = bytes([TS_SYNC_BYTE]) * 4  # this many packets show which layout a 
 MAX_PACKET_BYTES = max(size for size, _ in TS_LAYOUTS)
 MAX_REMOTE_FALSE_ALARMS = 8  # each check may fetch a block again, and a variable frame rate is always irregular
 PID_MASK = 0x1FFF
-# An ID that has been replaced may still have packets for this long. One that has any in the second after that goes on.
+# A replaced ID may still have packets for this long. If it has packets in the following second, its stream continues.
 HANDOVER_SECONDS = 0.5
 
 
