@@ -1,7 +1,7 @@
 # For CPUs. docs/install.md says how to build and run it.
 
-# Any image with `python3` (3.10 or newer, with venv) and `useradd`.
-ARG BASE_IMAGE=python:3.12-slim
+# Any image with `python3` (3.14 or newer, with venv) and `useradd`.
+ARG BASE_IMAGE=python:3.14-slim
 
 FROM $BASE_IMAGE AS build
 

@@ -1,4 +1,4 @@
-# Needs Python 3.10 or newer and make; Python packages go into .venv. tests/README.md describes the targets.
+# Needs Python 3.14 or newer and make; Python packages go into .venv. tests/README.md describes the targets.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -19,12 +19,11 @@ NEWEST_SMOKE_TESTS := -m "not sweep" tests/weights/test_weights.py tests/weights
 	tests/runtimes/test_runtimes.py tests/runtimes/test_winograd.py tests/models/test_model_parity.py::test_resnet \
 	tests/models/test_warm_runs.py::test_warm_run_imports_no_model_library
 PYAV_TESTS := tests/media/test_pyav_versions.py
-# The last test needs Python 3.13.
-NEWEST_SMOKE_TESTS += $(PYAV_TESTS) tests/outputs/test_open_files.py::test_collects_more_arrays_than_files_may_be_open
+NEWEST_SMOKE_TESTS += $(PYAV_TESTS)
 PYAV_18 := $(VENV)/pyav-18
 LOWEST := .venv-lowest
-LOWEST_PYTHON ?= 3.10
-USER_EXTRAS := classify,datasets,demo,heif,lance,otio,quality,ray,remote,speech,tvl1,view,xlsx
+LOWEST_PYTHON ?= 3.14
+USER_EXTRAS := classify,datasets,demo,heif,lance,quality,ray,remote,speech,tvl1,view,xlsx
 WINDOWS := .venv-windows
 ARM := .venv-arm
 ARM_TESTS := tests/platforms/test_architectures.py tests/media/test_color_conversion.py tests/media/test_yuv_planes.py \
@@ -41,7 +40,7 @@ SKIPPED := build/skipped.txt
 # The oldest systems that docs/reference/platforms.md names, and each supported Python.
 PLATFORMS := x86_64-manylinux_2_28 aarch64-manylinux_2_35 x86_64-pc-windows-msvc aarch64-apple-darwin
 OLDEST_MACOS := 14.0
-PYTHON_VERSIONS := 3.10 3.11 3.12 3.13 3.14 3.15
+PYTHON_VERSIONS := 3.14 3.15
 
 # tests/conftest.py says which tests go to the same test process, and in which order.
 # One process for each core, at most three: each may need 3 GB of memory, and with the slow tests 7 GB.
@@ -146,11 +145,11 @@ resolve: | $(UV)
 
 # resolve/PYTHON/PLATFORM. The first command picks the versions that a user gets. With --only-binary, it would
 # fall back to an older release that has a wheel, where pip and uv start to compile the newest.
-# docopt, which num2words needs, has no wheel, but is one Python file.
+# docopt, which num2words needs, has no wheel, but is one Python file. OpenTimelineIO is compiled, as the manual says.
 resolve/%: COMPILE = MACOSX_DEPLOYMENT_TARGET=$(OLDEST_MACOS) $(UV) pip compile --quiet --python-version $(*D) --python-platform $(*F)
 resolve/%:
 	versions=$$($(COMPILE) --all-extras --constraint constraints.txt pyproject.toml) \
-		&& echo "$$versions" | $(COMPILE) --no-deps --only-binary :all: --no-binary docopt - >/dev/null
+		&& echo "$$versions" | $(COMPILE) --no-deps --only-binary :all: --no-binary docopt,opentimelineio - >/dev/null
 
 test-windows: smoke-windows
 	$(ONE_BLAS_THREAD) $(WINDOWS)/python -m pytest $(PARALLEL) $(QUICK)
@@ -210,14 +209,15 @@ $(LIBRARIES): $(READY)
 	$(INSTALL) accelerate lightning peft sentence-transformers 'dask[dataframe]' 'psycopg[binary]'
 	$(INSTALL) colorlog omegaconf shapely 'onnxruntime; $(HAS_OCR)' 'pyclipper; $(HAS_OCR)'
 	$(INSTALL) --no-deps 'rapidocr; $(HAS_OCR)'
+	$(INSTALL) opentimelineio otio-cmx3600-adapter otio-fcp-adapter
 	touch $@
 
 # The python3 of Apple's developer tools is 3.9.
-OLD_PYTHON = video_features needs Python 3.10 or newer, and $(PYTHON) is %d.%d. Install a newer one \
-	(on macOS: brew install python@3.13), then run: make $(or $(MAKECMDGOALS),demo) PYTHON=python3.13
+OLD_PYTHON = video_features needs Python 3.14 or newer, and $(PYTHON) is %d.%d. Install a newer one \
+	(on macOS: brew install python@3.14), then run: make $(or $(MAKECMDGOALS),demo) PYTHON=python3.14
 # A virtual environment links to the Python that has created it, which must not be a link that may disappear.
 $(BIN)/python:
-	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 10) else "$(OLD_PYTHON)" % sys.version_info[:2])'
+	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 14) else "$(OLD_PYTHON)" % sys.version_info[:2])'
 	"$$($(PYTHON) -c 'import os, sys; print(os.path.realpath(sys.executable))')" -m venv $(VENV)
 	$(BIN)/python -m pip install --upgrade pip
 
@@ -242,7 +242,7 @@ $(ACTIONLINT):
 $(POSTGRES):
 	micromamba create --yes --quiet --channel conda-forge --prefix $(CURDIR)/$@ postgresql pgvector
 
-# Snakemake needs a newer Python than our oldest, and conda-forge does not have it.
+# Snakemake and DVC pin many libraries, so they get an environment of their own.
 $(WORKFLOWS):
 	micromamba create --yes --quiet --channel conda-forge --prefix $(CURDIR)/$@ python=3.12 pip
 	$@/bin/python -m pip install --quiet snakemake dvc || { rm -rf $@; false; }

@@ -4,7 +4,7 @@ channels:
   - conda-forge
   - nodefaults
 dependencies:
-  - python>=3.10,<3.15  # some extras have no wheels for 3.15
+  - python=3.14  # some extras have no wheels for 3.15
   - pip
   - pip:
       - .[demo,transformers]

@@ -7,7 +7,7 @@ try:
 except ModuleNotFoundError as error:
     sys.exit(
         f"video_features is not installed in this environment ({error}). In the folder of main.py, run "
-        "`python -m pip install .` with Python 3.10 or newer, or `conda env create -f environment.yml`; "
+        "`python -m pip install .` with Python 3.14 or newer, or `conda env create -f environment.yml`; "
         "see docs/install.md"
     )
 

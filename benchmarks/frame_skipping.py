@@ -113,7 +113,9 @@ def measure_quality() -> None:
     baseline, rows = results[BASELINE][0], []
     for options, (hits, count) in results.items():
         same_video = sum(hit.video == other.video for hit, other in zip(hits, baseline, strict=True))
-        same_moment, labelled = (sum(map(Moment.overlaps, hits, others)) for others in (baseline, QUERIES.values()))
+        same_moment, labelled = (
+            sum(map(Moment.overlaps, hits, others, strict=False)) for others in (baseline, QUERIES.values())
+        )
         rows.append([f"`{options}`", count, *(f"{n} of {len(QUERIES)}" for n in (same_video, same_moment, labelled))])
         for (text, label), hit in zip(QUERIES.items(), hits, strict=True):
             if not hit.overlaps(label):

@@ -181,7 +181,7 @@ def main() -> int:
         default=",".join(PACKED_REQUIREMENTS),
         help="with --pack: what the other machine lacks  [default: %(default)s]",
     )
-    parser.add_argument("--python", default="3.12", help="with --pack: its Python version  [default: %(default)s]")
+    parser.add_argument("--python", default="3.14", help="with --pack: its Python version  [default: %(default)s]")
     options = parser.parse_args()
     if options.pack:
         pack(options.pack, [name for name in options.packages.split(",") if name], options.python)

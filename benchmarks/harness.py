@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -39,7 +39,6 @@ LINES_PER_PAGE = 5
 PR_SET_CHILD_SUBREAPER = 36  # from linux/prctl.h
 
 Command = Sequence[object]
-T = TypeVar("T")
 
 
 def cached(name: str, build: Callable[[Path], object]) -> Path:
@@ -166,7 +165,7 @@ def _wait_for_children() -> Iterator[resource.struct_rusage]:
             yield os.wait4(-1, 0)[2]
 
 
-def time_call(function: Callable[[], T]) -> tuple[float, T]:
+def time_call[T](function: Callable[[], T]) -> tuple[float, T]:
     """Return the seconds that a call in this process takes, and its result."""
     started = time.perf_counter()
     result = function()

@@ -20,7 +20,7 @@ buildah() {
     command buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs "$@"
 }
 
-# Debian with Python stands in for python:3.12-slim. It trusts the same certificates as this machine.
+# Debian with Python stands in for python:3.14-slim. It trusts the same certificates as this machine.
 container=$(buildah from scratch)
 root=$(buildah mount "$container")
 debootstrap --variant=minbase --include=python3-venv bookworm "$root" >/dev/null

@@ -12,10 +12,9 @@ scripts/debian.sh wine wine64 gcc-mingw-w64-x86-64-win32
 rm -rf "$folder"
 mkdir -p "$folder"
 
-# Python 3.12 needs CopyFile2, which Wine 8 lacks.
-micromamba create --yes --quiet --no-pyc --channel conda-forge --platform win-64 --prefix "$folder/conda" python=3.11
+micromamba create --yes --quiet --no-pyc --channel conda-forge --platform win-64 --prefix "$folder/conda" python=3.14
 site=$folder/conda/Lib/site-packages
-uv pip install --quiet --target "$site" --python-platform windows --python-version 3.11 \
+uv pip install --quiet --target "$site" --python-platform windows --python-version 3.14 \
     --constraint constraints.txt ".[$extras]"
 rm -r "$site/video_features"
 printf '%s\n' "Z:$PWD/src" "import wine_fixes" >"$site/video_features.pth"

@@ -1,5 +1,6 @@
-"""Makes two functions behave under Wine 8 as they do on Windows. windows.sh has Python import this at startup."""
+"""Makes three functions behave under Wine 8 as they do on Windows. windows.sh has Python import this at startup."""
 
+import _winapi
 import ntpath
 import os
 
@@ -23,5 +24,6 @@ def get_final_path_of_any_length(path):
         return "\\\\?\\" + ntpath.abspath(path).removeprefix("\\\\?\\")
 
 
+del _winapi.CopyFile2  # Wine lacks it. `shutil.copy2` then copies the bytes itself.
 os.symlink = refuse_symlink
 ntpath._getfinalpathname = get_final_path_of_any_length

@@ -159,13 +159,13 @@ def require_libraries_of_formats(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call() -> Generator[None, None, None]:
+def pytest_runtest_call() -> Generator[None]:
     with skipping_without_symlinks():
         return (yield)
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None]:
     """Select the caches and turn the network guard on or off, before fixtures of any scope are set up."""
     require_libraries_of_formats(item)
     has_downloads = item.get_closest_marker("downloads") is not None
@@ -504,7 +504,5 @@ def families_site(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[
 def installed_families(families_site: tuple[Path, dict[str, str]], monkeypatch: pytest.MonkeyPatch) -> None:
     """Install the test families for this process, as pip would."""
     site, modules = families_site
-    # The folder never changes. Python 3.11 can fail to invalidate its caches while a server's thread is importing.
-    with mock.patch("importlib.invalidate_caches"):
-        monkeypatch.syspath_prepend(site)
+    monkeypatch.syspath_prepend(site)
     monkeypatch.setattr(registry, "_modules", lambda: modules)

@@ -138,7 +138,7 @@ def test_the_wheel_extracts(programs: Path, bikes: Path, tmp_path: Path) -> None
 def test_error_names_the_newest_python_that_installs_a_library(metadata: Message, library: str) -> None:
     requirements = [Requirement(text) for text in metadata.get_all("Requires-Dist")]
     markers = [requirement.marker for requirement in requirements if requirement.name == library]
-    for minor in range(10, 16):
+    for minor in (14, 15):
         is_installed = any(marker.evaluate({"python_version": f"3.{minor}", "extra": "dev"}) for marker in markers)
         with mock.patch.object(sys, "version_info", (3, minor, 0)):
             assert ("only up to Python 3." in missing_extra_message("it", "dev", library)) != is_installed

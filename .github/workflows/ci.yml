@@ -27,7 +27,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11"  # newer Pythons get NumPy and PyAV releases with other type stubs
+          python-version: "3.14"
       - run: python -m pip install uv
       - run: make lint resolve
 
@@ -42,7 +42,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: scripts/bare_machine.sh make test
 
   linux:
@@ -50,11 +50,10 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {python: "3.10", targets: test}
-          - {python: "3.13", targets: test}
+          - {python: "3.14", targets: test}
           - {python: "3.15", targets: test}
-          - {python: "3.13", targets: test-tools test-slow}
-          - {python: "3.13", targets: smoke-pyav}
+          - {python: "3.14", targets: test-tools test-slow}
+          - {python: "3.14", targets: smoke-pyav}
           - {python: "3.15", targets: smoke-newest}
     runs-on: ubuntu-latest
     timeout-minutes: 90
@@ -79,7 +78,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [macos-latest, windows-latest]
-        python: ["3.10", "3.13", "3.15"]
+        python: ["3.14", "3.15"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     steps:
@@ -99,7 +98,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.10"
+          python-version: "3.14"
       - run: make test-lowest
 
   docs:
@@ -109,7 +108,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: python -m pip install uv
       - run: make docs
 
@@ -120,5 +119,5 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: make dist

@@ -20,7 +20,7 @@ jobs:
         targets: [debian-packages test-tools test-all, test-servers, test-nfs, smoke-image]
     runs-on: ubuntu-latest
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       # buildah mounts file systems, and User-Mode Linux keeps its memory in /dev/shm.
       options: --init --privileged --tmpfs /dev/shm:exec,size=8g
     timeout-minutes: 180
@@ -43,10 +43,10 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {python: "3.10", targets: test-tools test-slow}
+          - {python: "3.14", targets: test-tools test-slow}
           - {python: "3.15", targets: test-tools test-slow}
           - {python: "3.15", targets: test-newest}
-          - {python: "3.13", targets: resolve}
+          - {python: "3.14", targets: resolve}
     runs-on: ubuntu-latest
     timeout-minutes: 90
     env:

@@ -24,7 +24,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - run: make dist TAG="$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v7
         with:
@@ -40,7 +40,7 @@ jobs:
     steps:
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - uses: actions/download-artifact@v8
         with:
           name: dist

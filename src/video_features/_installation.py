@@ -30,7 +30,6 @@ OPENCV = "opencv-contrib-python-headless"
 OPENCV_PACKAGES = (OPENCV, "opencv-contrib-python", "opencv-python-headless", "opencv-python")
 # {package: module name} for packages that are imported under another name. None means that only data files are used.
 MODULES = {
-    "backports-zstd": "backports.zstd",
     "matplotlib": "matplotlib.figure",
     "open-clip-torch": "open_clip",
     "pillow": "PIL.Image",

@@ -14,7 +14,7 @@ from typing import Literal
 from .messages import AnyHint, Message, Setting, to_message
 
 # {optional library: the newest Python that it supports}. On a newer Python, our extras do not install the library.
-NEWEST_PYTHONS = {"h5py": (3, 14), "opentimelineio": (3, 13), "ray": (3, 14)}
+NEWEST_PYTHONS = {"h5py": (3, 14), "ray": (3, 14)}
 MAX_MESSAGE_CHARACTERS = 300  # the limit for quoting another library's error
 MAX_REPR_CHARACTERS = 100
 # Errors that prove that a path is missing or invalid. After any other error, such as EIO, the file may well exist.
@@ -112,7 +112,7 @@ class DamagedError(OutputError):
     )
 
     @classmethod
-    def at(cls, where: object, cause: str) -> "DamagedError":
+    def at(cls, where: object, cause: str) -> DamagedError:
         """Create the error for a damaged file, with instructions for repairing it."""
         return cls(Message("{}: {}", where, cause), hints=[cls.REPAIR_HINT])
 
@@ -283,8 +283,7 @@ def attach_hint(error: BaseException, hint: AnyHint) -> None:
     hints = vars(error).setdefault("vf_hints", [])
     if hint not in hints:
         hints.append(hint)
-        if sys.version_info >= (3, 11):
-            error.add_note(str(Message("{}", hint)))
+        error.add_note(str(Message("{}", hint)))
 
 
 def failure_reason(error: BaseException, location: str) -> str:

@@ -80,7 +80,7 @@ def find_listed(name: str, root: str) -> str | None:
     try:
         (found,) = vf.read_list("list.csv", video_root=root)
         identify(found.path)
-    except (vf.SettingsError, vf.MediaError):
+    except vf.SettingsError, vf.MediaError:
         return None
     return Path(found.path).relative_to(root).as_posix()
 

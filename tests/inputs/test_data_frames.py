@@ -189,7 +189,7 @@ def test_clock_times_from_read_excel_and_its_parquet_file():
 
 
 def test_time_with_a_zone_is_refused():
-    start = datetime.time(9, 30, 1, tzinfo=datetime.timezone.utc)
+    start = datetime.time(9, 30, 1, tzinfo=datetime.UTC)
     with pytest.raises(SettingsError, match="start must be a time"):
         vf.read_list(pd.DataFrame({"path": ["a.mp4"], "start": [start], "end": [2]}))
 

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import ast
 import dataclasses
 import gc
 import json
 import pickle
 import tracemalloc
-from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -511,19 +509,6 @@ def test_dataset_video_is_loaded_in_its_latest_version(tmp_path: Path, installed
         OutputError, match=r"has several colour outputs of 'a', such as .*\.parquet and .*a_colour\.json"
     ):
         load_features(tmp_path, video="a")
-
-
-def test_npy_header_is_parsed_again_after_a_thread_race(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    save(tmp_path, "save_numpy", make_features("resnet"))
-    parse, calls = ast.literal_eval, count()
-
-    def disturbed(text: str) -> Any:
-        if next(calls) % 2 == 0:
-            raise SystemError("AST constructor recursion depth mismatch")
-        return parse(text)
-
-    monkeypatch.setattr(ast, "literal_eval", disturbed)
-    check_equal(load_features(tmp_path), make_features("resnet"))
 
 
 def test_folder_of_videos_gets_one_line(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

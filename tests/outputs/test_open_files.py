@@ -72,16 +72,6 @@ def collect_by_index(names: list[str]) -> list[Any]:
 
 
 @needs_limit
-@pytest.mark.skipif(sys.version_info >= (3, 13), reason="a memory map keeps no file open")
-def test_collecting_too_many_arrays_names_the_limit() -> None:
-    extract_videos(NUM_VIDEOS)
-    with allowing_open_files(ENOUGH_FILES), pytest.raises(OutputError, match="`ulimit -n`") as raised:
-        [features.embeddings for features in iter_features("out")]
-    assert not isinstance(raised.value, DamagedError)
-
-
-@needs_limit
-@pytest.mark.skipif(sys.version_info < (3, 13), reason="each memory map keeps a file open")
 @pytest.mark.sample(quick=["numpy", "safetensors"], ci=8)
 @pytest.mark.parametrize("format", FORMATS)
 def test_collects_more_arrays_than_files_may_be_open(format: str) -> None:

@@ -48,4 +48,4 @@ def test_make_with_python_3_9_names_the_next_step(target: str, tmp_path: Path) -
     (tmp_path / "python").symlink_to(sys.executable)
     done = subprocess.run(["make", target, "PYTHON=./python old.py"], cwd=tmp_path, capture_output=True, text=True)
     assert done.returncode != 0 and not (tmp_path / ".venv").exists()
-    assert "is 3.9." in done.stderr and f"run: make {target} PYTHON=python3.13\n" in done.stderr
+    assert "is 3.9." in done.stderr and f"run: make {target} PYTHON=python3.14\n" in done.stderr

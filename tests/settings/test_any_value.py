@@ -182,7 +182,7 @@ def test_accepted_values_give_an_outcome_with_a_reason(
 def _is_small(name: str, value: Any) -> bool:
     try:
         return float(value) <= SMALL[name]
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return True  # refused
 
 

@@ -72,7 +72,8 @@ def is_older(package: str, first: str) -> bool:
 
 
 def lags_behind(library: str) -> bool:
-    return sys.version_info[:2] > NEWEST_PYTHONS[library] and importlib.util.find_spec(library) is None
+    newest = NEWEST_PYTHONS.get(library, (3, 13))  # OpenTimelineIO is compiled, by `make test-tools`
+    return sys.version_info[:2] > newest and importlib.util.find_spec(library) is None
 
 
 def require(library: str) -> ModuleType:

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol, TypeIs
 
 from ..errors import SettingsError
 from ..messages import Message, Setting
-
-if TYPE_CHECKING:
-    from typing_extensions import TypeIs
 
 SAVE_HINT = "save it as a Parquet or CSV file, and pass the file's path"
 COLUMN_HINT = "pass one of its columns as a list"

@@ -10,14 +10,12 @@ import functools
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ..errors import VideoFeaturesError
 from ..messages import ALIASES, Hint, Message, Setting, shell_quote, to_message
 from .log_once import warn_about_unsupported_libraries
 from .option_names import ALL_ALIASES, find_spellings
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True)
@@ -95,7 +93,7 @@ def render(source: str | BaseException, command: Interface | None = None) -> str
     return to_message(source).spell(command.spell)
 
 
-def names_keywords_as_written(function: Function) -> Function:
+def names_keywords_as_written[Function: Callable[..., Any]](function: Function) -> Function:
     """Decorate a function so that its errors name each setting as the caller did: `fps` or `extraction_fps`."""
 
     @functools.wraps(function)
@@ -122,7 +120,7 @@ def naming_unsupported_libraries() -> Iterator[None]:
         warn_about_unsupported_libraries()
 
 
-def names_unsupported_libraries(function: Function) -> Function:
+def names_unsupported_libraries[Function: Callable[..., Any]](function: Function) -> Function:
     """Run a public function within `naming_unsupported_libraries`."""
 
     @functools.wraps(function)

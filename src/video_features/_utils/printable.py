@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from yaml.representer import Representer, SafeRepresenter
 
-T = TypeVar("T")
 
-
-class PrintableList(list[T]):
+class PrintableList[T](list[T]):
     def __init__(self, items: Iterable[T] = (), describe: Callable[[list[T]], str] = repr) -> None:
         super().__init__(items)
         self._describe = describe
@@ -22,7 +20,7 @@ class PrintableList(list[T]):
         return list, (list(self),)
 
 
-class PrintableDict(dict[str, T]):
+class PrintableDict[T](dict[str, T]):
     def __init__(self, items: Iterable[tuple[str, T]] = (), describe: Callable[[dict[str, T]], str] = repr) -> None:
         super().__init__(items)
         self._describe = describe

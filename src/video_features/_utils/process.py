@@ -122,7 +122,7 @@ def iter_cgroup_folders(controller: str, root: Path) -> Iterator[Path]:
     """Yield the folders that may hold a controller's limits: this process's cgroups, v1 and v2, and their parents."""
     try:
         lines = (root / "proc/self/cgroup").read_text(encoding="utf-8").splitlines()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return
     for line in lines:
         _, controllers, group = line.split(":", 2)

@@ -7,17 +7,14 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from typing import Generic, TypeVar
 
 from .signals import POLL_SECONDS
-
-T = TypeVar("T")
 
 # How long `stop` waits for the thread. This is long enough for a blocked read from a camera to return its next frame.
 STOP_TIMEOUT_SECONDS = 0.25
 
 
-class ReadAhead(Generic[T]):
+class ReadAhead[T]:
     """Prefetches up to `limit` items. If the iterator raises, the consumer gets all earlier items before the error."""
 
     def __init__(self, limit: int) -> None:

@@ -9,9 +9,6 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from contextlib import contextmanager
-from typing import TypeVar
-
-T = TypeVar("T")
 
 SIGNALS = {signal.SIGINT, signal.SIGTERM}
 EXIT_INTERRUPTED = 130
@@ -92,7 +89,7 @@ def raise_if_stopped() -> None:
         raise KeyboardInterrupt
 
 
-def wait_for_result(future: Future[T]) -> T:
+def wait_for_result[T](future: Future[T]) -> T:
     """Like `future.result()`, but raises KeyboardInterrupt if this thread is canceled while waiting."""
     raise_if_stopped()
     # Poll if this thread can be canceled, and on Windows, where Ctrl-C does not interrupt a wait.

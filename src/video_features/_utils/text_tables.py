@@ -9,7 +9,7 @@ import sys
 import textwrap
 from collections.abc import Callable, Sequence
 from itertools import zip_longest
-from typing import TextIO, TypeVar
+from typing import TextIO
 
 from ..errors import escape_unprintable
 
@@ -22,14 +22,12 @@ MAX_LABEL_CHARS = 20  # leaves room for a download's bar, sizes, times and speed
 MAX_ROWS, ROWS_AT_EACH_END = 60, 5  # as in pandas
 ELLIPSIS = "…"
 
-T = TypeVar("T")
-
 
 def is_terminal(stream: TextIO | None) -> bool:
     """Like `stream.isatty()`. A standard stream may also be None, closed, or a logger with only `write` and `flush`."""
     try:
         return stream is not None and stream.isatty()
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return False
 
 
@@ -39,7 +37,7 @@ def get_terminal_columns(stream: TextIO | None) -> int | None:
         return None
     try:
         return os.get_terminal_size(stream.fileno()).columns or None
-    except (AttributeError, OSError, ValueError):  # a console without a file descriptor, such as an IDE's
+    except AttributeError, OSError, ValueError:  # a console without a file descriptor, such as an IDE's
         return DEFAULT_COLUMNS
 
 
@@ -68,7 +66,7 @@ def format_table(headers: Sequence[str], rows: Sequence[Sequence[str]], columns:
             break
         widths.append(min(width, remaining))
         remaining -= widths[-1]
-    return [COLUMN_GAP.join(map(_fit_cell, row, widths)).rstrip() for row in (headers, *rows)]
+    return [COLUMN_GAP.join(map(_fit_cell, row, widths, strict=False)).rstrip() for row in (headers, *rows)]
 
 
 def format_full_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
@@ -110,8 +108,8 @@ def _shrink_widest(widths: list[int], available: int) -> list[int]:
 
 
 def _wrap_row(cells: Sequence[str], widths: Sequence[int]) -> list[str]:
-    lines = zip_longest(*map(_wrap_cell, cells, widths), fillvalue="")
-    return [COLUMN_GAP.join(map(_pad, line, widths)).rstrip() for line in lines]
+    lines = zip_longest(*map(_wrap_cell, cells, widths, strict=False), fillvalue="")
+    return [COLUMN_GAP.join(map(_pad, line, widths, strict=False)).rstrip() for line in lines]
 
 
 def _wrap_cell(text: str, width: int) -> list[str]:
@@ -157,7 +155,7 @@ def escape_html(text: str) -> str:
     return html.escape(escape_unprintable(text)).replace("$", "<span>$</span>")
 
 
-def shorten_rows(items: Sequence[T], format_row: Callable[[T], list[str]]) -> list[list[str]]:
+def shorten_rows[T](items: Sequence[T], format_row: Callable[[T], list[str]]) -> list[list[str]]:
     """Format all items or, if there are many, the first and the last ones with a row of ellipses in between."""
     if len(items) <= MAX_ROWS:
         return list(map(format_row, items))

@@ -83,7 +83,7 @@ def handle_errors(*, as_json: bool = False, quiet: bool = False) -> Iterator[Non
     try:
         with naming_unsupported_libraries():
             yield
-    except (click.ClickException, click.Abort, click.exceptions.Exit):  # `RootGroup.main` handles them
+    except click.ClickException, click.Abort, click.exceptions.Exit:  # `RootGroup.main` handles them
         raise
     except KeyboardInterrupt:
         click.echo(json.dumps({"event": "interrupted"}) if as_json else "interrupted", err=True)

@@ -219,7 +219,7 @@ class CutJob:
     def num_sources(self) -> int:
         return len(self._by_source)
 
-    def run(self, observer: Observer) -> Generator[tuple[int, Clip], None, None]:
+    def run(self, observer: Observer) -> Generator[tuple[int, Clip]]:
         """Yield (row index, outcome) as each row finishes. metadata.csv is updated even if the run is interrupted."""
         raise_on_interrupt()  # from here on, Ctrl-C must run the cleanup instead of exiting at once
         with closing(observer), self._open_folder() as folder:

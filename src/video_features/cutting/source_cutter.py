@@ -67,7 +67,7 @@ class SourceCutter:
         self._location = tasks[0].video.path
         self._identity = tasks[0].identity
 
-    def run(self) -> Generator[CutResult, None, None]:
+    def run(self) -> Generator[CutResult]:
         """Yield (task, result) for each task. If a clip fails, its exception is yielded as the result."""
         unfinished = dict.fromkeys(self._tasks)
         try:

@@ -314,7 +314,7 @@ class ExtractorCore:
         source_fps: float | None = None,
         start_seconds: float | None = None,
         end_seconds: float | None = None,
-    ) -> Generator[Features, None, None]:
+    ) -> Generator[Features]:
         """See `Extractor.iter_extract`."""
         converted = as_source(convert_pipe(source))
         is_live = is_live_source(converted.source if isinstance(converted, Video) else converted)
@@ -342,7 +342,7 @@ class ExtractorCore:
 
     def iter_pieces(
         self, source: MediaSource, cells: Mapping[str, Any] | None, *, is_live: bool
-    ) -> Generator[Features, None, None]:
+    ) -> Generator[Features]:
         """Yield the time steps of an open source as they become available, and close the source."""
 
         def create_pipeline() -> FeaturePipeline:
@@ -423,7 +423,7 @@ class ExtractorCore:
             texts = _find_sentence_segments(shots, bounds)
             segments: Sequence[Segment | None] = list(texts)
         elif shots is not None:
-            segments = list(map(to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist()))
+            segments = list(map(to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist(), strict=False))
         elif self.table is not None:
             listed = self.table.get_segments(source)
             self._warn_if_beyond_end(source, listed)
@@ -712,7 +712,7 @@ def model_cache_key(settings: FeatureSettings) -> str:
     try:
         code = code_digest(type(settings).__module__)
     # A model defined in a notebook has no source file. Its code is hashed into `Stream.configuration` instead.
-    except (AttributeError, KeyError, OSError):
+    except AttributeError, KeyError, OSError:
         code = code_digest(__name__)
     key = [values, code, get_library_versions()]
     return json.dumps(key, default=str, sort_keys=True)

@@ -26,7 +26,7 @@ def find_embed_texts(family: object) -> EmbedTexts | None:
     try:
         signature = inspect.signature(method)
         signature.bind("model", "texts")
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     has_optional_texts = any(item.default is not item.empty for item in list(signature.parameters.values())[:2])
     return None if has_optional_texts else method  # as in the helper `embed_texts(self, texts, normalize=True)`

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypedDict, Unpack
 
 import numpy as np
 
@@ -30,7 +30,6 @@ from .time_steps import StepJoiner, TimedEmbedding, TimeSteps
 
 if TYPE_CHECKING:
     from torch import nn
-    from typing_extensions import Unpack
 
     from ..runtimes.model_runner import ModelRunner
 
@@ -44,7 +43,6 @@ LARGE_EMBEDDING_SIZE = 1 << 14
 # A placeholder for `embedding_shape`, until a `ModelProbe` has run the model to find the shape.
 UNKNOWN_SHAPE = (-1,)
 
-T = TypeVar("T")
 
 EmbeddingShape = tuple[int, ...] | Callable[[int, int], tuple[int, ...]]
 
@@ -435,7 +433,7 @@ def is_unit_length(stream: Stream, key: str) -> bool:
     return stream.is_normalized and key not in stream.integer_dtypes and stream.parts.get(key) != ()
 
 
-def copy_with(original: T, changes: Mapping[str, Any]) -> T:
+def copy_with[T](original: T, changes: Mapping[str, Any]) -> T:
     """Return a shallow copy with some attributes replaced. Raises TypeError for an unknown name.
 
     No constructor runs: the constructor of a plug-in's subclass may take other arguments, or wrap a field twice.

@@ -139,7 +139,7 @@ def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
     try:
         with os.scandir(os.fspath(source)) as entries:
             suffixes = {PurePath(entry.name).suffix.lower() for entry in entries if not is_system_file(entry.name)}
-    except (OSError, ValueError):  # not a folder
+    except OSError, ValueError:  # not a folder
         return
     has_images = not suffixes.isdisjoint((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES))
     if has_images and (has_fps or suffixes.isdisjoint(VIDEO_SUFFIXES)):

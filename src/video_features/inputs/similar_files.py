@@ -48,7 +48,7 @@ def _find_similar_file(path: Path) -> Path | None:
     try:
         with os.scandir(path.parent) as entries:
             names = [entry.name for entry in islice(entries, MAX_ENTRIES) if not is_system_file(entry.name)]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     digits = re.findall(r"\d+", path.stem)
     # Compare stems, because a shared extension would make all short names similar.

@@ -80,7 +80,7 @@ class VideoReader:
         self._on_sample = on_sample
         self._file_properties = {"path": source.identity.address, "name": source.identity.name}
         self._on_file_property = on_file_property
-        self._iteration: Generator[RGB, None, None] | None = None
+        self._iteration: Generator[RGB] | None = None
         self._iteration_pid = 0  # the process that began the iteration
 
     def __getstate__(self) -> dict[str, Any]:
@@ -309,7 +309,7 @@ class VideoReader:
         assert frames is not None
         return frames
 
-    def _decode_all(self) -> Generator[RGB, None, None]:
+    def _decode_all(self) -> Generator[RGB]:
         """Yield each frame of the time range.
 
         Frames are numbered from the file's packets. If decoding contradicts these numbers, renumber the frames, and
@@ -331,7 +331,7 @@ class VideoReader:
             return
         yield from self._decode(self._indices[num_yielded:])
 
-    def _decode(self, wanted: Sequence[int]) -> Generator[RGB, None, None]:
+    def _decode(self, wanted: Sequence[int]) -> Generator[RGB]:
         """Yield the frames of the file with these ascending indices."""
         with closing(self._locator.decode(wanted, self._on_sample)) as frames:
             for frame in frames:

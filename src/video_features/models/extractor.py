@@ -120,7 +120,7 @@ class Extractor:
         source_fps: float | None = None,
         start_seconds: float | None = None,
         end_seconds: float | None = None,
-    ) -> Generator[Features, None, None]:
+    ) -> Generator[Features]:
         """Yield the features of one video in pieces, while it is read. Leaving the loop stops the work.
 
         It takes the same arguments as `extract`. A generator of frames or a pipe may be endless. Such a source is read

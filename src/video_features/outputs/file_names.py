@@ -227,5 +227,5 @@ class NameLimits:
             max_name = os.pathconf(root, "PC_NAME_MAX")
             max_path = os.pathconf(root, "PC_PATH_MAX") - 1  # the limit includes the terminating zero
             return cls(min(cls.name, max_name), max_path, len(os.fsencode(root)) + 1)
-        except (AttributeError, OSError, ValueError):  # Windows, object storage, or no known limit
+        except AttributeError, OSError, ValueError:  # Windows, object storage, or no known limit
             return cls()

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from functools import cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from .._utils.process import get_architecture
 from ..media import Identity, MediaSource, Track
@@ -28,7 +28,6 @@ from ..weights.copies import get_original_sha256, is_copy_source
 from .metadata_format import FORMAT_VERSION, IMPLIED_KEY, VERSION_KEY, get_former_defaults, upgrade_metadata
 from .model_signature import ModelSignature
 
-T = TypeVar("T")
 JSON_TYPES = {"str": str, "int": int, "float": int | float, "list": list, "dict": dict, "None": type(None)}
 
 RECORDED_LIBRARIES = (
@@ -575,7 +574,7 @@ def _omit_defaults(settings: Mapping[str, Any], defaults: Mapping[str, Any]) -> 
     return {name: value for name, value in settings.items() if name not in defaults or value != defaults[name]}
 
 
-def _from_known_keys(cls: type[T], data: Mapping[str, Any]) -> T:
+def _from_known_keys[T](cls: type[T], data: Mapping[str, Any]) -> T:
     """Build a dataclass from JSON, ignoring keys of other versions. Raises ValueError for a value of the wrong type."""
     field_types = _get_field_types(cls)  # type: ignore[arg-type]  # classes are hashable
     values = {name: value for name, value in data.items() if name in field_types}

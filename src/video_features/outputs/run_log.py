@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import cache, partial
 from operator import itemgetter
 from pathlib import Path
@@ -57,7 +57,7 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
         key["path"] = None  # a later run cannot locate an in-memory array
     host, _, process = outcome.worker.rpartition(":")  # "host:pid"; without a worker, this process is logged
     reason = to_message(outcome.reason)
-    entry = {"time": datetime.now(timezone.utc).isoformat(timespec="milliseconds"), **outcome.as_json()}
+    entry = {"time": datetime.now(UTC).isoformat(timespec="milliseconds"), **outcome.as_json()}
     # Keep its hints and setting names, so that they can be rendered as CLI options or as Python arguments.
     if not reason.is_plain:
         entry["reason_parts"] = reason.as_json()
@@ -135,7 +135,7 @@ class RunLog:
             self._storage.write(self._end_file, b"")  # the list may have grown since the last run
         # `unregister_run` may remove the run file only if it did not exist before this call.
         self._new_run_file = None if self._exists_locally(name) else name
-        content["started_at"] = datetime.now(timezone.utc).isoformat()  # copying a folder changes the files' times
+        content["started_at"] = datetime.now(UTC).isoformat()  # copying a folder changes the files' times
         self._storage.write(name, json.dumps(content).encode())
         if replaces and self._run_file not in ("", name):
             self._storage.remove([self._run_file])
@@ -201,7 +201,7 @@ class RunLog:
                 if file.videos is not None:
                     videos = [create_listed_video(*_parse_video_key(key)) for key in file.videos]
                 folders = list(map(parse_location, file.folders))
-                started_at = datetime.fromtimestamp(file.started_at, timezone.utc)
+                started_at = datetime.fromtimestamp(file.started_at, UTC)
                 run = parse_header(file.header)
                 runs.append(replace(run, videos=videos, folders=folders, started_at=started_at, num_videos=num_videos))
         if not runs:

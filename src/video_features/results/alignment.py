@@ -20,7 +20,7 @@ import numpy.typing as npt
 
 from ..errors import SettingsError, short_repr
 from ..messages import Message
-from .features import Array, Features, Outcome
+from .features import Features, Outcome
 from .lazy_arrays import LazyArrays
 from .selectors import matches_selector
 from .time_ranges import NANOSECONDS, Times, check_timestamps, has_uneven_steps, to_nanosecond_ranges
@@ -33,7 +33,7 @@ MILLISECOND = NANOSECONDS // 1000
 EDGE_TOLERANCE = 2  # nanoseconds; the edges of equal cells are rounded
 
 
-def align(
+def align[Array](
     features: Iterable[Features[Array] | Outcome] | Mapping[str, Features[Array] | Outcome],
     *,
     step_seconds: float | None = None,

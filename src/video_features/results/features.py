@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from numbers import Real
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, SupportsIndex, cast, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, SupportsIndex, cast, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -29,13 +29,6 @@ from .vectors import holds_words
 if TYPE_CHECKING:
     import pandas as pd
     from matplotlib.figure import Figure
-    from typing_extensions import TypeVar  # `typing.TypeVar` has no default before Python 3.13
-
-    Array = TypeVar("Array", default=npt.NDArray[np.floating[Any]])
-else:
-    from typing import TypeVar
-
-    Array = TypeVar("Array")
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +49,7 @@ class _DictMethod:
 
 
 @dataclass(frozen=True, eq=False)
-class Features(Generic[Array]):
+class Features[Array = npt.NDArray[np.floating[Any]]]:
     """One feature of one video, as a sequence of N time steps. Axis 0 of every array is the time step.
 
     `np.asarray(features)` is `embeddings`, `features[2]` one embedding, and `features[1:3]` the `Features` of those

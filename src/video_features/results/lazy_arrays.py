@@ -5,9 +5,8 @@ from __future__ import annotations
 import copy
 import io
 import math
-import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
@@ -20,10 +19,9 @@ from ..errors import DamagedError, OutputError, describe_os_error, is_access_err
 from .memory_maps import map_array
 
 # Arrays below this size are copied instead of staying memory-mapped, because a process may have only so many memory
-# maps: about 65,000 on Linux, and before Python 3.13 no more than its open files.
+# maps: about 65,000 on Linux.
 MIN_MAPPED_BYTES = 1 << 23
 MAX_READ_BYTES = 1 << 18  # for a smaller file, reading it is faster than memory-mapping it
-_NPY_HEADER_LOCK = threading.Lock()  # see `load_npy`
 
 
 class NpyHeader(NamedTuple):
@@ -194,16 +192,6 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         return f"LazyArrays({', '.join(f'{key!r}: {items[key]}' for key in self._keys)})"
 
 
-def load_npy(file: Path | IO[bytes], **options: Any) -> Any:
-    """Call `np.load` with retries: Python 3.11 raises SystemError if two threads parse a header at the same time."""
-    for _ in range(3):
-        with suppress(SystemError):
-            return np.load(file, **options)
-        if not isinstance(file, Path):
-            file.seek(0)
-    return np.load(file, **options)
-
-
 def parse_npy(content: bytes) -> npt.NDArray[Any]:
     """Return a read-only view of a `.npy` file's content, much faster than `np.load`. Raises ValueError."""
     file = io.BytesIO(content)
@@ -216,8 +204,7 @@ def read_npy_header(file: IO[bytes]) -> NpyHeader:
     is_version_1 = np.lib.format.read_magic(file) == (1, 0)
     length = file.read(2 if is_version_1 else 4)  # the header's length is a uint16, or from version 2 on a uint32
     header = length + file.read(int.from_bytes(length, "little"))
-    with _NPY_HEADER_LOCK:
-        return _parse_npy_header(header, is_version_1)
+    return _parse_npy_header(header, is_version_1)
 
 
 @lru_cache(maxsize=4096)  # parsing is slower than reading, and many videos have identical headers

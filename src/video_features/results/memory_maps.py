@@ -1,4 +1,4 @@
-"""Memory-maps arrays without keeping their files open, which Python allows since 3.13.
+"""Memory-maps arrays without keeping their files open.
 
 `np.memmap` keeps a file open for each array. A terminal on macOS allows only 256 open files, which is fewer than the
 videos of most datasets.
@@ -44,6 +44,6 @@ def map_array(
 def _map_file(descriptor: int, start: int, length: int, *, is_writable: bool) -> mmap.mmap:
     """Map a range of a file. A writable mapping is copy-on-write."""
     access = mmap.ACCESS_COPY if is_writable else mmap.ACCESS_READ
-    if sys.version_info >= (3, 13) and sys.platform != "win32":  # Windows allows millions of handles
+    if sys.platform != "win32":  # Windows allows millions of handles
         return mmap.mmap(descriptor, length, access=access, offset=start, trackfd=False)
     return mmap.mmap(descriptor, length, access=access, offset=start)

@@ -102,7 +102,7 @@ class StepLookup:
         return cumulative[self.stops] - cumulative[self.firsts]
 
     def slices(self) -> list[slice]:
-        return list(map(slice, self.firsts.tolist(), self.stops.tolist()))
+        return list(map(slice, self.firsts.tolist(), self.stops.tolist(), strict=False))
 
     def without_edges(self) -> StepLookup:
         """Drop each range's first and last step, except at the ends of the video, or if no step would remain."""

@@ -80,7 +80,7 @@ def has_vector_shapes(
 
     `settings` and `measures` are those of the output's metadata.
     """
-    has_measurements = bool(measures) or any(map(is_measurement, shapes, shapes.values()))
+    has_measurements = bool(measures) or any(map(is_measurement, shapes, shapes.values(), strict=False))
     return (
         bool(shapes)
         and not has_measurements

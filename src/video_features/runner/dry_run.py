@@ -165,7 +165,7 @@ class AliasedDict(dict[str, Any]):
         return super().__contains__(key) or key in self.aliases
 
     def get(self, key: str, default: Any = None) -> Any:
-        return self[key] if key in self else default  # noqa: SIM401
+        return self[key] if key in self else default
 
 
 def plan_videos(request: Request) -> Iterator[Plan]:

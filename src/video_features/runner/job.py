@@ -161,7 +161,7 @@ class Job:
 
     def _process_videos(
         self, scheduler: Scheduler, executor: Executor, notices: RunNotices, observer: Observer, *, is_writable: bool
-    ) -> Generator[Outcome, None, None]:
+    ) -> Generator[Outcome]:
         """Yield the scheduler's outcomes. For a dataset format, finished videos are packed into shards meanwhile."""
         context, run = self.prepared.context, self.prepared.run
         packer = create_background_packer(context.sink, context.provenance.values(), run.claim_seconds)

@@ -47,7 +47,7 @@ class RunSummary:
         return self.text
 
 
-class Run(Generator[Outcome, None, None]):
+class Run(Generator[Outcome]):
     """The lazy result of `extract` or `convert`. Iterate over its outcomes, or call `run` to do all the work.
 
     It is consumed once, like a generator, and `close` stops it. Discarding a run before it starts emits a

@@ -84,7 +84,7 @@ class RecipeFolder:
         digest, *sizes = self.index[key]
         if digest != input_digest or len(sizes) != len(files):
             return False
-        return all(map(self._can_stay, files, sizes, files.values()))
+        return all(map(self._can_stay, files, sizes, files.values(), strict=False))
 
     def _can_stay(self, name: str, size: int, compare: Comparison) -> bool:
         """Return whether a file needs no rewriting. An unchanged file costs one `stat`."""

@@ -64,8 +64,8 @@ def fill_gaps(features: Features) -> Rows:
     leading, trailing = _count_outer_rows(features, source, gaps, stride)
     total = _get_requested_rows(settings)
     if total is not None:
-        leading = max(0, min(leading, total - repeats.sum()))
-        trailing = max(0, total - repeats.sum() - leading) if gaps[:, 1].max() > ends[-1] else 0
+        leading = max(0, min(leading, total - int(repeats.sum())))
+        trailing = max(0, total - int(repeats.sum()) - leading) if gaps[:, 1].max() > ends[-1] else 0
     repeats[0] += leading
     repeats[-1] += trailing
     return np.repeat(rows, repeats)

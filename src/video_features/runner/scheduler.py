@@ -176,7 +176,7 @@ class Scheduler:
     def _has_waiting_tasks(self) -> bool:
         return bool(self._deferred or self._claims.held_elsewhere or self._claims.busy_archives)
 
-    def _look_up_all(self, groups: Iterable[Task | ArchiveTasks]) -> Generator[_LookedUp, None, None]:
+    def _look_up_all(self, groups: Iterable[Task | ArchiveTasks]) -> Generator[_LookedUp]:
         storage = self._context.sink.storage
         concurrency = 1 if storage is None else storage.concurrency
         tasks = self._claims.claim_archives(groups) if self._write_error is None else flatten_tasks(groups)

@@ -30,7 +30,7 @@ class Conversion(TypedDict):
     error: str | None
 
 
-def cacheable_conversion(convert: Callable[P, dict[str, Any]]) -> Callable[P, Conversion]:
+def cacheable_conversion[**P](convert: Callable[P, dict[str, Any]]) -> Callable[P, Conversion]:
     """Wrap a function so that it returns a `Conversion`, which holds either its result or its ConversionError.
 
     A failure can then be cached on disk like a result, so that later runs do not repeat the attempt.

@@ -7,12 +7,9 @@ import threading
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from .._utils.process import on_fork
 from .devices import is_out_of_memory
-
-T = TypeVar("T")
 
 # All models share this lock, because concurrent passes slow each other down. The lock is reentrant because on MPS, the
 # caller of a pass already holds it.
@@ -41,7 +38,7 @@ def exclusive_forward() -> Iterator[None]:
             raise
 
 
-def retry_on_oom(function: Callable[[], T]) -> T:
+def retry_on_oom[T](function: Callable[[], T]) -> T:
     """Call a function that allocates GPU memory. If memory runs out, retry once while no forward pass is running."""
     try:
         return function()

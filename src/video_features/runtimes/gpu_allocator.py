@@ -10,7 +10,6 @@ import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from .._utils.log_once import log_once
 from .._utils.logs import log_and_ignore
@@ -21,7 +20,6 @@ from .memory_budget import format_gigabytes
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 OPTION_VARIABLES = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")
 # Keep the allocator from splitting large blocks. Otherwise, a small, long-lived tensor can occupy part of a block of
@@ -108,7 +106,7 @@ def _set_options(options: str) -> None:
         torch.cuda.memory._set_allocator_settings(options)
 
 
-def retry_with_spilling(function: Callable[[], T]) -> T:
+def retry_with_spilling[T](function: Callable[[], T]) -> T:
     """Call a function that needs GPU memory and cannot use a smaller batch.
 
     If it exceeds the limit that `configure_allocator` sets on Windows and WSL, remove the limit and retry. The driver

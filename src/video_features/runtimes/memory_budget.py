@@ -13,10 +13,9 @@ import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
-from queue import Empty
+from queue import Empty, SimpleQueue
 
 from .._utils.logs import log_and_ignore
-from .._utils.message_queue import MessageQueue
 from .._utils.process import available_cpus, iter_cgroup_folders, on_fork
 from .._utils.signals import POLL_SECONDS, raise_if_stopped
 from ..settings import RunSettings
@@ -34,10 +33,10 @@ FALLBACK_BYTES = 8 * 10**9  # if the system does not report its memory
 class MemoryReservation:
     """Bytes that count against the budget until `release`, or until this object is garbage-collected."""
 
-    def __init__(self, freed: MessageQueue[MemoryReservation], size: int, *, is_frame: bool) -> None:
+    def __init__(self, freed: SimpleQueue[MemoryReservation], size: int, *, is_frame: bool) -> None:
         self.size = size
         self.is_frame = is_frame
-        self._freed: MessageQueue[MemoryReservation] | None = freed
+        self._freed: SimpleQueue[MemoryReservation] | None = freed
 
     def release(self) -> None:
         freed = self._freed
@@ -56,7 +55,7 @@ class MemoryBudget:
     def __init__(self, limit: int) -> None:
         self.limit = limit
         self._lock = threading.Lock()
-        self._freed: MessageQueue[MemoryReservation] = MessageQueue()
+        self._freed: SimpleQueue[MemoryReservation] = SimpleQueue()
         self._frame_bytes = 0  # frames that are not preprocessed yet
         self._other_bytes = 0
 

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 SPAWN_ADVICE = (
     'start the workers with "spawn": DataLoader(…, multiprocessing_context="spawn"), '
@@ -153,7 +152,7 @@ class ModelRunner:
             total_bytes += num_bytes
         return results, total_bytes
 
-    def generate(
+    def generate[T](
         self, function: Callable[[Session, Sequence[Any]], Sequence[T]], inputs: Sequence[Any], size: int | None = None
     ) -> list[T]:
         """Call `function`, which returns one result per input, in a session. Padding repeats the last input."""
@@ -166,7 +165,7 @@ class ModelRunner:
         batches = self._run_splitting(runtime, run, inputs, size)
         return [result for count, results in batches for result in results[:count]]
 
-    def _run_splitting(
+    def _run_splitting[T](
         self, runtime: Runtime, run: Callable[[Sequence[Any]], T], inputs: Sequence[Any], size: int | None
     ) -> Iterator[tuple[int, T]]:
         """Run the inputs, halving the batch size while memory runs out. Yield each batch's unpadded size and result.

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cache, partial
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import torch
@@ -29,7 +29,6 @@ from .triton_overrides import disable_triton_overrides
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 # The device types on which PyTorch also preprocesses frames. On a CPU, PIL and NumPy are faster.
 PREPROCESSING_DEVICES = ("cuda",)
@@ -132,7 +131,7 @@ class TorchRuntime:
         features_copy = self._start_copy(features, features.dtype if keeps_float64 else torch.float32)
         return features_copy, None if logits is None else self._start_copy(logits)
 
-    def _run(self, method: str, inputs: Sequence[Any], copy: Callable[[Any], T]) -> T:
+    def _run[T](self, method: str, inputs: Sequence[Any], copy: Callable[[Any], T]) -> T:
         """Run one pass, and return `copy(outputs)`.
 
         The copy is made before the next pass can start, because a model may write each result into the same tensor, as
@@ -156,7 +155,7 @@ class TorchRuntime:
         if self.graphs is not None:
             self.graphs = CudaGraphRunner()  # captured graphs refer to the old weights
 
-    def _run_batch(self, method: str, batch: Any, copy: Callable[[Any], T]) -> T:
+    def _run_batch[T](self, method: str, batch: Any, copy: Callable[[Any], T]) -> T:
         with self._forward_context():
             run = partial(self._call_model, method)
             outputs = run(batch) if self.graphs is None else self.graphs.run(method, run, batch)

@@ -42,7 +42,7 @@ def parse_model_kwargs(value: object) -> ModelKwargs:
             raise SettingsError(Message("{model_kwargs}: {} is given more than once", name))
         try:
             parsed[name] = _to_plain_value(item)
-        except (ValueError, TypeError, RecursionError):
+        except ValueError, TypeError, RecursionError:
             cause = Message(
                 "{model_kwargs}: {} must be a number, a boolean, a word or a list of these, got {}",
                 name,
@@ -87,7 +87,7 @@ def _parse_text(text: str) -> Any:
         return BOOLEANS[text.lower()]
     try:
         literal = ast.literal_eval(text)
-    except (ValueError, SyntaxError):
+    except ValueError, SyntaxError:
         if not PLAIN_WORD.fullmatch(text):
             raise ValueError from None
         return str(text)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator,
 from fractions import Fraction
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from .._utils.data_frames import COLUMN_HINT, SAVE_HINT, reject_data_frame
 from .._utils.option_names import BOOLEANS
@@ -33,7 +33,6 @@ from .yaml_values import QuotedString, RawMapping
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 ANY_PART = "NAME"  # stands for a part that the user names, as in `questions.NAME`
 NULL_WORDS = ("null", "none")
@@ -91,7 +90,7 @@ def coerce(name: str | Setting, value: Any, annotation: Any) -> Any:
     try:
         return _CONVERTERS[target_type](value)
     # RuntimeError: an unknown user in `~name`, or a RecursionError from deeply nested brackets.
-    except (ValueError, TypeError, LookupError, ArithmeticError, RuntimeError):
+    except ValueError, TypeError, LookupError, ArithmeticError, RuntimeError:
         cause = Message("{} must be {}, got {}", name, _DESCRIPTIONS[target_type], short_repr(value))
         raise SettingsError(cause, hints=_suggest_modules(name, value)) from None
 
@@ -229,7 +228,7 @@ def _to_words(value: Any) -> tuple[str, ...]:
     return words
 
 
-def _to_numbers(convert: Callable[[str], T], value: Any) -> tuple[T, ...]:
+def _to_numbers[T](convert: Callable[[str], T], value: Any) -> tuple[T, ...]:
     # Reject a bare number: `crops: 5` more likely means five crops than the list [5].
     if convert is _to_int and str(value).isdigit():
         raise ValueError
@@ -372,7 +371,7 @@ def _check_no_part_in_value(field: str, value: Any, setting_names: Collection[st
     )
 
 
-def parse_settings(
+def parse_settings[T](
     cls: type[T], values: Mapping[str, Any], *, owner: str, extra_names: Collection[str] = (), see: str = ""
 ) -> T:
     """Build a settings object from values that may be command-line strings.

@@ -14,9 +14,7 @@ import inspect
 from dataclasses import Field
 from enum import Enum, auto
 from functools import lru_cache
-from typing import Any, ClassVar, TypeVar, get_type_hints
-
-Class = TypeVar("Class", bound=type[Any])
+from typing import Any, ClassVar, get_type_hints
 
 
 class Group(Enum):
@@ -66,7 +64,7 @@ _declarations: dict[str, dict[type, Field[Any]]] = {}  # {name: {shared class: i
 _names_by_group: dict[Group, list[str]] = {group: [] for group in Group}
 
 
-def shared_settings(cls: Class) -> Class:
+def shared_settings[Class: type[Any]](cls: Class) -> Class:
     """Register the settings that a base class adds. Put this above `@dataclass`."""
     for name in inspect.get_annotations(cls):
         field = cls.__dataclass_fields__[name]

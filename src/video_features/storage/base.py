@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import IO, NamedTuple, TypeVar
+from typing import IO, NamedTuple
 
 from .atomic_write import fsync_path, remove_temporary, translate_write_errors
 from .concurrency import map_concurrently
@@ -23,8 +23,6 @@ from .paths.locations import Location, join_location
 
 # The name of the lock and the temporary files that a process uses while it packs per-video outputs into shards.
 PACKING_LOCK_NAME = "packing"
-T = TypeVar("T")
-Item = TypeVar("Item")
 
 # For small reads, such as file headers. Since Python 3.14, the default buffer would read 128 KiB.
 SMALL_BUFFER_BYTES = 8192
@@ -177,6 +175,6 @@ class Storage(ABC):
         root = self.local_path("")
         return None if root is None else read_claim_holder(root, root / name)
 
-    def map(self, function: Callable[[Item], T], items: Iterable[Item]) -> Iterator[T]:
+    def map[Item, T](self, function: Callable[[Item], T], items: Iterable[Item]) -> Iterator[T]:
         """Map a function that does file I/O over the items, concurrently in object storage."""
         return map_concurrently(function, items, self.concurrency)

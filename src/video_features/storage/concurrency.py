@@ -7,17 +7,11 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Generic, TypeVar
 
 from .._utils.signals import set_stop_condition, wait_for_result
 
-T = TypeVar("T")
-Item = TypeVar("Item")
 
-
-def map_concurrently(
-    function: Callable[[Item], T], items: Iterable[Item], max_workers: int
-) -> Generator[T, None, None]:
+def map_concurrently[Item, T](function: Callable[[Item], T], items: Iterable[Item], max_workers: int) -> Generator[T]:
     """Yield `function(item)` in order, computed slightly ahead in threads. With one worker, this is a plain `map`.
 
     If a call raises, the calls that are still running finish before the error propagates. A KeyboardInterrupt
@@ -44,7 +38,7 @@ def map_concurrently(
         pool.stop()
 
 
-class _DaemonThreadPool(Generic[Item, T]):
+class _DaemonThreadPool[Item, T]:
     """Calls a function in threads. Unlike with ThreadPoolExecutor, Python does not wait for the threads at exit."""
 
     def __init__(self, function: Callable[[Item], T], max_workers: int) -> None:

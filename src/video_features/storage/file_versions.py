@@ -57,7 +57,7 @@ def is_unchanged_at(path: str, saved: FileFacts) -> bool:
     member = split_member_path(path)
     try:
         status = os.stat(path) if member is None else stat_archive(member.archive)  # noqa: PTH116  # a Path is slower
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     size = status.st_size if member is None else None
     return saved.modified_ns is not None and is_unchanged(saved, _Status(size, status.st_mtime_ns))

@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from functools import cached_property
-from typing import Generic, TypeVar
 
 from .._utils.logs import log_and_ignore
 from ..errors import OutputError, describe_os_error
@@ -45,10 +44,7 @@ class WrittenFile:
         return f"{json.dumps(asdict(self), default=str)}\n".encode()
 
 
-Entry = TypeVar("Entry", bound=WrittenFile)
-
-
-class Journal(Generic[Entry]):
+class Journal[Entry: WrittenFile]:
     """A list of the files that were written into a folder, by their relative names. It is read on first use.
 
     An entry is added just before each file is renamed into place. So after a crash at any point, the file on disk

@@ -10,7 +10,7 @@ import os
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 from typing import IO
 
@@ -219,5 +219,5 @@ def _raise_unless_missing(error: OSError) -> None:
 
 def _stat(path: Path | str) -> FileStat:
     stat = os.stat(path)  # noqa: PTH116  # constructing a Path is slower than the system call
-    modified = datetime.fromtimestamp(stat.st_mtime, timezone.utc)
+    modified = datetime.fromtimestamp(stat.st_mtime, UTC)
     return FileStat(stat.st_size, f"{stat.st_ino} {stat.st_mtime_ns}", modified)

@@ -13,7 +13,7 @@ import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import cached_property
 from pathlib import Path
 from typing import IO, Any
@@ -64,7 +64,7 @@ class ObjectStorage(Storage):
             try:
                 self._fs.invalidate_cache(address)  # other processes may have written there
                 listed = list_function(address, detail=True)
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 return {}
         named = listed.items() if isinstance(listed, dict) else ((entry["name"], entry) for entry in listed)
         entries = ((path.rstrip("/"), entry) for path, entry in named)
@@ -141,7 +141,7 @@ class ObjectStorage(Storage):
             self._update_listing(name, len(content))
 
     def append(self, name: str, lines: bytes) -> None:
-        now = datetime.now(timezone.utc).strftime("%Y%m%dT%H%M%S")
+        now = datetime.now(UTC).strftime("%Y%m%dT%H%M%S")
         self.write(f"{name}/{now}-{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:8]}.jsonl", lines)
 
     def read_appended(self, name: str, start: int) -> bytes:
@@ -269,5 +269,5 @@ def _size(entry: Mapping[str, Any]) -> int:
 
 def _to_stat(entry: Mapping[str, Any]) -> FileStat:
     times = (entry.get(key) for key in MTIME_KEYS)
-    modified = next((time for time in times if isinstance(time, datetime)), datetime.now(timezone.utc))
+    modified = next((time for time in times if isinstance(time, datetime)), datetime.now(UTC))
     return FileStat(_size(entry), str([entry.get(key) for key in ("ETag", "etag", *MTIME_KEYS)]), modified)

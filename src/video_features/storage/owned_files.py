@@ -19,13 +19,12 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from pathlib import Path
 from posixpath import basename
-from typing import Generic
 
 from ..errors import OutputError, WriteError, describe_os_error
 from ..messages import Hint
 from .atomic_write import HASH_BLOCK_BYTES, hash_files, remove_file, translate_write_errors
 from .base import Storage
-from .journal import Entry, Journal, WrittenFile
+from .journal import Journal, WrittenFile
 from .paths.locations import Location, display_location, why_not_a_file
 
 log = logging.getLogger(__name__)
@@ -65,7 +64,7 @@ class Policy:
 DEFAULT_POLICY = Policy()
 
 
-class OwnedFiles(Generic[Entry]):
+class OwnedFiles[Entry: WrittenFile]:
     """The files of a folder or URL, and the journal of those that a command wrote.
 
     Args:

@@ -218,7 +218,7 @@ def _identify(location: Location) -> Hashable:
         return display_location(location)
     try:
         status = os.stat(location)  # noqa: PTH116  # constructing a Path is slower than the system call
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if not status.st_ino:  # some network drives have no inodes
         return os.path.realpath(location).casefold()

@@ -82,7 +82,7 @@ def get_browser_media_type(path: Path) -> str | None:
                 and all(stream.codec_context.name in BROWSER_AUDIO_CODECS for stream in audio)
             )
             return f"video/{format}" if is_playable else None
-    except (av.FFmpegError, OSError):  # an image folder or a damaged file, which can perhaps still be transcoded
+    except av.FFmpegError, OSError:  # an image folder or a damaged file, which can perhaps still be transcoded
         return None
 
 

@@ -8,10 +8,10 @@ import socket
 import time
 import urllib.parse
 from contextlib import suppress
+from queue import SimpleQueue
 from threading import Thread
 from typing import Any
 
-from .._utils.message_queue import MessageQueue
 from .._utils.signals import POLL_SECONDS, raise_if_stopped
 from ..storage.http.connection import explain_skipped_proxy, get_proxy
 from ..storage.http.retries import is_temporary_dns_failure
@@ -24,7 +24,7 @@ LOOKUP_PAUSES_SECONDS = (0.5, 1.0)  # between DNS lookups
 LOOKUP_RETRY_SECONDS = 25.0  # no retries after this: a lookup takes 30 s if no name server responds
 PORTS = {"http": 80, "https": 443, "socks4": 1080, "socks5": 1080, "socks5h": 1080}
 
-Results = MessageQueue[OSError | None]  # None means success
+Results = SimpleQueue[OSError | None]  # None means success
 
 
 def check_reachable(url: str, *, with_socks: bool = False, is_optional: bool = False) -> None:

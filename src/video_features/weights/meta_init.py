@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from torch.overrides import TorchFunctionMode
@@ -12,8 +12,6 @@ from torch.overrides import TorchFunctionMode
 # The in-place operations that layers use for initialization. They dominate build time, even on the meta device.
 RANDOM_OPS = {"normal_", "uniform_", "kaiming_uniform_", "erfinv_"}
 INIT_OPS = RANDOM_OPS | {"clamp_", "fill_", "zero_", "add_", "mul_", "div_"}
-
-ModelT = TypeVar("ModelT")
 
 
 class _SkipOps(TorchFunctionMode):
@@ -47,7 +45,7 @@ def init_on_meta() -> Iterator[None]:
         yield
 
 
-def build_without_init(build: Callable[[], ModelT]) -> ModelT:
+def build_without_init[ModelT](build: Callable[[], ModelT]) -> ModelT:
     """Build a model without random initialization, which takes seconds. The caller must load its weights."""
     with _SkipOps(RANDOM_OPS, zeros=True):
         return build()

@@ -51,7 +51,7 @@ def by_libavfilter(path: Path, fps: float) -> list[tuple[int, int]]:
         while True:
             try:
                 out = graph.pull()
-            except (av.error.EOFError, av.error.BlockingIOError):
+            except av.error.EOFError, av.error.BlockingIOError:
                 return selected
             selected.append((out.pts, out.opaque))
 

@@ -6,15 +6,12 @@ import builtins
 import errno
 import io
 import os
-import pathlib
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-# In Python 3.10, `Path` keeps its own references to the functions of `os` and `io`.
 CALLS = ((os, "stat"), (os, "scandir"), (builtins, "open"), (Path, "stat"), (Path, "open"))
 
 
@@ -92,7 +89,3 @@ def wrap_path_calls(patch: pytest.MonkeyPatch, wrap: Callable[[str, Any], Any]) 
     names = ("stat", "lstat", "open", "scandir", "listdir", "mkdir", "link", "unlink", "replace", "rename", "utime")
     for module, name in ((builtins, "open"), (io, "open"), *((os, name) for name in names)):
         patch.setattr(module, name, wrap(name, getattr(module, name)))
-    if sys.version_info < (3, 11):  # see CALLS
-        for name in names:
-            function = getattr(io if name == "open" else os, name)
-            patch.setattr(pathlib._NormalAccessor, name, staticmethod(function), raising=False)

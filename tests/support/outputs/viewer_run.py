@@ -61,7 +61,7 @@ def write_features(
         np.save(target / f"{stem}_{key}.npy", array)
     if classes:
         scores = [tuple(ClassScore(label, 0, probability) for label, probability in row.items()) for row in classes]
-        predictions = list(map(Prediction, starts / 1000, ends / 1000, scores))
+        predictions = list(map(Prediction, starts / 1000, ends / 1000, scores, strict=False))
         (target / f"{stem}_{feature}_pred.jsonl").write_text(dump_predictions({feature: predictions}))
     metadata = {
         "feature": feature,

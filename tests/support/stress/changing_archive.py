@@ -464,7 +464,7 @@ class Archive:
     def _count_classes(self, outputs: Path) -> Any:
         try:
             result = classify(outputs, labels=self.videos, method="knn", neighbors=1, folds=2)
-        except (SettingsError, OutputError):  # a single class
+        except SettingsError, OutputError:  # a single class
             return None
         return [evaluation.support for evaluation in result.evaluations]
 

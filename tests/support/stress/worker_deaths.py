@@ -97,7 +97,7 @@ def draw_deaths(seed):
 def is_running(pid):
     try:
         text = Path(f"/proc/{pid}/status").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
     return "State:\tZ" not in text or "Threads:\t1\n" not in text
 

@@ -118,7 +118,7 @@ class Classifier:
             raise error.at(file) from None
         except SettingsError:
             raise
-        except (safetensors.SafetensorError, KeyError, TypeError, ValueError):
+        except safetensors.SafetensorError, KeyError, TypeError, ValueError:
             raise SettingsError(f"{file}: not a classifier; `classify --save-classifier FILE` writes one") from None
 
 

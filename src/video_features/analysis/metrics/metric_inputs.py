@@ -89,7 +89,7 @@ def _load_summary(file: Location) -> ComparedSet:
     try:
         with np.load(io.BytesIO(storage.read(name))) as arrays:
             settings = json.loads(str(arrays["settings"]))
-            halves = map(Moments, arrays["count"].tolist(), arrays["mean"], arrays["factor"])
+            halves = map(Moments, arrays["count"].tolist(), arrays["mean"], arrays["factor"], strict=False)
         if settings.pop("format") > SUMMARY_FORMAT:
             raise OutputError(f"{location}: written by a newer version of video_features; upgrade to read it")
         settings.update(location=location, made_by=list(map(Provenance.from_json, settings["made_by"])))

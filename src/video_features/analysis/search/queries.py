@@ -266,7 +266,7 @@ def supports_text_search(saved: FeatureItem, model: QueryModel | None = None) ->
         has_text_setting = "pred_texts" in get_setting_names(family(feature).Settings)
         with nullcontext() if has_text_setting or model else cached_only():
             extractor = _build_extractor(feature, settings)
-    except (VideoFeaturesError, ImportError, CacheMissError):  # a plug-in or an extra may not be installed
+    except VideoFeaturesError, ImportError, CacheMissError:  # a plug-in or an extra may not be installed
         return model is not None  # the search then reports why the user's model fails
     return extractor.output_spec.has_text_encoder or uses_embed_texts(extractor)
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, islice, takewhile
 from os import PathLike, fspath
-from typing import Literal, TypeVar
+from typing import Literal
 
 from ..._utils.hints import names_unsupported_libraries
 from ...errors import OutputError, SettingsError, escape_unprintable
@@ -59,7 +59,6 @@ from .video_ranking import MEAN_CHUNK, cache_mean, rank_videos
 
 log = logging.getLogger(__name__)
 
-Searched = TypeVar("Searched", FeatureItem, ListedOutput)
 DEFAULT_TOP = 10
 MAX_PAD_SECONDS = 3600
 QUERIES_PER_SCAN = 64
@@ -345,7 +344,9 @@ def _describe_step(saved: FeatureItem, hit: SearchHit, options: _Options) -> dic
     return {"step": hit.step, "text": hit.text} if saved.output.has_texts else {"step": hit.step}
 
 
-def _list_uncached(index: OutputIndex, outputs: Sequence[Searched], cache: IndexCache, chunk: int) -> list[Searched]:
+def _list_uncached[Searched: (FeatureItem, ListedOutput)](
+    index: OutputIndex, outputs: Sequence[Searched], cache: IndexCache, chunk: int
+) -> list[Searched]:
     """Return the outputs that are not indexed yet. An output is indexed if the cache has its chunk number `chunk`.
 
     If the cache would then hold more outputs than the folder, evict the outputs that were deleted or rewritten.
@@ -359,7 +360,7 @@ def _list_uncached(index: OutputIndex, outputs: Sequence[Searched], cache: Index
     return new
 
 
-def _index_readable(
+def _index_readable[Searched: (FeatureItem, ListedOutput)](
     root: Location,
     outputs: Sequence[Searched],
     new: Sequence[Searched],

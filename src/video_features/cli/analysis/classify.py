@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -16,14 +16,14 @@ from ..runs.option_groups import PRECUT_HELP, column_map_option, drop_defaults
 
 log = logging.getLogger(__name__)
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 
-
-def _file_option(name: str, help: str) -> Callable[[Command], Command]:
+def _file_option[Command: Callable[..., Any]](name: str, help: str) -> Callable[[Command], Command]:
     return click.option(name, metavar="FILE", shell_complete=completion.complete_file, help=help)
 
 
-def _choice_option(name: str, choices: Sequence[str], help: str) -> Callable[[Command], Command]:
+def _choice_option[Command: Callable[..., Any]](
+    name: str, choices: Sequence[str], help: str
+) -> Callable[[Command], Command]:
     return click.option(name, type=click.Choice(choices), default=choices[0], show_default=True, help=help)
 
 

@@ -116,7 +116,9 @@ def _compare_calls(on_gpu: Sequence[SessionCall], on_cpu: Sequence[SessionCall])
     """
     values = []
     for actual, expected in zip(on_gpu, on_cpu, strict=False):
-        if actual.method != expected.method or not all(map(np.array_equal, actual.tokens, expected.tokens)):
+        if actual.method != expected.method or not all(
+            map(np.array_equal, actual.tokens, expected.tokens, strict=False)
+        ):
             break
         values.append(measure_difference(actual.output, expected.output))
     return float(np.max(values)) if values else math.inf

@@ -202,7 +202,7 @@ def _format_table(results: Sequence[Result]) -> str:
     rows = [TABLE_HEADER, *map(_format_cells, results)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     rows.insert(1, tuple("-" * width for width in widths))
-    lines = [" | ".join(map(str.ljust, row, widths)) for row in rows]
+    lines = [" | ".join(map(str.ljust, row, widths, strict=False)) for row in rows]
     return "\n".join(f"| {line} |" for line in lines)
 
 

@@ -286,5 +286,5 @@ def _collates_tensors(stream: Stream) -> bool:
     window = [torch.zeros(3, 2, 2)] * stream.window.size
     try:
         return all(isinstance(leaf, torch.Tensor) for leaf in iter_leaves(stream.collate(window)))
-    except (TypeError, ValueError, AttributeError, RuntimeError):
+    except TypeError, ValueError, AttributeError, RuntimeError:
         return False

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ...media.timeline.windows import Window
 from ..sampling.base import Sampler
 from ..stream import Stream
-
-T = TypeVar("T")
 
 
 class WindowPlanner:
@@ -32,7 +30,7 @@ class WindowPlanner:
         self.num_offered = 0  # includes the items in gaps
         self.num_items = 0
 
-    def select_needed(self, items: Sequence[T]) -> list[T]:
+    def select_needed[T](self, items: Sequence[T]) -> list[T]:
         """Take the next items of the video, and return the items that lie in a window."""
         first = self.num_offered
         self.num_offered += len(items)
@@ -99,7 +97,7 @@ class ClipPlanner:
         self._next = next(clips, None)
         self.num_items = 0
 
-    def select_needed(self, items: Sequence[T]) -> list[T]:
+    def select_needed[T](self, items: Sequence[T]) -> list[T]:
         return list(items)
 
     def add(self, count: int) -> list[Sequence[int]]:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import cache, partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
@@ -17,8 +17,6 @@ from ...errors import SettingsError
 from ...messages import Hint
 from ...runtimes.base import iter_leaves
 from .selection import OutputSelection, Tap, TokenLayout, TracedOutputs
-
-T = TypeVar("T")
 
 
 class LayerTokens(NamedTuple):
@@ -135,7 +133,7 @@ class _AllCapturedError(Exception):
     """Ends a forward pass early."""
 
 
-def capture_tensors(
+def capture_tensors[T](
     forward: Callable[[], object],
     model: nn.Module,
     taps: Sequence[Tap],

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from typing import Any, TypeVar
+from typing import Any
 
 from ..._utils.signals import raise_if_stopped
 
 POLL_SECONDS = 0.2
 
-Result = TypeVar("Result")
 WaitCallback = Callable[[int | None], object]  # gets the index of the awaited video, and None when the wait has ended
 
 
@@ -40,7 +39,7 @@ class ComputeThread:
     def is_busy(self) -> bool:
         return self._latest is not None and not self._latest.done()
 
-    def submit(self, compute: Callable[[], Result]) -> Future[Result]:
+    def submit[Result](self, compute: Callable[[], Result]) -> Future[Result]:
         """Start `compute` once the previous call has ended, so that at most two videos' inputs are in memory."""
         self.wait()
         self._latest = self._executor.submit(compute)

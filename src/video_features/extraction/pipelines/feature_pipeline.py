@@ -593,7 +593,7 @@ def iter_feeding(
     on_progress: PositionCallback = lambda _: None,
     read: Callable[[Iterator[Any]], Iterator[Any]] = iter,
     audio_passes: SharedPasses | None = None,
-) -> Generator[None, None, None]:
+) -> Generator[None]:
     """Decode the source once, push each frame or audio chunk to the pipelines that use it, and end the pipelines.
 
     Yields after each frame or chunk. `read` can wrap the iterator of decoded samples, to read ahead. With

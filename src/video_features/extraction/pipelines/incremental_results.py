@@ -51,7 +51,7 @@ def find_setting_that_needs_length(settings: FeatureSettings, *, needs_middle: b
 
 def iter_pieces(
     source: MediaSource, create_pipeline: Callable[[], FeaturePipeline], *, is_live: bool
-) -> Generator[Features, None, None]:
+) -> Generator[Features]:
     """Yield consecutive, non-empty parts of a source's features. The source is closed at the end.
 
     A live source, such as a pipe, is read ahead in a thread.

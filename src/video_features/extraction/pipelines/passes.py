@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ...media import MediaSource
 from ...media.audio.shared_pass import SharedPasses
@@ -44,8 +44,9 @@ class PlannedExtractor(Protocol):
     def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool: ...
 
 
-ExtractorT = TypeVar("ExtractorT", bound=PlannedExtractor)
-PipelineFactory = Callable[[ExtractorT, Features | ShotFollower | None], Pipeline | None]
+type PipelineFactory[ExtractorT: PlannedExtractor] = Callable[
+    [ExtractorT, Features | ShotFollower | None], Pipeline | None
+]
 
 
 @dataclass
@@ -62,7 +63,7 @@ class DecodingPass:
 
 
 @dataclass(frozen=True)
-class SegmentedGroup(Generic[ExtractorT]):
+class SegmentedGroup[ExtractorT: PlannedExtractor]:
     """The extractors that take their segments from the same segmenter."""
 
     segments: str  # the value of the setting `segments`: "shots" or "sentences"
@@ -70,7 +71,7 @@ class SegmentedGroup(Generic[ExtractorT]):
     extractors: list[ExtractorT]
 
 
-def group_by_pass(extractors: Sequence[ExtractorT]) -> dict[str, list[ExtractorT]]:
+def group_by_pass[ExtractorT: PlannedExtractor](extractors: Sequence[ExtractorT]) -> dict[str, list[ExtractorT]]:
     """Group extractors by the feature that supplies their segments. All other extractors have the key FIRST_PASS."""
     groups: dict[str, list[ExtractorT]] = {}
     for extractor in extractors:
@@ -79,7 +80,7 @@ def group_by_pass(extractors: Sequence[ExtractorT]) -> dict[str, list[ExtractorT
     return groups
 
 
-class PassPlanner(Generic[ExtractorT]):
+class PassPlanner[ExtractorT: PlannedExtractor]:
     """Reads a source for several extractors, in as few passes as possible.
 
     Call `read_first_pass`. Then, for each group from `iter_segmented_groups`, call `read_segments` with the result of

@@ -67,7 +67,7 @@ class GeneratedInputs:
         """Return colored tiles. Each frame is brighter than the previous frame, so that even their means differ."""
         brightest = 256 * (index + 1) // NUM_ITEMS
         # RandomState, unlike default_rng, gives the same numbers in every version of NumPy.
-        tiles = np.random.RandomState(index).randint(0, brightest, (15, 20, 3), np.uint8)
+        tiles = np.random.RandomState(index).randint(0, brightest, (15, 20, 3), dtype=np.uint8)
         return _resize_nearest(tiles, (*self._frame_size, 3))
 
     def _make_noise(self, index: int) -> Array:

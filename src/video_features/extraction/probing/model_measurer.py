@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Any, Generic, Protocol
+from typing import Any, Protocol
 
 import numpy as np
 from torch import nn
@@ -33,7 +33,7 @@ from .probe_passes import (
     fork_random_states,
     probing_on,
 )
-from .probe_result import BatchFactory, Details, ProbeResult
+from .probe_result import BatchFactory, ProbeResult
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +41,7 @@ NUM_SAMPLED_VALUES = 16
 CLIP_AXES = 4  # (C, T, H, W)
 
 
-class MeasuredProbe(Protocol[Details]):
+class MeasuredProbe[Details](Protocol):
     """The inputs, outputs and device of the test passes. `ModelProbe` implements and documents it."""
 
     stream: Stream
@@ -58,7 +58,7 @@ class MeasuredProbe(Protocol[Details]):
     def outputs_agree(self, details: Details, tolerance: float, actual: Array, expected: Array) -> bool: ...
 
 
-class ModelMeasurer(Generic[Details]):
+class ModelMeasurer[Details]:
     """Runs a model on test inputs, without ever holding two copies on a GPU. For `only_plans`, see `ProbeOptions`."""
 
     def __init__(self, probe: MeasuredProbe[Details], host: ModelHost, *, only_plans: bool) -> None:

@@ -26,7 +26,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -46,7 +46,7 @@ from ..stream import UNKNOWN_SHAPE, Stream
 from .batch_check import TOLERANCES, BatchCheck, Outputs, is_close, run_one_by_one
 from .device_check import FRAME_HEIGHT, FRAME_WIDTH
 from .generated_inputs import GeneratedInputs, preprocess_or_explain
-from .probe_result import BatchFactory, Details, ProbeFindings, ProbeResult, Shape
+from .probe_result import BatchFactory, ProbeFindings, ProbeResult, Shape
 
 if TYPE_CHECKING:
     from torch import nn
@@ -117,7 +117,7 @@ def get_probe(stream: Stream) -> ModelProbe[Any] | None:
     return probe
 
 
-class ModelProbe(ABC, Generic[Details]):
+class ModelProbe[Details](ABC):
     """Runs a stream's model on test inputs to find its output shapes, and whether it is deterministic and batchable.
 
     A subclass wraps the model so that it returns the features to save, and describes those features in its `Details`.

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 Shape = tuple[int, ...]
 BatchFactory = Callable[..., Any]  # maps indices of test inputs to a new batch on the device
 # The dataclass in which a subclass of `ModelProbe` describes the outputs: `PackedLayout` or `TracedOutputs`.
-Details = TypeVar("Details")
 
 
 @dataclass(frozen=True)
-class ProbeResult(Generic[Details]):
+class ProbeResult[Details]:
     """What a model does with inputs of one size.
 
     Attributes:
@@ -36,7 +35,7 @@ class ProbeResult(Generic[Details]):
 
 
 @dataclass
-class ProbeFindings(Generic[Details]):
+class ProbeFindings[Details]:
     """All probe results for one model. Probes of that model share them, and a worker can send them to its parent.
 
     Attributes:

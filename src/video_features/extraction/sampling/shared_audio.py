@@ -46,7 +46,7 @@ def read_with_shared_audio(
     passes: SharedPasses,
     *,
     in_step: bool,
-) -> Generator[tuple[Track, Frame | AudioChunk | MediaError], None, None]:
+) -> Generator[tuple[Track, Frame | AudioChunk | MediaError]]:
     """Like `source.samples`, but take the audio of the source's time range from shared passes.
 
     Args:

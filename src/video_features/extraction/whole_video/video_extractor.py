@@ -152,7 +152,7 @@ class VideoExtractor(ExtractorCore):
 
     def iter_pieces(
         self, source: MediaSource, cells: Mapping[str, Any] | None, *, is_live: bool
-    ) -> Generator[Features, None, None]:
+    ) -> Generator[Features]:
         with source:
             features = run_or_raise(self, source, cells)
         yield features

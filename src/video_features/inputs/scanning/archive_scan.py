@@ -14,7 +14,6 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path, PurePosixPath
-from typing import TypeVar
 
 from ...errors import MediaError, escape_unprintable, pluralize
 from ...media.archives.archive import Archive, open_archive
@@ -38,7 +37,6 @@ from .skip_rules import SkippedEntries
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 LAST_NUMBER = re.compile(r"\d+\D*$")
 
@@ -126,7 +124,7 @@ def _expand_folder(path: str, name: str, pattern: str | None) -> list[Video]:
             selector = None if pattern is None else Glob(pattern, recursive=True)
             scan = _MemberScan(archive, location, selector, name)
         videos = list(map(Video, scan.iter_paths()))
-    except (OSError, MediaError):  # the error is reported later, when the video is opened
+    except OSError, MediaError:  # the error is reported later, when the video is opened
         return []
     if videos and archive.damage:
         # Add the archive itself as an input. Opening it fails, which reports the damage to the user.
@@ -401,7 +399,7 @@ def _match_frame_folders(archive: Archive, folders: list[str], selector: Glob | 
             yield name
 
 
-def sort_by_archive(items: Sequence[T], get_path: Callable[[T], str]) -> Sequence[T]:
+def sort_by_archive[T](items: Sequence[T], get_path: Callable[[T], str]) -> Sequence[T]:
     """Reorder the items so that each sequential archive can be read in one pass.
 
     The members of an archive are grouped where its first member appears in `items`, in their order within the archive.
@@ -428,7 +426,7 @@ def _get_position(archive: Archive, name: str) -> int:
         return -1  # the archive itself precedes its members
     try:
         return min(member.position for member in archive.find_video(name, name).members)
-    except (OSError, MediaError):  # the error is reported later, when the video is opened
+    except OSError, MediaError:  # the error is reported later, when the video is opened
         return 0
 
 

@@ -168,7 +168,7 @@ class FolderWalk:
     def _list_entries(self, folder: Path) -> list[os.DirEntry[str]]:
         try:
             return _list_folder(folder)
-        except (FileNotFoundError, NotADirectoryError):  # just removed, or the pattern names a missing folder
+        except FileNotFoundError, NotADirectoryError:  # just removed, or the pattern names a missing folder
             return []
         except OSError as error:
             self._warn_unreadable(folder, describe_os_error(error))

@@ -12,7 +12,6 @@ from pathlib import PurePath
 from ...errors import escape_unprintable, pluralize
 from ...messages import Hint, Message
 from ...storage.paths.locations import Location, display_location
-from .skip_rules import PathT
 
 log = logging.getLogger(__name__)
 
@@ -25,7 +24,9 @@ THUMBNAIL_WORD = re.compile(
 MIN_FRAMES = 10  # fewer numbered images beside a video are photos
 
 
-def find_photo_folders(folders: set[PathT], images: Collection[PathT], videos: Collection[PathT]) -> set[PathT]:
+def find_photo_folders[PathT: PurePath](
+    folders: set[PathT], images: Collection[PathT], videos: Collection[PathT]
+) -> set[PathT]:
     """Return the folders whose numbered images are a camera's photos, rather than the frames of one video."""
     num_videos = Counter(video.parent for video in videos)
     num_images = Counter(image.parent for image in images)

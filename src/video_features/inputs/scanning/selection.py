@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path, PurePath, PurePosixPath
-from typing import IO, Generic, Literal
+from typing import IO, Literal
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError, escape_unprintable, pluralize
@@ -51,7 +51,7 @@ from ...storage.paths.member_paths import (
     suggest_unpacking,
 )
 from .photo_notice import find_photo_folders, warn_skipped_photos
-from .skip_rules import INTERMEDIATES, MAYBE_PROXY, PREVIEWS, TEXT_FILES, PathT, SkippedEntries
+from .skip_rules import INTERMEDIATES, MAYBE_PROXY, PREVIEWS, TEXT_FILES, SkippedEntries
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ PreviewRule = Literal["none", "copies and cover art", "GIFs beside other media",
 
 
 @dataclass(frozen=True)
-class Listing(Generic[PathT]):
+class Listing[PathT: PurePath]:
     """The entries of a folder, an archive or a prefix in object storage.
 
     Attributes:
@@ -125,7 +125,9 @@ PATTERN = SelectionRules(("all files", "frame folders"), by_suffix=True)
 FOLDER_PATTERN = SelectionRules(("all files if any is media", "frame folders", "all files"), by_suffix=True)
 
 
-def select_inputs(listing: Listing[PathT], rules: SelectionRules, *, warns: bool = True) -> Iterator[PathT]:
+def select_inputs[PathT: PurePath](
+    listing: Listing[PathT], rules: SelectionRules, *, warns: bool = True
+) -> Iterator[PathT]:
     """Yield the inputs among the listed entries, and then warn about other entries that may hold video or audio.
 
     Warnings are logged only when the iterator is exhausted, so peeking at the first input logs nothing.
@@ -158,7 +160,7 @@ def is_certain_input(path: PurePath, kind: FileKind, rules: SelectionRules) -> b
     return kind == "video" and not _is_gif(path)
 
 
-def _list_candidates(listing: Listing[PathT], rules: SelectionRules) -> dict[PathT, FileKind]:
+def _list_candidates[PathT: PurePath](listing: Listing[PathT], rules: SelectionRules) -> dict[PathT, FileKind]:
     """Return {file: kind} for the files that are not skipped. Previews, such as GIFs, get the kind "other".
 
     Skipped files are recorded in `listing.skipped`, for a later warning.
@@ -183,7 +185,7 @@ def _list_candidates(listing: Listing[PathT], rules: SelectionRules) -> dict[Pat
     return files
 
 
-def _list_group(
+def _list_group[PathT: PurePath](
     group: InputGroup, files: Mapping[PathT, FileKind], listing: Listing[PathT], rules: SelectionRules
 ) -> list[PathT]:
     """Return the entries of a folder that belong to one kind of input, such as its videos or its frame folders."""
@@ -205,11 +207,11 @@ def _list_group(
             return list(files) if has_media_files(files) else []
 
 
-def _list_kind(files: Mapping[PathT, FileKind], wanted: FileKind) -> list[PathT]:
+def _list_kind[PathT: PurePath](files: Mapping[PathT, FileKind], wanted: FileKind) -> list[PathT]:
     return [path for path, kind in files.items() if kind == wanted]
 
 
-def _find_previews(files: Mapping[PathT, FileKind], rule: PreviewRule) -> list[PathT]:
+def _find_previews[PathT: PurePath](files: Mapping[PathT, FileKind], rule: PreviewRule) -> list[PathT]:
     match rule:
         case "none":
             return []
@@ -221,7 +223,7 @@ def _find_previews(files: Mapping[PathT, FileKind], rule: PreviewRule) -> list[P
             return list(filter(_is_gif, files))
 
 
-def _find_copies_and_cover_art(files: Mapping[PathT, FileKind]) -> list[PathT]:
+def _find_copies_and_cover_art[PathT: PurePath](files: Mapping[PathT, FileKind]) -> list[PathT]:
     """Return the videos that only illustrate or duplicate other files.
 
     In a folder of audio files, these are animated images (cover art). In other folders, they are files in a rare format
@@ -240,7 +242,7 @@ def _find_copies_and_cover_art(files: Mapping[PathT, FileKind]) -> list[PathT]:
     return [path for path in rare if path.stem in common_stems]
 
 
-def _find_gifs_beside_media(files: Mapping[PathT, FileKind]) -> list[PathT]:
+def _find_gifs_beside_media[PathT: PurePath](files: Mapping[PathT, FileKind]) -> list[PathT]:
     """Return the GIFs that are only previews.
 
     A GIF is a preview if its folder has still images or a video with the same stem. All GIFs are previews if the
@@ -257,7 +259,7 @@ def _find_gifs_beside_media(files: Mapping[PathT, FileKind]) -> list[PathT]:
     return [path for path in gifs if path.with_suffix("") in video_stems or path.parent in image_folders]
 
 
-def _report_unselected(
+def _report_unselected[PathT: PurePath](
     root: Location, files: Mapping[PathT, FileKind], inputs: Collection[PathT], rules: SelectionRules
 ) -> None:
     """Warn about the files that were not selected: audio, then archives and image folders, then all the rest."""
@@ -306,7 +308,9 @@ def _is_rare_video(path: PurePath) -> bool:
     return suffix in RARE_VIDEO_SUFFIXES
 
 
-def _group_images(images: Collection[PathT], inputs: Collection[PathT]) -> tuple[set[PathT], list[PathT]]:
+def _group_images[PathT: PurePath](
+    images: Collection[PathT], inputs: Collection[PathT]
+) -> tuple[set[PathT], list[PathT]]:
     """Split skipped images into (folders that hold a numbered series of frames, all remaining images).
 
     An image that is named after an input is a thumbnail, and is ignored.
@@ -324,7 +328,7 @@ def _get_sample_key(path: PurePath) -> str:
     return path.name.partition(".")[0]
 
 
-def _list_possible_clips(images: Collection[PathT], rules: SelectionRules) -> list[PathT]:
+def _list_possible_clips[PathT: PurePath](images: Collection[PathT], rules: SelectionRules) -> list[PathT]:
     """Return the images whose format can hold several frames, such as TIFF, and which the scan has not inspected."""
     suffixes = set(TIFF_SUFFIXES)
     if rules.by_suffix:
@@ -334,7 +338,7 @@ def _list_possible_clips(images: Collection[PathT], rules: SelectionRules) -> li
     return [path for path in images if path.suffix.lower() in suffixes]
 
 
-def _split_off_archives(files: Iterable[PathT]) -> tuple[list[PathT], list[PathT]]:
+def _split_off_archives[PathT: PurePath](files: Iterable[PathT]) -> tuple[list[PathT], list[PathT]]:
     """Split files into (archives, other files) by their content. Only local files are inspected."""
     archives: list[PathT] = []
     others: list[PathT] = []
@@ -346,7 +350,7 @@ def _split_off_archives(files: Iterable[PathT]) -> tuple[list[PathT], list[PathT
     return archives, others
 
 
-def warn_skipped_containers(
+def warn_skipped_containers[PathT: PurePath](
     root: Location, archives: Iterable[PathT], frame_folders: Collection[PurePath] = ()
 ) -> None:
     """Log one warning about skipped archives and folders of images, with a hint on how to read each kind."""
@@ -430,7 +434,7 @@ def _get_pattern(archive_name: str) -> str:
     return "*" + (part[0] if part else archive_name.removeprefix(strip_archive_suffix(archive_name)))
 
 
-def _without_tables(archives: Iterable[PathT]) -> list[PathT]:
+def _without_tables[PathT: PurePath](archives: Iterable[PathT]) -> list[PathT]:
     """Drop the Parquet files without media. Only the first file of a numbered series is opened, to save time."""
     is_table: dict[str, bool] = {}
     kept = []
@@ -449,7 +453,7 @@ def is_plain_table(location: str) -> bool:
         return False
     try:
         return not open_archive(location).may_have_videos()
-    except (OSError, MediaError):
+    except OSError, MediaError:
         # The file cannot be read, perhaps because pyarrow is missing. If there is a tar of the same name, assume that
         # this is its metadata table, as video2dataset writes it.
         return source_exists(location.removesuffix(".parquet") + ".tar")

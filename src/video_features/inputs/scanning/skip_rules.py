@@ -14,15 +14,12 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase, translate
 from functools import cached_property
 from pathlib import Path, PurePath
-from typing import TypeVar
 
 from ...errors import escape_unprintable
 from ...media.file_kinds import AUDIO_SUFFIXES, COMMON_VIDEO_SUFFIXES, SHARED_SUFFIXES, VIDEO_SUFFIXES
 from ...storage.paths.locations import SYSTEM_FOLDERS, Location, display_location, is_system_file
 
 log = logging.getLogger(__name__)
-
-PathT = TypeVar("PathT", bound=PurePath)
 
 
 @dataclass(frozen=True)
@@ -188,7 +185,7 @@ def _is_numbered_mp4(name: re.Match[str]) -> bool:
     return name["stage"] not in (None, "temp") and name["suffix"] == ".mp4" and not name["partial"]
 
 
-def find_proxies(paths: Sequence[PathT]) -> set[PathT]:
+def find_proxies[PathT: PurePath](paths: Sequence[PathT]) -> set[PathT]:
     """Return the low-resolution copies (proxies) whose original videos are also in `paths`."""
     originals_by_proxy = {}
     for path in paths:
@@ -258,7 +255,7 @@ class SkippedEntries:
                 if _is_empty(path) and not _is_empty(folder / name):
                     self._unfinished.add(path)
 
-    def select_footage(self, videos: Sequence[PathT]) -> list[PathT]:
+    def select_footage[PathT: PurePath](self, videos: Sequence[PathT]) -> list[PathT]:
         """Return the videos without unfinished downloads, and without proxies whose originals are present."""
         footage = []
         for path in videos:

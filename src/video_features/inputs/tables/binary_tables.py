@@ -96,7 +96,7 @@ def read_range_index(schema: Any, num_rows: int) -> dict[str, range]:
     try:
         (index,) = schema.pandas_metadata["index_columns"]
         label, values = index["name"], range(index["start"], index["stop"], index["step"])
-    except (TypeError, KeyError, ValueError):  # not from pandas, or the index is stored in columns
+    except TypeError, KeyError, ValueError:  # not from pandas, or the index is stored in columns
         return {}
     name = str(label)
     if label is None or name in schema.names:

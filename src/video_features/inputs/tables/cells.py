@@ -206,7 +206,7 @@ def try_parse_time(cell: Any) -> Decimal | None:
     """Parse a cell leniently as a time or a number, and return None if it is neither."""
     try:
         return parse_cell_seconds(cell, fps=LENIENT_FPS, commas=None)
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         return None
 
 
@@ -214,7 +214,7 @@ def parse_cell_fps(cell: Any) -> Decimal | None:
     """Parse a positive frame rate such as 25, 29,97 or 30000/1001, or return None."""
     try:
         rate = Fraction(cell_text(cell).replace(",", ".").lower().removesuffix("fps"))
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         return None
     return Decimal(rate.numerator) / rate.denominator if rate > 0 else None
 

@@ -146,7 +146,7 @@ def _to_plain_value(cell: Any) -> Any:
     if type(cell).__module__.partition(".")[0] == "pandas":
         return _convert_pandas_value(cell)
     if isinstance(cell, np.ndarray | np.generic):
-        if cell.dtype.kind in "mM" and np.datetime_data(cell.dtype)[0] == "ns":  # `tolist` would give integers
+        if cell.dtype.kind in "mM" and np.datetime_data(cell.dtype.str)[0] == "ns":  # `tolist` would give integers
             cell = cell.astype(f"{cell.dtype.kind}8[us]")
         if cell.dtype.kind in "biuf" and not np.isnan(cell).any():  # a fast path for embeddings
             return cell.tolist()

@@ -54,7 +54,7 @@ def _iter_json_values(lines: NumberedLines) -> Iterator[tuple[int, Any]]:
     try:
         json.loads(first)  # if the first line is valid on its own, the file is JSON Lines
         lines = chain([(number, first)], lines)
-    except (ValueError, RecursionError):  # a multi-line document, or invalid JSON
+    except ValueError, RecursionError:  # a multi-line document, or invalid JSON
         lines = iter([(number, first + "".join(line for _, line in lines))])
     for number, text in lines:
         if text.strip():

@@ -157,7 +157,7 @@ class RowTimeParser:
             return parse_cell_seconds(cell, unit, fps, commas=self._has_decimal_commas)
         except SettingsError as error:
             raise SettingsError(Message("{}={}: {}", name, cell, error)) from None
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             error_type = SettingsError if column_map.has_times else ColumnError  # the guess may be wrong
             raise error_type(f"{name} must be a time, such as 62.5 or 00:01:02.5, got {short_repr(cell)}") from None
 

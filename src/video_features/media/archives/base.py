@@ -110,7 +110,7 @@ def translate_damage() -> Iterator[None]:
     """
     try:
         yield
-    except (VideoFeaturesError, MemoryError, FileNotFoundError):
+    except VideoFeaturesError, MemoryError, FileNotFoundError:
         raise
     except Exception as error:
         if is_access_error(error):

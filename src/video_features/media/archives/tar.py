@@ -5,10 +5,9 @@ from __future__ import annotations
 import importlib
 import io
 import re
-import sys
 import tarfile
 from collections.abc import Iterator
-from typing import IO, Any
+from typing import IO, Any, cast
 
 from ...errors import MediaError
 from ...storage.base import SMALL_BUFFER_BYTES
@@ -68,11 +67,12 @@ class TarReader(ArchiveReader):
 
 def _open_zstandard(file: IO[bytes]) -> IO[bytes]:
     try:
-        zstd = importlib.import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+        from compression import zstd  # optional in a build of Python
     except ImportError:
         raise MediaError("this Python cannot read Zstandard", hints=["unpack the archive with `tar -xf`"]) from None
     window = zstd.DecompressionParameter.window_log_max
-    return zstd.open(file, options={window: max(window.bounds())})  # for archives of `zstd --long`
+    options: dict[int, int] = {window: max(window.bounds())}  # for archives of `zstd --long`
+    return cast("IO[bytes]", zstd.open(file, options=options))
 
 
 class _StrictHeader(tarfile.TarInfo):

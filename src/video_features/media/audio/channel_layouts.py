@@ -92,6 +92,6 @@ def measure_downmix_weights(layout: str, channels: int) -> npt.NDArray[np.float3
         graph.link_nodes(*filters).configure()
         graph.push(frame)
         mixed = cast(AudioFrame, graph.pull())
-    except (FFmpegError, ValueError):
+    except FFmpegError, ValueError:
         return None
     return (mixed.to_ndarray()[0] / PROBE_LEVEL).astype(np.float32)

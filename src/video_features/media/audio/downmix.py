@@ -32,7 +32,7 @@ class Downmixer:
         mode, in_16_bits = self.settings
         if in_16_bits and chunk.warnings is not None:
             chunk.warnings.clips_audio = True
-        waveform = chunk.samples / np.float32(INT16_FULL_SCALE) if in_16_bits else chunk.waveform
+        waveform = np.divide(chunk.samples, INT16_FULL_SCALE, dtype=np.float32) if in_16_bits else chunk.waveform
         count = waveform.shape[1]
         if count == 1:
             return waveform[:, 0]

@@ -41,5 +41,5 @@ class AudioFormatConverter:
         while True:
             try:
                 converted.append(cast(AudioFrame, self._graph.pull()))
-            except (BlockingIOError, EOFError):  # the filter needs more input, or is drained
+            except BlockingIOError, EOFError:  # the filter needs more input, or is drained
                 return converted

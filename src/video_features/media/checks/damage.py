@@ -31,7 +31,7 @@ class DamagedFrameHandler:
         self._track = track
         self._segment = segment or Segment()
         self._policy = track.options.damaged
-        self._fallback: Generator[Frame | MediaError, None, None] | None = None  # the single-threaded pass
+        self._fallback: Generator[Frame | MediaError] | None = None  # the single-threaded pass
         self._follows_error = False  # whether a failed packet has started that pass, which then reports the losses
         self._count = 0  # damaged frames in the segment
         self._first_seconds = Fraction(0)  # the start of the first damaged frame
@@ -162,7 +162,7 @@ def _extend_over(held: Frame, damaged: Frame) -> Frame:
 
 def _decode_single_threaded(
     track: VideoFileTrack, since: Fraction, *, may_seek: bool = False
-) -> Generator[Frame | MediaError, None, None]:
+) -> Generator[Frame | MediaError]:
     """Decode a track again, and yield the frames that end after `since` seconds."""
     with track.reopen() as reopened:
         reopened.use_one_cpu_thread()

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from functools import cached_property
 from itertools import chain
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import av.error
 
@@ -39,12 +39,9 @@ if TYPE_CHECKING:
     from av.packet import Packet
     from av.stream import Stream
     from av.video.stream import VideoStream
-    from typing_extensions import Self
 
 log = logging.getLogger(__name__)
 
-S = TypeVar("S")
-StreamT_co = TypeVar("StreamT_co", bound="VideoStream | AudioStream", covariant=True)
 TrackSamples = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
 
 # Without proof that bytes are missing, a stream may end this many seconds before its declared end.
@@ -65,7 +62,7 @@ class IndexSummary:
     is_edited: bool  # an edit list hides more than the encoder delay, at the start or in the middle
 
 
-class FileTrack(Generic[S, StreamT_co]):
+class FileTrack[S, StreamT: VideoStream | AudioStream]:
     """One pass over a PyAV stream. Implements `Track`. Raises MediaError if FFmpeg has no decoder for the stream.
 
     Undecodable data is skipped with a warning, within the limits in `media/losses.py`. With the option `salvage`, and
@@ -75,7 +72,7 @@ class FileTrack(Generic[S, StreamT_co]):
     kind: ClassVar[str]  # "video" or "audio", for messages
     sample_noun: ClassVar[str]  # "frame" or "sample", for messages
 
-    def __init__(self, container: Container, stream: StreamT_co, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
+    def __init__(self, container: Container, stream: StreamT, options: ReadOptions = DEFAULT_READ_OPTIONS) -> None:
         if stream.codec_context is None:
             raise MediaError(f"{container.location}: FFmpeg has no decoder for the {self.kind} stream")
         if not stream.codec_context.is_open:  # another track may have decoded the stream
@@ -83,7 +80,7 @@ class FileTrack(Generic[S, StreamT_co]):
             stream.codec_context.thread_type = "SLICE" if container.is_live else "AUTO"
         leak_after_fork(self)  # the decoder has threads
         self.container = container
-        self.stream = stream
+        self.stream: Final = stream
         self.options = options
         self.decoded_until: Fraction | None = None  # seconds; None before the first sample
         self.has_read_all_packets = False  # if True, only the buffered samples and the final checks remain

@@ -7,23 +7,20 @@ import threading
 from collections.abc import Callable, Hashable
 from dataclasses import replace
 from functools import wraps
-from typing import Concatenate, Generic, ParamSpec, TypeVar
+from typing import Concatenate
 
 from ..._utils.process import on_fork
 from ..losses import LostRange
 from ..source import SourceWarnings
 from .file_track import AnyFileTrack
 
-T = TypeVar("T")
-AnyTrack = TypeVar("AnyTrack", bound=AnyFileTrack)
-P = ParamSpec("P")
-Scan = Callable[Concatenate[AnyTrack, P], T]
+type Scan[AnyTrack: AnyFileTrack, **P, T] = Callable[Concatenate[AnyTrack, P], T]
 
 MAX_TRACKS = 1024
 MAX_MINUTES = 60  # a longer track, or one of unknown length, counts for this much
 
 
-class ScanCache(Generic[T]):
+class ScanCache[T]:
     """Holds one value for each of the most recently used tracks of local files. A changed file is another file.
 
     The values outlive their tracks, so they must not refer to a track or a container.
@@ -82,7 +79,9 @@ def get_track_key(track: AnyFileTrack) -> Hashable:
     return identity, identity.inode, identity.changed_ns, track.stream.index, track.options, track.container.source_fps
 
 
-def cached_scan(*, max_hours: int) -> Callable[[Scan[AnyTrack, P, T]], Scan[AnyTrack, P, T]]:
+def cached_scan[AnyTrack: AnyFileTrack, **P, T](
+    *, max_hours: int
+) -> Callable[[Scan[AnyTrack, P, T]], Scan[AnyTrack, P, T]]:
     """Decorate a function that reads a track from its start. The function gets a reopened copy of the caller's track.
 
     Every caller gets the scan's warnings, also with a cached result. Exceptions are not cached.

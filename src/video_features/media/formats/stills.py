@@ -11,7 +11,7 @@ from fractions import Fraction
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, cast
+from typing import IO, Any, Self, cast
 
 import numpy as np
 import numpy.typing as npt
@@ -54,9 +54,6 @@ from ..sources.image_series import (
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import Segment
 from ..timeline.timestamps import FrameTimes
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 TAGGED_SUFFIXES = (".avif", ".heic", ".heif", ".png")  # the formats that can declare HDR
 COLOR_TAG_SEARCH_BYTES = 1 << 14

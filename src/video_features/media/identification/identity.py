@@ -198,7 +198,7 @@ def _identify_local(location: str, get_address: Callable[[str], str]) -> Identit
         if stat.S_ISDIR(status.st_mode):
             return _identify_folder(Path(file), location)
         address = get_address(file)
-    except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: a symlink loop, before Python 3.13
+    except (OSError, ValueError) as error:
         raise MediaError(f"{location}: {describe_stat_error(Path(file), error)}") from None
     if not stat.S_ISREG(status.st_mode):
         kind = describe_special_file(status.st_mode)

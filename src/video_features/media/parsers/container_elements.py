@@ -95,7 +95,7 @@ def read_last_sample_ticks(file: IO[bytes], track_id: int) -> int:
         table = next(find_boxes(file, b"mdia", b"minf", b"stbl", b"stts", within=track))
         (count,) = unpack_at(file, table.start, ">4xI")
         (ticks,) = unpack_at(file, table.start + 8 * count, ">4xi")  # the header and each entry have 8 bytes
-    except (StopIteration, struct.error):
+    except StopIteration, struct.error:
         return 0
     return max(0, ticks) if count else 0
 

@@ -33,7 +33,7 @@ def read_edit_list_end(file: IO[bytes], track_id: int) -> Fraction | None:
         entries = file.read(min(count * struct.calcsize(layout), max(0, edits.end - file.tell())))
         ticks = sum(duration for (duration,) in struct.iter_unpack(layout, entries))
         return Fraction(ticks, _read_timescale(file))
-    except (StopIteration, struct.error, ZeroDivisionError):
+    except StopIteration, struct.error, ZeroDivisionError:
         return None
 
 

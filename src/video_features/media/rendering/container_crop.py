@@ -61,7 +61,7 @@ def find_container_crop(container: Container, stream: VideoStream) -> Margins:
         return NO_MARGINS
     try:
         crop = _read_crop(container, stream)
-    except (struct.error, ZeroDivisionError):  # FFmpeg ignores a malformed declaration, too
+    except struct.error, ZeroDivisionError:  # FFmpeg ignores a malformed declaration, too
         return NO_MARGINS
     if crop is None or (crop.width, crop.height) == (width, height):  # the codec may declare the same crop
         return NO_MARGINS

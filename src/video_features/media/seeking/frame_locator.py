@@ -86,7 +86,7 @@ class FrameLocator:
 
     def decode(
         self, wanted: Sequence[int], on_sample: Callable[[Track, Any], object] | None = None
-    ) -> Generator[Frame, None, None]:
+    ) -> Generator[Frame]:
         """Yield the frames with these ascending indices in `times`. Frames are matched by their presentation times.
 
         Raises:
@@ -205,7 +205,7 @@ class FrameLocator:
 
     def _iter_samples(
         self, wants: FramePredicate | None = None, on_sample: Callable[[Track, Any], object] | None = None
-    ) -> Generator[Frame | MediaError, None, None]:
+    ) -> Generator[Frame | MediaError]:
         """Decode the track, and call `on_sample` for each frame. The decoder may skip frames that `wants` rejects."""
         # `in_step=True` turns off seeking.
         samples = self._handle.get().samples([self._track], wants, in_step=self._is_sequential)

@@ -50,7 +50,7 @@ class FrameReader:
         self._sequential: Iterator[Frame] = iter_samples(source, track)
         self._error: MediaError | None = None  # what ended the sequential pass
 
-    def read_from(self, seconds: Fraction) -> Generator[Frame, None, None]:
+    def read_from(self, seconds: Fraction) -> Generator[Frame]:
         """Yield frames, starting at or before `seconds`. Close the generator before the next call.
 
         Raises:
@@ -96,7 +96,7 @@ class AudioReader:
         self._layout = _name_layout(track.layout, track.channels)
         self.end: int | None = None  # the index after the last sample, once decoding has reached it
         self._can_seek = track.container.format in SEEKABLE_AUDIO_FORMATS
-        self._chunks: Generator[Any, None, None] | None = None
+        self._chunks: Generator[Any] | None = None
         self._buffer: deque[tuple[int, Waveform]] = deque()  # (index of the first sample, samples)
         self._first: float = -math.inf  # earlier samples were skipped or dropped from the buffer
         self._stop = 0  # the end of the decoded samples
@@ -134,7 +134,7 @@ class AudioReader:
         self._error = None
         self._chunks = self._decode_from(Fraction(first, self.rate))
 
-    def _decode_from(self, seconds: Fraction) -> Generator[Any, None, None]:
+    def _decode_from(self, seconds: Fraction) -> Generator[Any]:
         """Yield audio chunks, beginning at or before `seconds`. If decoding fails, the last item is a MediaError."""
         seconds = min(seconds, self.track.end_seconds or seconds)
         target = seconds - PREROLL_SECONDS

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-FramesOrError = Generator[Frame | MediaError, None, None]  # an error is the last item
+FramesOrError = Generator[Frame | MediaError]  # an error is the last item
 
 SEEKABLE_FORMATS = {MP4, MATROSKA}  # these have a keyframe index and preserve the encoder's timestamps
 SEEKABLE_AUDIO_FORMATS = {*SEEKABLE_FORMATS, "wav", "flac"}

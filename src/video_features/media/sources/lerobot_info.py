@@ -22,7 +22,7 @@ def read_info(dataset: str) -> dict[str, Any]:
     """Return the content of a dataset's meta/info.json, or {} if it has none. Raises SettingsError if it is invalid."""
     try:
         content = open_storage(parse_location(dataset)).read(INFO_FILE)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
     try:
         return dict(json.loads(content))

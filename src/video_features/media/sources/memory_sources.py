@@ -164,7 +164,7 @@ def _read_whole(file: Any) -> EncodedVideo:
     try:
         position = file.tell()
         file.seek(0)
-    except (AttributeError, OSError):  # the file cannot seek, like a pipe or an HTTP response
+    except AttributeError, OSError:  # the file cannot seek, like a pipe or an HTTP response
         with warn_if_slow(log, WHOLE_PIPE_WARNING):
             return EncodedVideo(file.read(), path, is_from_pipe=True)
     content = file.read()

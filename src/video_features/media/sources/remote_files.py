@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from functools import partial
-from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
+from typing import IO, TYPE_CHECKING, Any, cast
 
 from ..._utils.logs import warn_if_slow
 from ...errors import MediaError, VideoFeaturesError, format_exception
@@ -34,7 +34,6 @@ from ...storage.paths.locations import LIVE_PIPE_ADVICE, LIVE_STREAM_MESSAGE, di
 if TYPE_CHECKING:
     import aiohttp
 
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -229,7 +228,7 @@ def _too_large_error(url: str, limit: int) -> MediaError:
     )
 
 
-def _with_retries(
+def _with_retries[T](
     url: str,
     request: Callable[[], T],
     *,
@@ -270,7 +269,6 @@ def _classify_error(error: BaseException, url: str) -> tuple[bool, str]:
         return False, _describe_http_error(404)
     if isinstance(error, aiohttp.ClientResponseError):
         return is_retryable_status(error.status), _describe_response_error(error, url)
-    # Before Python 3.11, `asyncio.TimeoutError` is not the built-in TimeoutError.
     if isinstance(error, TimeoutError) or "Timeout" in type(error).__name__:
         return True, f"no response from {route} within {READ_TIMEOUT_SECONDS:g} s{explain_skipped_proxy(url)}"
     if isinstance(error, aiohttp.ClientConnectorError):

@@ -176,7 +176,7 @@ def stat_unpacked_path(path: str | Path) -> os.stat_result:
 def source_exists(path: str | Path) -> bool:
     try:
         stat_source(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 
@@ -190,5 +190,5 @@ def source_or_member_exists(path: str) -> bool:
         return True
     try:
         return open_archive(member.archive).has(member.name)
-    except (OSError, MediaError):  # the member may exist; the error is reported when the video is read
+    except OSError, MediaError:  # the member may exist; the error is reported when the video is read
         return True

@@ -78,7 +78,7 @@ def is_empty_range(start_seconds: float | None, end_seconds: float | None) -> bo
 def _validate_seconds(name: str, seconds: float) -> Fraction:
     try:
         number = math.nan if isinstance(seconds, str) else float(seconds)
-    except (ValueError, TypeError, OverflowError):  # OverflowError: an integer with hundreds of digits
+    except ValueError, TypeError, OverflowError:  # OverflowError: an integer with hundreds of digits
         number = math.nan
     if not abs(number) <= MAX_SECONDS:  # true for NaN, too
         raise SettingsError(f"{name} must be a number of seconds up to {MAX_SECONDS}, got {short_repr(seconds)}")

@@ -12,7 +12,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
@@ -43,7 +43,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
 CONFIG_FILE = "config.json"
@@ -340,7 +339,7 @@ class TransformersCheckpoint:
             return str(folder.resolve())
         return folder.resolve().name if folder.is_dir() else self.name
 
-    def inspect(self, function: Callable[..., T], *arguments: Any) -> T:
+    def inspect[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Return `function(self, *arguments)`, cached on disk by the digest of the config files."""
 
         @disk_cached("transformers", "torch", "torchvision")

@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...errors import MediaError
 from ...extraction import Stream
@@ -17,7 +17,6 @@ from ...runtimes.base import Array
 if TYPE_CHECKING:
     from PIL import Image
 
-T = TypeVar("T")
 
 THOUGHTS_START, THOUGHTS_END = "<think>", "</think>"
 
@@ -84,7 +83,7 @@ class ChatStream(Stream, ABC):
         """Return a frame in the form in which it waits for the model."""
 
     @abstractmethod
-    def submit(self, work: Callable[[], T]) -> Future[T]:
+    def submit[T](self, work: Callable[[], T]) -> Future[T]:
         """Start the work on a clip in the background. Blocks while the model has enough clips."""
 
     @abstractmethod

@@ -203,7 +203,7 @@ class ChatClient:
         self.model.check_is_listed(reply)
         try:
             completion = parse_completion(reply.document, self.connection.quote)
-        except (LookupError, TypeError, ValueError, AttributeError, OverflowError):
+        except LookupError, TypeError, ValueError, AttributeError, OverflowError:
             text = self.connection.quote(str(reply.document))
             raise MediaError(f"{self.address}: the reply is no chat completion ({text})") from None
         self.model.check_reply(completion.model)

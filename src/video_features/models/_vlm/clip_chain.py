@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from fractions import Fraction
 from functools import partial
 from itertools import pairwise
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 from PIL import Image
@@ -30,8 +30,6 @@ from ...messages import Hint, Message, either
 from ...runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ...runtimes.timing import timed
 from .base import ChatStream, Clip, RefusedClipError
-
-T = TypeVar("T")
 
 MAX_FRAME_GAP_SECONDS = 10  # between frames that are further apart, whole scenes may go unseen
 
@@ -158,7 +156,7 @@ class ClipLimit:
     def __init__(self, max_clips: int) -> None:
         self._room = threading.Semaphore(max_clips)
 
-    def start(self, submit: Callable[[], Future[T]]) -> Future[T]:
+    def start[T](self, submit: Callable[[], Future[T]]) -> Future[T]:
         """Wait until there is room for another clip, and then call `submit`."""
         with timed("waiting for the model"):
             while not self._room.acquire(timeout=POLL_SECONDS):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from PIL import Image
 
@@ -19,8 +19,6 @@ from ...runtimes.model_runner import ModelRunner
 from ...runtimes.thread_pools import get_thread_pools
 from .base import ChatStream, Clip, Reply, YesOrNo, remove_thoughts
 from .clip_chain import ClipChain, ClipLimit
-
-T = TypeVar("T")
 
 MAX_CLIPS = 2  # one runs, and the next is ready
 
@@ -37,7 +35,7 @@ class LocalStream(ChatStream):
     def prepare_frame(self, image: Image.Image) -> Image.Image:
         return image
 
-    def submit(self, work: Callable[[], T]) -> Future[T]:
+    def submit[T](self, work: Callable[[], T]) -> Future[T]:
         return _get_clip_limit().start(partial(get_thread_pools().inference.submit, work))
 
     def generate_text(self, clip: Clip, prompt: str, max_tokens: int) -> Reply:

@@ -8,12 +8,10 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from ..._utils.process import on_fork
 from .clip_chain import ClipLimit
-
-T = TypeVar("T")
 
 CLIPS_PER_REQUEST = 2  # so that a clip is ready whenever a request ends
 
@@ -29,7 +27,7 @@ class RequestPool:
         self._numbers = itertools.count()
         self._waiting: list[tuple[bool, int, Future[Any], Callable[[], Any]]] = []  # a heap
 
-    def start_clip(self, work: Callable[[], T]) -> Future[T]:
+    def start_clip[T](self, work: Callable[[], T]) -> Future[T]:
         """Run a clip's work, which waits for its requests, in a thread of its own. Blocks while there is no room."""
 
         def start() -> Future[T]:
@@ -39,7 +37,7 @@ class RequestPool:
 
         return self._clip_limit.start(start)
 
-    def submit(self, request: Callable[[], T], *, is_follow_up: bool = False) -> Future[T]:
+    def submit[T](self, request: Callable[[], T], *, is_follow_up: bool = False) -> Future[T]:
         """Queue a request. A follow-up comes before other clips, while the server still has its frames cached."""
         future: Future[T] = Future()
         with self._lock:
@@ -59,7 +57,7 @@ class RequestPool:
             _resolve(future, request)
 
 
-def _resolve(future: Future[T], function: Callable[[], T]) -> None:
+def _resolve[T](future: Future[T], function: Callable[[], T]) -> None:
     try:
         future.set_result(function())
     except BaseException as error:  # a canceled clip raises KeyboardInterrupt

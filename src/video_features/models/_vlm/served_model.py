@@ -217,7 +217,7 @@ class ServedModel:
             raise connection.explain_outage(error) from None
         except MediaError as error:
             raise ServerError(error, hints=[ADDRESS_HINT]) from None
-        except (LookupError, TypeError):
+        except LookupError, TypeError:
             raise ServerError(f"{connection.address}: the reply is no list of models", hints=[ADDRESS_HINT]) from None
         return list(dict.fromkeys(names))
 

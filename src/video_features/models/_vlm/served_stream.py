@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from PIL import Image
 
@@ -23,8 +23,6 @@ from .chat_protocol import Completion, Content, to_image_part, to_text_part
 from .clip_chain import ClipChain
 from .request_form import ReplySpec
 from .request_pool import RequestPool, get_request_pool
-
-T = TypeVar("T")
 
 # The protocol has only "stop", but gateways pass on the words of the servers behind them.
 NATURAL_ENDS = ("", "stop", "stop_sequence", "eos", "eos_token", "end_turn", "complete")
@@ -83,7 +81,7 @@ class ServedStream(ChatStream):
     def prepare_frame(self, image: Image.Image) -> _EncodedFrame:
         return _EncodedFrame(to_image_part(image), image.size)
 
-    def submit(self, work: Callable[[], T]) -> Future[T]:
+    def submit[T](self, work: Callable[[], T]) -> Future[T]:
         return self._pool.start_clip(work)
 
     def generate_text(self, clip: Clip, prompt: str, max_tokens: int) -> Reply:

@@ -212,7 +212,7 @@ class ServerConnection:
             raise MediaError(f"{self.address}: the reply exceeds {MAX_REPLY_BYTES // 10**6} MB")
         try:
             document = json.loads(reply.body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             text = self.quote(reply.body.decode(errors="replace"))
             raise MediaError(f"{self.address}: the reply is not JSON ({text})") from None
         embedded_error = find_embedded_error(document)

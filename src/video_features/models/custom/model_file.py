@@ -101,7 +101,7 @@ def _uses_read_ahead(source: bytes) -> bool:
         return False
     try:
         tree = ast.parse(source)
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return True
     for node in ast.walk(tree):
         match node:
@@ -285,7 +285,7 @@ def _iter_imported_names(source: bytes, package: str) -> Iterator[str]:
     """Yield `a.b` for `import a.b` and for `from a import b`. Relative imports start from `package`."""
     try:
         tree = ast.parse(source)
-    except (SyntaxError, ValueError):  # reported if the module is run
+    except SyntaxError, ValueError:  # reported if the module is run
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):

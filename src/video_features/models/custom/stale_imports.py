@@ -29,7 +29,7 @@ def runs_older_code(name: str, file: Path) -> bool:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # any syntax warnings were already shown on import
             current = compile(file.read_bytes(), loader.path, "exec", dont_inherit=True)
-    except (SyntaxError, ValueError):  # the file compiled when it was imported, so it has changed
+    except SyntaxError, ValueError:  # the file compiled when it was imported, so it has changed
         return True
     # Compare with the `.pyc` file, which also covers module-level code, and then with the functions in memory.
     cached = _read_cached_bytecode(module)

@@ -150,7 +150,7 @@ def _find_active_area(gray: Gray) -> ActiveArea:
     black = _find_margins(gray > MAX_BLACK_LEVEL)
     # Flat bars lie within the black ones, if those were added later.
     inner = _find_flat_bars(black.crop(gray))
-    top, bottom, left, right = black if inner is None else map(operator.add, black, inner)
+    top, bottom, left, right = black if inner is None else map(operator.add, black, inner, strict=False)
     return ActiveArea(top / height, 1 - bottom / height, left / width, 1 - right / width)
 
 
@@ -225,7 +225,7 @@ def _measure_dark_end(lit_shares: npt.NDArray[np.float64]) -> tuple[int, bool]:
     """
     count = int(np.argmax(lit_shares >= MIN_LIT_SHARE))
     inner = lit_shares[: max(1, count - EDGE_LINES)]
-    return count, count > 0 and max(inner.mean(), inner[-1]) <= MAX_BAR_LIT_SHARE
+    return count, count > 0 and float(max(inner.mean(), inner[-1])) <= MAX_BAR_LIT_SHARE
 
 
 def _measure_sharpness(image: Floats) -> float:

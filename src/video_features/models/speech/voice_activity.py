@@ -119,7 +119,7 @@ def _convolve(inputs: Floats, kernel: Floats, stride: int) -> Floats:
 
 
 def _sigmoid(values: Floats) -> Floats:
-    return 0.5 + 0.5 * np.tanh(0.5 * values)  # cannot overflow
+    return np.asarray(0.5 + 0.5 * np.tanh(0.5 * values), np.float32)  # cannot overflow
 
 
 def find_runs(flags: list[bool]) -> list[range]:

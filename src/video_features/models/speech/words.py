@@ -128,8 +128,8 @@ def align_tokens(attention: Floats, frames: Indices) -> list[Indices]:
 
     Each step gets at least one frame, so there must be no more steps than frames.
     """
-    weights = attention[..., : frames[-1] + 1]
-    weights = weights / np.maximum(weights.sum(axis=-1, keepdims=True), 1e-12)
+    heard = attention[..., : frames[-1] + 1]
+    weights = heard / np.maximum(heard.sum(axis=-1, keepdims=True), 1e-12)
     weights = (weights - weights.mean(axis=0)) / np.maximum(weights.std(axis=0), 1e-12)
     scores = np.mean([_filter_median(head)[:, frames] for head in weights.swapaxes(0, 1)], axis=0)
     return np.split(frames, _find_monotonic_path(scores)[1:])

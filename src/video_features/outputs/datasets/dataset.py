@@ -188,7 +188,7 @@ class ShardedDataset:
         def read_entry(file: str) -> ShardEntry | None:
             try:
                 return read_shard_index(self.storage, file, UNPACKED_FORMAT).entries[0]
-            except (FileNotFoundError, DamagedError):  # the next run recomputes a damaged video
+            except FileNotFoundError, DamagedError:  # the next run recomputes a damaged video
                 return None
 
         return self.storage.map(read_entry, files)
@@ -400,7 +400,7 @@ class ShardFiles:
                     raise FileNotFoundError(video.file)
                 arrays = reader.read_video(entry.key, video.start, entry.metadata.num_steps)
                 features = entry.to_features(arrays)
-            except (VideoFeaturesError, FileNotFoundError):
+            except VideoFeaturesError, FileNotFoundError:
                 raise
             except Exception as error:  # each library raises its own types
                 _close_readers(self._readers)  # an open file could keep another process from repairing the shard
@@ -504,7 +504,7 @@ def read_shard_index(storage: Storage, file: str, format: DatasetFormat) -> Shar
             return replace(ShardIndex.from_text(reader.index), is_outdated=reader.is_outdated)
     except NewerFormatError as error:
         raise error.at(location) from None
-    except (FileNotFoundError, VideoFeaturesError):
+    except FileNotFoundError, VideoFeaturesError:
         raise
     except Exception as error:  # each library raises its own types
         if _is_corruption(error):

@@ -280,7 +280,7 @@ class DatasetSink:
         dataset = self.get_dataset(provenance)
         try:
             video = dataset.find(name, provenance.feature)
-        except (OutputError, OSError):  # a later call of `find` reports the error
+        except OutputError, OSError:  # a later call of `find` reports the error
             return None
         if video is None or video.has_predictions:
             return None

@@ -319,7 +319,7 @@ class Packer:
         with self._storage.atomic_write(name, packed_bytes=size_bytes + VIDEO_OVERHEAD_BYTES * len(videos)) as path:
             try:
                 self._dataset.format.write(path, index.as_text(), self._iter_arrays(videos, schema))
-            except (VideoFeaturesError, OSError):
+            except VideoFeaturesError, OSError:
                 raise
             except Exception as error:  # each library raises its own types
                 raise WriteError(

@@ -15,7 +15,7 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 from ..._utils.logs import log_and_ignore, log_traceback
 from ...errors import OutputError, SettingsError, VideoFeaturesError, escape_unprintable, failure_reason
@@ -43,7 +43,6 @@ from ..segments.edl import MAX_EDL_EVENTS, render_edls
 from .text_files import CutOffCaptions, list_truncated, open_text_files, render_text_file, write_text_file
 
 log = logging.getLogger(__name__)
-Key = TypeVar("Key")
 
 Per = Literal["shot", "sentence", "word"]
 MAX_SEARCHED_FOLDERS = 100  # for videos in the output folder, which may be a whole disk
@@ -395,7 +394,9 @@ def _check_complete_text(
             raise error
 
 
-def _group_by(outputs: Iterable[SavedOutput], get_key: Callable[[SavedOutput], Key]) -> dict[Key, list[SavedOutput]]:
+def _group_by[Key](
+    outputs: Iterable[SavedOutput], get_key: Callable[[SavedOutput], Key]
+) -> dict[Key, list[SavedOutput]]:
     groups: dict[Key, list[SavedOutput]] = {}
     for output in outputs:
         groups.setdefault(get_key(output), []).append(output)

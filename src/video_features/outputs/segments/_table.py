@@ -13,7 +13,7 @@ from importlib import import_module
 from itertools import chain, islice
 from pathlib import Path, PurePath
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any, Self, overload
 
 from ..._utils.data_frames import reject_data_frame
 from ..._utils.text_tables import ELLIPSIS, format_full_table, format_html_table, shorten_rows
@@ -24,13 +24,6 @@ from ._row import SEGMENT_COLUMNS, Header, SegmentRow
 
 if TYPE_CHECKING:
     import pandas as pd
-    from typing_extensions import Self, TypeVar  # `typing.TypeVar` has no default before Python 3.13
-
-    Row = TypeVar("Row", bound=SegmentRow, default=SegmentRow, covariant=True)
-else:
-    from typing import TypeVar
-
-    Row = TypeVar("Row")
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +32,7 @@ MAX_CELL_LENGTH = 50  # when printed, as in pandas
 Columns = Sequence[str] | Mapping[str, type | None]
 
 
-class SegmentTable(Sequence[Row]):
+class SegmentTable[Row: SegmentRow = SegmentRow](Sequence[Row]):
     """A sequence of time ranges with further columns, such as search hits. `cut` and `extract` accept it.
 
     Args:
@@ -122,7 +115,7 @@ def format_path(location: str) -> str:
     return path
 
 
-def protect_inputs(table: SegmentTable[Row], *inputs: object) -> SegmentTable[Row]:
+def protect_inputs[Row: SegmentRow](table: SegmentTable[Row], *inputs: object) -> SegmentTable[Row]:
     """Keep `table.save` from overwriting the files in `inputs`, and return the table."""
     table._inputs = inputs
     return table

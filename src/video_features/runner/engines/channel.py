@@ -18,12 +18,11 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from queue import Empty
+from queue import Empty, SimpleQueue
 from typing import Any
 
 from ..._utils.log_once import log_once
 from ..._utils.logs import PACKAGE, get_record_message, route_hub_logs
-from ..._utils.message_queue import MessageQueue
 from ..._utils.process import on_fork
 from ...messages import LOG_TOPIC, LOGGED_BY_PARENT
 
@@ -157,7 +156,7 @@ class WorkerChannel(_Sender):
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
         # Pickled requests. Empty bytes mean that the connection was closed.
-        self._inbox: MessageQueue[bytes] = MessageQueue()
+        self._inbox: SimpleQueue[bytes] = SimpleQueue()
         threading.Thread(target=self._read, name="channel", daemon=True).start()
 
     def forward_logs(self) -> None:

@@ -6,9 +6,8 @@ import logging
 import threading
 import time
 from collections.abc import Iterator
-from queue import Empty
+from queue import Empty, SimpleQueue
 
-from ..._utils.message_queue import MessageQueue
 from ..._utils.signals import set_stop_condition
 from ...errors import VideoFeaturesError, escape_unprintable
 from ...inputs.tasks import Task
@@ -46,8 +45,8 @@ class ThreadExecutor:
         self._tasks: list[Task] = []  # in progress
         self._reading: Task | None = None
         self._thread: threading.Thread | None = None
-        self._submitted: MessageQueue[Task | None] = MessageQueue()  # None wakes the thread for shutdown
-        self._messages: MessageQueue[WorkerMessage] = MessageQueue()
+        self._submitted: SimpleQueue[Task | None] = SimpleQueue()  # None wakes the thread for shutdown
+        self._messages: SimpleQueue[WorkerMessage] = SimpleQueue()
         self._is_stopping = False
         # The `time.monotonic()` of the thread's last activity. None after a warning about a stall.
         self._silent_since: float | None = None

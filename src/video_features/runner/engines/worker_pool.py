@@ -7,7 +7,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import ClassVar, Generic, TypeVar
+from typing import ClassVar
 
 from ...errors import VideoFeaturesError
 from ...extraction.flow_notices import SMALLER_FRAMES_HINT
@@ -22,10 +22,9 @@ from .retries import MAX_STRIKES, RetryQueue, Worker, describe_cause, may_be_wor
 log = logging.getLogger(__name__)
 
 WorkerLostCallback = Callable[[Collection[Task]], object]
-W = TypeVar("W", bound=Worker)
 
 
-class WorkerPool(ABC, Generic[W]):
+class WorkerPool[W: Worker](ABC):
     """An `Executor` that queues tasks for its workers, and retries a failed task if its worker may be at fault.
 
     When a worker dies, its tasks are retried. The death counts toward the retry limit only for the tasks that are

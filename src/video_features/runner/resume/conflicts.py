@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from enum import Enum, auto
 from pathlib import Path
 from typing import Any
@@ -121,7 +121,7 @@ def _is_same_file(path: str, other: str) -> bool:
     try:
         return os.path.samefile(path, other)  # noqa: PTH121
     # The caller falls back to comparing the contents.
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 
@@ -498,7 +498,7 @@ def _describe_value(value: Any) -> str:
 def _describe_file(source: SourceMetadata) -> str:
     if source.modified_ns is None:
         return f"{source.size_bytes} bytes"
-    modified = datetime.fromtimestamp(source.modified_ns / 1e9, timezone.utc)
+    modified = datetime.fromtimestamp(source.modified_ns / 1e9, UTC)
     return f"{source.size_bytes} bytes written {modified:%Y-%m-%d %H:%M:%S.%f} UTC"
 
 

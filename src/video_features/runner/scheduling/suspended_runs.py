@@ -15,7 +15,7 @@ from ..._utils.process import on_fork
 from ...results import Outcome
 from ...storage.locks.claims import ClaimManager
 
-Outcomes = Generator[Outcome, None, None]
+Outcomes = Generator[Outcome]
 
 _suspended: dict[Outcomes, tuple[threading.Thread, ClaimManager]] = {}
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from ..._utils.signals import signals_blocked
 from ...errors import WriteError, missing_dependency_error
@@ -21,8 +21,6 @@ from ..atomic_write import short_hash, write_file_atomically
 from ..paths.locations import glob_user_files
 
 log = logging.getLogger(__name__)
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 def torch_hub_folder() -> Path:
@@ -66,7 +64,7 @@ def _set_temporarily(variable: ContextVar[Any], value: object) -> Iterator[None]
         variable.reset(token)
 
 
-def disk_cached(
+def disk_cached[Function: Callable[..., Any]](
     *libraries: str, unless: Callable[..., bool] = lambda *arguments: False
 ) -> Callable[[Function], Function]:
     """Cache a function's results on disk, so that later processes need not import `libraries`.
@@ -137,7 +135,7 @@ def _cache_key(function: Callable[..., Any], arguments: tuple[Any, ...], librari
     try:
         versions = {name: _version(name) for name in libraries}
         code = code_digest(function.__module__)
-    except (importlib.metadata.PackageNotFoundError, AttributeError, KeyError, OSError):
+    except importlib.metadata.PackageNotFoundError, AttributeError, KeyError, OSError:
         return None
     return json.dumps([function.__module__, function.__qualname__, arguments, sys.version, versions, code])
 

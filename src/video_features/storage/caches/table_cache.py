@@ -18,20 +18,19 @@ import uuid
 import zipfile
 from collections.abc import Collection, Sequence
 from pathlib import Path
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ..atomic_write import atomic_write, remove_temporary
 
 log = logging.getLogger(__name__)
 
-Row = TypeVar("Row", bound=NamedTuple)
 ROWS_PER_BATCH = 10_000  # bounds the memory for JSON
 MAX_FILES = 32  # a table with this many files is merged into one file
 MAX_IDLE_SECONDS = 30 * 24 * 3600  # caches that were not used for this long are deleted
 
 
-class TableCache(Generic[Row]):
+class TableCache[Row: NamedTuple]:
     """Rows of JSON values, keyed by their first field, an integer. A new row replaces a row with the same key.
 
     Args:

@@ -37,7 +37,7 @@ def ssl_context() -> ssl.SSLContext:
 
     import certifi
 
-    # `create_default_context` is not used: since Python 3.13, it rejects the certificates of many corporate proxies.
+    # `create_default_context` is not used: it rejects the certificates of many corporate proxies.
     if sys.platform == "darwin" or sys.platform == "win32":
         import truststore
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from email.message import Message
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped
 from ...errors import iter_causes, one_line_message
@@ -21,7 +21,6 @@ from ..paths.locations import display_location
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 Headers = Mapping[str, str] | Message
 
 # Must stay below the default `stall_limit_seconds` (600), or a waiting worker would be mistaken for a hung decoder.
@@ -99,7 +98,7 @@ def format_http_status(status: int) -> str:
     return f"{status} {phrase}".strip()
 
 
-def call_with_retries(
+def call_with_retries[T](
     request: Callable[[], T],
     url: str,
     pauses: Sequence[float],
@@ -179,7 +178,7 @@ def url_host(url: str) -> str:
     return urllib.parse.urlsplit(display_location(url)).netloc
 
 
-def call_hub_with_retries(
+def call_hub_with_retries[T](
     request: Callable[[], T], pauses: Sequence[float] = HUB_PAUSES_SECONDS, *, is_download: bool = False
 ) -> T:
     """Call a `huggingface_hub` function through `call_with_retries`.
@@ -208,7 +207,7 @@ def call_hub_with_retries(
     return call_with_retries(attempt, constants.ENDPOINT, pauses, max_wait=max(MAX_RETRY_WAIT_SECONDS, sum(pauses)))
 
 
-def with_pip_certificates(request: Callable[[], T]) -> T:
+def with_pip_certificates[T](request: Callable[[], T]) -> T:
     """Call a `huggingface_hub` function, and retry with `ssl_context` if it rejects the server's certificate.
 
     The retry replaces the library's HTTP client for the whole process, so the default client is tried first.

@@ -126,7 +126,7 @@ def read_lease(path: Path, default_seconds: float = 0.0) -> LeaseHolder | None:
     fields = dict(line.split("=", 1) for line in lines if "=" in line)
     try:
         host, pid, seconds = fields["host"], int(fields["pid"]), float(fields["duration"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return LeaseHolder("an unknown host", 0, default_seconds, heartbeat_ns, silent_seconds)
     # A process in another container is invisible from here, and must not be mistaken for a dead process.
     is_pid_visible = fields.get("namespace") == _get_pid_namespace()

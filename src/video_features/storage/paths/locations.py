@@ -91,7 +91,7 @@ def to_local_path(location: str) -> Path:
         parts = urllib.parse.urlsplit(location)
         host = "" if parts.netloc in ("", "localhost") else f"//{parts.netloc}"  # a Windows share
         path = Path(url2pathname(host + parts.path))
-    except (ValueError, OSError):  # the name is no valid host, as in `file://Talk [id].mp4`
+    except ValueError, OSError:  # the name is no valid host, as in `file://Talk [id].mp4`
         return literal
     if literal == path or os.path.isfile(path):  # noqa: PTH113  # `Path.is_file` may raise
         return path
@@ -184,7 +184,7 @@ def why_not_a_file(path: Path) -> str:
     """Explain why a path is not a regular file, or return "". Never opens it, because a named pipe would block."""
     try:
         mode = path.stat().st_mode
-    except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: a symlink loop, before Python 3.13
+    except (OSError, ValueError) as error:
         return describe_stat_error(path, error)
     file_type = "a folder" if stat.S_ISDIR(mode) else describe_special_file(mode)
     return f"expected a file, found {file_type}" if file_type else ""

@@ -173,7 +173,7 @@ def _may_be_archive(path: str) -> bool:
         return not os.path.isdir(path)  # noqa: PTH112  # a folder may be named `a.zip`
     try:
         return _starts_archive(os.path.abspath(path))  # noqa: PTH100
-    except (OSError, ValueError):  # errors are not cached: the file may still arrive
+    except OSError, ValueError:  # errors are not cached: the file may still arrive
         return False
 
 

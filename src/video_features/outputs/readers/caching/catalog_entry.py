@@ -12,12 +12,11 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ....media.timeline.segments import Segment, make_segment
 from ...provenance import OutputMetadata, Provenance, SourceMetadata, segment_as_json
 
-T = TypeVar("T")
 SOURCE_COLUMNS = ("path", "size_bytes", "modified_ns", "sample_digest", "former_paths")
 SHARED_SOURCE_FIELDS = ("reader", "range_rule")  # version numbers, which are equal for all videos of a run
 STEM = "\0"  # stands for the video's stem in the names of files
@@ -167,14 +166,14 @@ def get_segment_key(segment: Segment | None) -> str:
     return "" if segment is None else str(segment_as_json(segment))
 
 
-def _split_by_file(by_file: Mapping[str, T] | None, stem: str) -> tuple[list[str] | None, list[T]]:
+def _split_by_file[T](by_file: Mapping[str, T] | None, stem: str) -> tuple[list[str] | None, list[T]]:
     if by_file is None:
         return None, []
     names = [STEM + name.removeprefix(stem) if name.startswith(stem) else name for name in by_file]
     return names, list(by_file.values())
 
 
-def _join_by_file(names: list[str] | None, values: list[T], stem: str) -> dict[str, T] | None:
+def _join_by_file[T](names: list[str] | None, values: list[T], stem: str) -> dict[str, T] | None:
     if names is None:
         return None
     return {name.replace(STEM, stem): value for name, value in zip(names, values, strict=True)}
@@ -183,7 +182,7 @@ def _join_by_file(names: list[str] | None, values: list[T], stem: str) -> dict[s
 _dump_compactly = json.JSONEncoder(separators=(",", ":")).encode
 
 
-def _restore(cls: type[T], /, **fields: Any) -> T:
+def _restore[T](cls: type[T], /, **fields: Any) -> T:
     """Create a dataclass from fields that were validated before, as `pickle` does. `__init__` is ten times slower."""
     instance = object.__new__(cls)
     object.__setattr__(instance, "__dict__", fields)

@@ -181,7 +181,7 @@ def _parse_sidecar(folder: CachedFolder, name: str, key: int) -> CatalogEntry | 
     """Parse a sidecar file into an entry with the cache key `key`. Returns None if it is missing or not a sidecar."""
     try:
         metadata = OutputMetadata.from_json(json.loads(folder.storage.read(folder.path(name))))
-    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError, AttributeError:
         return None  # being replaced, or some other JSON file
     except NewerFormatError as error:
         raise error.at(display_location(join_location(folder.location, name))) from None

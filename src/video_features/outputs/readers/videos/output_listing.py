@@ -16,7 +16,6 @@ from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TypeVar
 
 from ....media.identification.identity import get_stem
 from ....storage import open_storage
@@ -29,8 +28,6 @@ from ...provenance import Provenance, SourceMetadata
 from ..base import SavedOutput
 from ..caching.catalog_entry import CatalogEntry
 from .saved_videos import SavedVideo, choose_outputs, describe_settings, group_by_video, may_differ_in_copy
-
-Key = TypeVar("Key")
 
 BATCH_OUTPUTS = 500  # a pass over the whole folder groups this many outputs at a time, to bound memory
 # Limits on the outputs that share file stems, per lookup and per batch. Above a limit, the whole folder is grouped once
@@ -327,7 +324,7 @@ class EntryLookup:
         ).sample_digest
 
 
-def _group_positions(keys: Iterable[Key]) -> dict[Key, list[int]]:
+def _group_positions[Key](keys: Iterable[Key]) -> dict[Key, list[int]]:
     groups = defaultdict[Key, list[int]](list)
     for position, key in enumerate(keys):
         groups[key].append(position)

@@ -108,7 +108,9 @@ class VideoNames:
             return self._match_path(name)
         match = self._match_path(time_range[1])
         wanted = float(time_range[2]), float(time_range[3] or math.inf)
-        videos = [video for video in match.videos if all(map(math.isclose, wanted, _get_time_range(video)))]
+        videos = [
+            video for video in match.videos if all(map(math.isclose, wanted, _get_time_range(video), strict=False))
+        ]
         return Match(videos, match.is_exact and bool(videos), match.is_foreign)
 
     def match_recorded(self, path: str) -> list[SavedVideo]:

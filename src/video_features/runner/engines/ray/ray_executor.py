@@ -15,11 +15,10 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from queue import Empty
+from queue import Empty, SimpleQueue
 from typing import Any
 
 from ...._utils.logs import is_verbose, log_traceback
-from ...._utils.message_queue import MessageQueue
 from ....errors import VideoFeaturesError, escape_unprintable
 from ....inputs.tasks import Task
 from ....messages import Message, to_message
@@ -87,7 +86,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         self._free: deque[WorkerHandle] = deque()  # started, with no bundle
         self._num_given_up = 0  # workers that are not replaced
         self._num_slots = 0  # how many workers fit on the cluster
-        self._results: MessageQueue[CallResult] = MessageQueue()
+        self._results: SimpleQueue[CallResult] = SimpleQueue()
         self._waiting: deque[Task] = deque()  # not assigned to a worker yet
         self._seconds_per_task = BUNDLE_SECONDS  # a moving average
         self._scaled_up_at = self._warned_at = float("-inf")
