@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Literal
 
-from .messages import AnyHint, Message, Setting, to_message
+from .messages import AnyHint, Message, Setting, Way, to_message
 
 # {optional library: the newest Python that it supports}. On a newer Python, our extras do not install the library.
 NEWEST_PYTHONS = {"h5py": (3, 14), "ray": (3, 14)}
@@ -120,6 +120,15 @@ class DamagedError(OutputError):
     def problem(self) -> str:
         """The message without the repair instructions."""
         return str(to_message(self).cause)
+
+
+class FolderConflictError(OutputError):
+    """A run would put a second kind of value into a model's folder. The first of its hints has the `ways`."""
+
+    def __init__(self, cause: object, ways: Iterable[Way] = (), *, hints: Iterable[AnyHint] = ()) -> None:
+        self.ways = tuple(ways)
+        alternatives = [tuple(way.hint for way in self.ways)] if self.ways else []
+        super().__init__(cause, hints=[*alternatives, *hints])
 
 
 class LongNameError(OutputError):

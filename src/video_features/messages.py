@@ -113,6 +113,20 @@ Alternatives = tuple[Hint, ...]
 AnyHint = str | Hint | Alternatives  # a string is plain text, not a template
 
 
+@dataclass(frozen=True)
+class Way:
+    """A way to go on after a refusal. If it changes any arguments, a command can print itself with those changes.
+
+    Attributes:
+        inputs: Further videos or folders.
+    """
+
+    hint: Hint
+    to_set: tuple[Setting, ...] = ()
+    to_remove: tuple[Setting, ...] = ()
+    inputs: tuple[str, ...] = ()
+
+
 def either(*hints: str | Hint) -> Alternatives:
     """Group alternative hints, to be joined by ", or". A command omits alternatives whose options it lacks."""
     return tuple(hint if isinstance(hint, Hint) else Hint("{}", hint) for hint in hints)

@@ -7,7 +7,7 @@ the name that the help shows.
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, cast
@@ -24,6 +24,7 @@ class CommandOptions:
 
     options: frozenset[str] | None  # the options that the command has; None allows every option
     spellings: Mapping[str, str] = field(default_factory=dict)  # {setting: the name that the user wrote}
+    words: Sequence[str] = field(default=(), compare=False)  # the arguments, as they were typed
 
     def spell(self, setting: Setting) -> str | None:
         """Return `--tail pad`, `--overwrite` or `--no-audio`, or None if the command has no such option."""
@@ -60,6 +61,7 @@ class KeyValueArguments:
     """Formats settings as the arguments of `main.py`, quoted for the shell: `tail=pad` or `weights.rgb=a.pt`."""
 
     spellings: Mapping[str, str] = field(default_factory=dict)
+    words: Sequence[str] = field(default=(), compare=False)  # the arguments, as they were typed
 
     def spell(self, setting: Setting) -> str:
         key = Setting(setting.name).as_keyword(self.spellings)
@@ -164,6 +166,10 @@ def _to_plain(value: Any, spellings: Mapping[str, str]) -> Any:
     if isinstance(value, Message):
         value = _respell(value, spellings)
     return str(value) if isinstance(value, str) else value
+
+
+def get_running_command() -> Interface | None:
+    return _running
 
 
 def is_command_running() -> bool:

@@ -193,7 +193,7 @@ def get_command_options(command: click.Command, args: Sequence[str] = ()) -> Com
     """Return the options that a command's messages may mention, and how the user spelled them in `args`."""
     written = [word.partition("=")[0] for word in args if word.startswith("--")]
     if command.name == "extract":  # its options are generated from the settings
-        return CommandOptions(None, find_spellings(written))
+        return CommandOptions(None, find_spellings(written), args)
     commands = [command, *command.commands.values()] if isinstance(command, click.Group) else [command]
     options = {"--help"}
     for subcommand in commands:

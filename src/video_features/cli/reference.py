@@ -110,7 +110,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         click.echo(fit_paragraphs(USAGE + ", ".join(registry.names())))
         return EXIT_OK
     # Messages name each setting as the user spelled it.
-    keys = KeyValueArguments(find_spellings(word.partition("=")[0] for word in words))
+    keys = KeyValueArguments(find_spellings(word.partition("=")[0] for word in words), words)
     with running_command(keys), handle_errors():
         if any(word in VERBOSE_FLAGS for word in words):
             enable_verbose_logging()

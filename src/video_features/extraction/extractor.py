@@ -27,6 +27,7 @@ from ..media.timeline.windows import AudioWindow
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, shell_quote, to_message
 from ..outputs.buffers import Staging
+from ..outputs.comparison.differences import get_identifying_values
 from ..outputs.file_names import ExtraFiles
 from ..outputs.provenance import Provenance, TrackedModel, WeightsMetadata, get_library_versions, get_recorded_settings
 from ..results import Features
@@ -500,7 +501,7 @@ class ExtractorCore:
             if reduction is not None:
                 settings["per"] = "shot" if reduction == "mean" else "shot-middle"
             provenance = self.segmenter.provenance(get_weights)
-            compared = provenance.requested_settings | provenance.get_compared_settings()  # with the weights' hashes
+            compared = provenance.requested_settings | get_identifying_values(provenance)  # with the weights' hashes
             settings |= {f"{self.segmenter.feature}.{name}": value for name, value in compared.items()}
         return settings
 

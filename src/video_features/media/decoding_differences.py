@@ -6,8 +6,10 @@ video's keyframes, where its tags, size and interlacing can change. Only transpa
 
 from __future__ import annotations
 
+import weakref
 import zlib
 from collections.abc import Collection, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, cast
 
 import numpy as np
@@ -15,12 +17,12 @@ import numpy as np
 from ..errors import MediaError, NotApplicableError
 from .audio.audio_track import AudioFileTrack
 from .audio.downmix import Downmixer
-from .containers.container import iter_packets
+from .containers.container import Container, iter_packets
 from .containers.ffmpeg_calls import FFMPEG_ERRORS
 from .containers.file_track import AnyFileTrack, decode_track
 from .containers.scan_cache import ScanCache
 from .formats.stills import Stills
-from .source import AudioChunk, MediaSource, ReadOptions, SourceWarnings, iter_samples
+from .source import AudioChunk, MediaSource, ReadOptions, iter_samples
 from .video.video_track import VideoFileTrack
 
 if TYPE_CHECKING:
@@ -30,6 +32,7 @@ MIN_KEYFRAME_DISTANCE = 10  # in packets; in an intra-only codec, every frame is
 
 # By track, and then by the compared options. The segments of one video share its verdicts.
 _verdicts = ScanCache[dict[object, bool]](max_hours=1024)
+_read_containers = weakref.WeakSet[Container]()
 
 
 def decodes_differently(
@@ -40,8 +43,10 @@ def decodes_differently(
     The options may differ in `as_stored`, `colours` and the corrections. A source that one set refuses differs.
 
     Args:
+        source: Opened for such checks alone. They read its packets, and silence its warnings.
         media_types: What the model takes: "video", "audio" or both.
     """
+    source.warnings.is_quiet = True
     for media_type, differs in (("video", _video_differs), ("audio", _audio_differs)):
         try:
             if media_type in media_types and differs(source, first, second):
@@ -73,7 +78,8 @@ def _rendering_differs(source: MediaSource, one: VideoFileTrack, other: VideoFil
     if one.stream.index != other.stream.index or one.options.bit_depth != other.options.bit_depth:
         return True
     has_alpha = False
-    with one.reopen(_ignore_warnings(one)) as left, other.reopen(_ignore_warnings(other)) as right:
+    with _from_start(one) as left:
+        right = VideoFileTrack(left.container, left.stream, other.options)
         for decoded in _decode_keyframes(left):
             plan = left.converter.planner.plan(decoded)
             if plan != right.converter.planner.plan(decoded):
@@ -146,12 +152,14 @@ def _audio_differs(source: MediaSource, first: ReadOptions, second: ReadOptions)
 
 
 def _mixes_differ(track: AudioFileTrack, one: Downmixer, other: Downmixer) -> bool:
-    with track.reopen(_ignore_warnings(track)) as reopened:
-        chunks = (chunk for chunk in decode_track(reopened) if isinstance(chunk, AudioChunk))
+    with _from_start(track) as unread:
+        chunks = (chunk for chunk in decode_track(unread) if isinstance(chunk, AudioChunk))
         return any(not np.array_equal(one.mix(chunk), other.mix(chunk)) for chunk in chunks)
 
 
-def _ignore_warnings(track: AnyFileTrack) -> SourceWarnings:
-    warnings = SourceWarnings(track.container.location)
-    warnings.is_quiet = True
-    return warnings
+def _from_start[T: AnyFileTrack](track: T) -> AbstractContextManager[T]:
+    """Return a track that is unread. Only a second pass over a file opens it again."""
+    if track.container in _read_containers:
+        return track.reopen()
+    _read_containers.add(track.container)
+    return nullcontext(track)

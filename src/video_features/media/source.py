@@ -263,6 +263,7 @@ class SourceWarnings:
         skipped_ranges: Further lost ranges, as at the start of a track, each of which has a warning of its own.
         salvaged_ends: By media type, the time of the last sample of a track that ends before its declared end.
         clips_audio: Whether a model gets the audio in 16 bits. Only then are peaks above full scale worth a warning.
+        corrections: By media type, the decoding corrections that may have changed what was read, by setting.
     """
 
     def __init__(self, location: str) -> None:
@@ -271,6 +272,7 @@ class SourceWarnings:
         self.skipped_ranges: set[LostRange] = set()
         self.salvaged_ends: dict[str, Fraction] = {}
         self.clips_audio = False
+        self.corrections: dict[str, set[str]] = {"video": set(), "audio": set()}
         self.segment = Segment()
         self._location = location
         self._texts: dict[str, None] = {}  # an ordered set

@@ -112,6 +112,9 @@ class Sink(Protocol):
             OutputError: Writing failed.
         """
 
+    def retract(self, name: str, provenance: Provenance) -> None:
+        """Remove the output that `write` has just saved under a name."""
+
     def is_intact(self, output: SavedOutput) -> bool:
         """Check a saved output for damage. Return True if it is intact, and False if it is not in this sink's format.
 
@@ -154,6 +157,9 @@ class NullSink:
 
     def write(self, name: str, features: Features, staging: Staging) -> SinkResult:
         return SinkResult(features, ())
+
+    def retract(self, name: str, provenance: Provenance) -> None:
+        pass
 
     def is_intact(self, output: SavedOutput) -> bool:
         return False

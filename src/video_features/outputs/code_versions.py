@@ -19,7 +19,6 @@ from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from typing import Any
 
-from .._utils.log_once import log_once
 from ..storage import Storage
 from ..storage.atomic_write import short_hash
 from .provenance import Provenance
@@ -27,7 +26,6 @@ from .provenance import Provenance
 log = logging.getLogger(__name__)
 
 VERSIONS_LOG = ".video_features/code_versions"
-SHOWN_HASH_DIGITS = 12
 # How a class or a module is hashed. Releases up to 0.15 used scheme 1. The scheme does not affect model files.
 DIGEST_SCHEME = 2
 
@@ -39,12 +37,6 @@ def get_code_settings(provenance: Provenance) -> dict[str, Any]:
         if weights.file.endswith(".py"):
             settings[f"weights of {key}"] = weights.sha256
     return settings
-
-
-def get_linked_settings(metadata: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings with `counts_as` applied. Unset settings, which legacy metadata may lack, are dropped."""
-    settings, counts_as = metadata.get("settings", {}), metadata.get("counts_as", {})
-    return {name: counts_as.get(name, value) for name, value in settings.items() if value is not None}
 
 
 def list_versions(provenance: Provenance) -> set[str]:
@@ -96,7 +88,7 @@ def get_scheme(provenance: Provenance) -> int:
     return 1 if provenance.code is None else provenance.code.scheme
 
 
-def _agree_across_schemes(first: Provenance, second: Provenance) -> bool:
+def agree_across_schemes(first: Provenance, second: Provenance) -> bool:
     """Return whether two outputs of a class or module agree in everything but their incomparable digests."""
     one, two = first.code, second.code
     if one is None or two is None or not has_other_scheme(first, second):
@@ -105,14 +97,7 @@ def _agree_across_schemes(first: Provenance, second: Provenance) -> bool:
         return False
     rest_one = str(first.settings.get("configuration")).replace(one.digest, "")
     rest_two = str(second.settings.get("configuration")).replace(two.digest, "")
-    if rest_one != rest_two:
-        return False
-    if not (first.signatures and second.signatures):
-        log_once(
-            f"assuming that {first.feature} is unchanged: some of its features were saved by 0.15 or older, so its "
-            "code cannot be compared"
-        )
-    return True
+    return rest_one == rest_two
 
 
 def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[str]:
@@ -130,38 +115,6 @@ def list_equivalent_settings(first: Provenance, second: Provenance) -> list[str]
     if is_same_code(first, second):
         names += get_code_settings(second)
     return names
-
-
-def find_differences(first: Provenance, second: Provenance) -> dict[str, tuple[str, str]]:
-    """Return what distinguishes the models and settings of two outputs, by name, with both values as text."""
-    one = {"feature": first.feature, **first.get_compared_settings()}
-    two = {"feature": second.feature, **second.get_compared_settings()}
-    if one == two:
-        return {}
-    actual_one, actual_two = first.unlinked.get_compared_settings(), second.unlinked.get_compared_settings()
-    equivalent = [name for name in actual_one if actual_one[name] == actual_two.get(name)]  # links vary by folder
-    if signatures_agree(first, second):  # otherwise, a path that one digest ignores may lead to another file
-        equivalent += list_equivalent_settings(first, second)
-        is_settled = "configuration" in equivalent or one.get("configuration") == two.get("configuration")
-        if not is_settled and _agree_across_schemes(first, second):
-            equivalent.append("configuration")
-    differences = {}
-    for name in one | two:
-        if one.get(name) != two.get(name) and name not in equivalent:
-            length = SHOWN_HASH_DIGITS if "weights of " in name else None
-            differences[name] = str(one.get(name, "the default"))[:length], str(two.get(name, "the default"))[:length]
-    return differences
-
-
-def lacks_link(stored: Provenance, current: Provenance) -> bool:
-    """Return whether a stored output still needs the run's `counts_as` in its metadata.
-
-    Until the metadata is updated, the output appears to come from a different model than the run's new outputs.
-    """
-    if not current.counts_as:
-        return False
-    compared = stored.get_compared_settings()
-    return any(compared.get(name) != value for name, value in current.counts_as.items())
 
 
 @dataclass(frozen=True)

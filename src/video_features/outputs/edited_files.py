@@ -72,9 +72,13 @@ def is_edited(storage: Storage, name: str, *versions: OutputMetadata) -> bool:
     return can_open(storage, name)
 
 
-def set_aside_if_extended(storage: Storage, sidecar: str, metadata: OutputMetadata) -> None:
-    """Set a sidecar aside if it has keys that its parsed `metadata` lacks, such as a label."""
+def is_extended(storage: Storage, sidecar: str, metadata: OutputMetadata) -> bool:
+    """Return whether a sidecar has keys that its parsed `metadata` lacks, such as a label."""
     with translate_read_errors(storage, sidecar):
         keys = json.loads(storage.read(sidecar)).keys()
-    if keys - json.loads(metadata.as_text()).keys():
+    return bool(keys - json.loads(metadata.as_text()).keys())
+
+
+def set_aside_if_extended(storage: Storage, sidecar: str, metadata: OutputMetadata) -> None:
+    if is_extended(storage, sidecar, metadata):
         set_aside_edited(storage, sidecar)

@@ -28,6 +28,7 @@ from ..storage.paths.spellings import fold_name
 from .base import BareArrays, ExistingOutput, SinkResult
 from .buffers import Array, NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
+from .comparison.differences import diff
 from .edited_files import is_edited, set_aside_if_extended
 from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, is_foreign_bundle, list_array_endings
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format, list_array_formats
@@ -167,6 +168,8 @@ class FileSink:
         # can then tell the partial output from a finished output of that tool, which has no sidecar either.
         native_files = [paths.array(key, self._format) for key in NATIVE_ONLY_KEYS]
         native = {file: staged[file] for file in native_files if file in staged}
+        if previous is not None:  # the old sidecar must not describe a new array
+            self.storage.remove([paths.sidecar])
         self.storage.publish(native | staged, replaced)
         if isinstance(self.root, Path):  # local files were renamed, so there is nothing to clean up
             staging.forget(staged.values())
@@ -174,6 +177,12 @@ class FileSink:
             values = arrays | self._open_streamed_arrays(paths, metadata)
             features = replace(features, values=LazyArrays({key: values[key] for key in features.values}))
         return SinkResult(replace(features, record=metadata.as_json()), tuple(map(self.storage.location, staged)))
+
+    def retract(self, name: str, provenance: Provenance) -> None:
+        paths = OutputPaths.for_video(name, provenance)
+        metadata = self._read_sidecar(paths)
+        if metadata is not None and not diff(provenance, metadata.provenance):  # or the other job has replaced it
+            self.storage.remove([*(f"{paths.folder}/{file}" for file in metadata.bytes or ()), paths.sidecar])
 
     def _set_aside_edits(
         self, paths: OutputPaths, names: Iterable[str], metadata: OutputMetadata, previous: OutputMetadata | None

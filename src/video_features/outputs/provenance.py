@@ -21,7 +21,6 @@ from ..media import Identity, MediaSource, Track
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
 from ..storage.atomic_write import short_hash
-from ..storage.file_versions import is_unchanged
 from ..storage.paths.locations import absolute_path, is_absolute_anywhere
 from ..weights import LocalWeights
 from ..weights.copies import get_original_sha256, is_copy_source
@@ -45,7 +44,7 @@ OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recor
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
     *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns", "default_name"),
-    *("losses", "gaps"),
+    *("losses", "gaps", "corrections"),
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
@@ -175,6 +174,10 @@ class Provenance:
         return not self.settings.keys() <= {"model_name"}
 
     @property
+    def is_own_model(self) -> bool:
+        return self.code is not None or bool(self.signatures)  # legacy metadata has no `code`
+
+    @property
     def predates_corrections(self) -> bool:
         """Whether a release without `as_stored` has saved the metadata. It read every video as stored."""
         return "as_stored" in self.implied_settings
@@ -200,13 +203,7 @@ class Provenance:
     @property
     def former_defaults(self) -> Mapping[str, Any]:
         """The values of the settings that older metadata of this feature leaves out. They never change."""
-        is_own_model = self.code is not None or bool(self.signatures)
-        return get_former_defaults(self.feature, tuple(self.settings), is_own_model=is_own_model)
-
-    @property
-    def uncompared_defaults(self) -> dict[str, Any]:
-        """The former defaults of this feature, and those of a plug-in, which may have a built-in feature's name."""
-        return {**get_former_defaults(self.feature, tuple(self.settings), is_own_model=True), **self.former_defaults}
+        return get_former_defaults(self.feature, tuple(self.settings), is_own_model=self.is_own_model)
 
     @property
     def concise_settings(self) -> dict[str, Any]:
@@ -223,32 +220,6 @@ class Provenance:
                 settings[item.name] = requested[item.name]
         return settings
 
-    @property
-    def unlinked(self) -> Provenance:
-        """This provenance without `counts_as`, so that it is compared by the code that actually ran."""
-        return replace(self, counts_as={}) if self.counts_as else self
-
-    def get_compared_settings(self) -> dict[str, Any]:
-        """Return the settings and weight hashes that must match for an output to be reused.
-
-        Settings that are None or have their former default are omitted, so adding a setting changes no result.
-        """
-        hashes = {f"weights of {key}": weights.compared_sha256 for key, weights in self.weights.items()}
-        compared = {**_omit_defaults(self.requested_settings, self.uncompared_defaults), **hashes, **self.counts_as}
-        return {name: value for name, value in compared.items() if value is not None}
-
-    def get_linked_settings(self) -> dict[str, Any]:
-        """Like `get_compared_settings`, but without the weights, and with the values that `fast` has chosen."""
-        settings = _omit_defaults(self.settings, self.uncompared_defaults)
-        return {name: self.counts_as.get(name, value) for name, value in settings.items() if value is not None}
-
-    def is_approximation_of(self, other: Provenance) -> bool:
-        """Return whether `fast` changed these settings, whereas `other` asks for exact values."""
-        return bool(self.fast) and other.fast is None
-
-    def has_other_served_model(self, other: Provenance) -> bool:
-        return bool(self.served_model and other.served_model) and self.served_model != other.served_model
-
     def get_fingerprint(self) -> str:
         """Return a hash of the settings and weights. Dataset formats save it with each video."""
         settings = {
@@ -256,15 +227,12 @@ class Provenance:
             for name, value in _omit_defaults(self.requested_settings, self.former_defaults).items()
             if value is not None or "." not in name  # saved fingerprints lack the unset settings of a segmenter
         }
-        return short_hash(json.dumps([settings, self.get_compared_weights()], sort_keys=True, default=str), 16)
-
-    def get_compared_weights(self) -> dict[str, str]:
-        """Return the SHA-256 of each checkpoint by key, with `counts_as` applied."""
         hashes = {
             key: self.counts_as.get(f"weights of {key}", weights.requested_sha256)
             for key, weights in self.weights.items()
         }
-        return {key: sha256 for key, sha256 in hashes.items() if sha256 is not None}
+        hashes = {key: sha256 for key, sha256 in hashes.items() if sha256 is not None}
+        return short_hash(json.dumps([settings, hashes], sort_keys=True, default=str), 16)
 
     def as_json(self) -> dict[str, Any]:
         weights = {key: dict(vars(metadata)) for key, metadata in self.weights.items()}
@@ -373,6 +341,8 @@ class SourceMetadata:
         losses: The warnings about undecodable frames or audio, and refused time steps. None if nothing was lost.
         gaps: The start and end in seconds of each time range that was lost, or that `fps` skipped as a timestamp gap.
             None if there is none, and in legacy metadata.
+        corrections: The decoding corrections that may have changed the frames or the audio, by setting. The others had
+            no effect. None if that is unknown, as for images and in legacy metadata.
     """
 
     path: str
@@ -399,6 +369,7 @@ class SourceMetadata:
     default_name: str | None = None
     losses: list[str] | None = None
     gaps: list[list[float]] | None = None
+    corrections: list[str] | None = None
 
     @property
     def is_local(self) -> bool:
@@ -515,9 +486,7 @@ class OutputMetadata:
     @property
     def is_from_own_model(self) -> bool:
         """Whether a user's model chose the keys, shapes and types of the arrays, which may be integers."""
-        if self.provenance.code is not None:
-            return True
-        return bool(self.provenance.signatures) or self.is_from_video_model  # legacy metadata has no `code`
+        return self.provenance.is_own_model or self.is_from_video_model
 
     @property
     def is_from_video_model(self) -> bool:
@@ -528,17 +497,6 @@ class OutputMetadata:
         """Return a copy with new source metadata, and with `linked.counts_as` merged into its provenance."""
         provenance = replace(self.provenance, counts_as=self.provenance.counts_as | linked.counts_as)
         return replace(self, provenance=provenance, source=source)
-
-    def describes_same_values(self, other: OutputMetadata) -> bool:
-        """Return whether both outputs come from the same content and settings, even if the video has moved."""
-        one, two = self.source, other.source
-        if self.provenance.unlinked.get_compared_settings() != other.provenance.unlinked.get_compared_settings():
-            return False
-        if self.shapes != other.shapes or not one.has_segment(two.segment) or one.columns != two.columns:
-            return False
-        if one.sha256 is not None and two.sha256 is not None:
-            return one.sha256 == two.sha256
-        return is_unchanged(one, two) and not set(one.known_paths).isdisjoint(two.known_paths)
 
     def as_json(self) -> dict[str, Any]:
         optional = {"preview_bytes": self.preview_bytes, "bytes": self.bytes}

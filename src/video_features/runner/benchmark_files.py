@@ -25,7 +25,8 @@ from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
 from ..models.registry import is_restorable
-from ..outputs.comparability import get_common_settings
+from ..outputs.comparison.one_kind import Example, ExampleComparer
+from ..outputs.comparison.policies import ADD_TO_FOLDER
 from ..outputs.edited_files import can_open
 from ..outputs.file_names import get_model_folder
 from ..outputs.formats import Format, list_array_formats, pt
@@ -342,9 +343,9 @@ def _find_outputs(root: Path, provenance: Provenance, omissions: Omissions | Non
         if is_access_error(error):
             raise
         return  # every video has failed
-    settings = get_common_settings(provenance.get_linked_settings())
+    comparer = ExampleComparer(provenance, ADD_TO_FOLDER)
     for output in outputs:
-        if get_common_settings(output.provenance.get_linked_settings()) == settings:
+        if output.provenance.is_known and comparer.find_conflict(Example.from_output(output)) is None:
             yield output
 
 

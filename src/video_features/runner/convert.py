@@ -5,7 +5,9 @@ from __future__ import annotations
 import logging
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing
+from itertools import chain
 from os import PathLike, fspath
 from pathlib import Path
 
@@ -16,17 +18,18 @@ from .._utils.logs import log_traceback
 from ..errors import SettingsError, VideoFeaturesError, failure_reason
 from ..messages import Hint, Setting, name_choices
 from ..outputs.base import Sink, write_copy
-from ..outputs.comparability import check_one_kind
+from ..outputs.comparison.one_kind import Example, ExampleComparer, check_one_kind
+from ..outputs.comparison.policies import COMBINE
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import BackgroundPacker, create_background_packer
-from ..outputs.decoding_verdicts import check_decoded_alike
 from ..outputs.export.segment_exports import Per, export_segments
 from ..outputs.file_names import ExtraFiles, get_model_folder
 from ..outputs.formats import SEGMENT_FORMATS, list_format_names, normalize_format
 from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.guard_inputs import folder_inputs
-from ..outputs.readers.index import open_index
+from ..outputs.readers.index import OutputIndex, open_index
+from ..outputs.set_aside import ReplacedOutputs, list_replaced_folders, lock_model_folder, set_aside
 from ..outputs.sink_factory import create_sink
 from ..results import Outcome
 from ..results.selectors import name_models
@@ -116,25 +119,75 @@ def convert(
     on_extraction = normalize_format(format)
     run = RunSettings(output_path=target, on_extraction=on_extraction, overwrite=overwrite, verify=verify)
     warn_if_named_like_a_file(target)
-    _check_fits_target(outputs, source, run)
-    outputs += (output for output in index.former_outputs if output.matches(feature))
-    return _as_run(_convert_all(outputs, create_sink(run, cache_listings=True, writes_copies=True), run), target)
+    for label in dict.fromkeys(output.model_label for output in outputs):
+        index.check_one_kind(label)
+    differing = _list_differing_in_target(outputs, index.name, run)
+    outputs += _list_fitting_former_outputs(index, outputs)
+    sink = create_sink(run, cache_listings=True, writes_copies=True)
+    return _as_run(_replace_all(outputs, differing, sink, run), target)
 
 
-def _check_fits_target(outputs: Sequence[SavedOutput], source: Location, run: RunSettings) -> None:
-    """Raise OutputError if the target would get two kinds of value."""
-    assert run.output_path is not None
+def _group_by_label(outputs: Iterable[SavedOutput]) -> dict[str, list[SavedOutput]]:
     by_label = defaultdict[str, list[SavedOutput]](list)
     for output in outputs:
         by_label[output.model_label].append(output)
-    folders = [get_model_folder(copied[0].provenance) for copied in by_label.values()]
-    saved, _ = list_permitted_outputs(run, folders)
-    for label, copied in by_label.items():
-        check_decoded_alike(copied, display_location(source))
-        names = {output.name for output in copied}  # an output of the same name is compared by itself
-        others = [output for output in saved if output.model_label == label and output.name not in names]
-        if others:
-            check_one_kind([*others, *copied], display_location(run.output_path))
+    return by_label
+
+
+def _list_fitting_former_outputs(index: OutputIndex, outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
+    """Return the outputs under former names of videos that hold the same kind of value as the `outputs`."""
+    fitting = []
+    former = _group_by_label(index.former_outputs)
+    for label, copied in _group_by_label(outputs).items():
+        if former[label]:
+            comparer = ExampleComparer(check_one_kind(copied, index.name), COMBINE)
+            fitting += [one for one in former[label] if comparer.find_conflict(Example.from_output(one)) is None]
+    return fitting
+
+
+def _list_differing_in_target(outputs: Sequence[SavedOutput], source: str, run: RunSettings) -> list[SavedOutput]:
+    """Return the target's outputs of another kind, which `overwrite` replaces. Raises OutputError for any others."""
+    assert run.output_path is not None
+    by_label = _group_by_label(outputs)
+    saved, _ = list_permitted_outputs(run, [get_model_folder(copied[0].provenance) for copied in by_label.values()])
+    differing = []
+    for label, in_target in _group_by_label(saved).items():
+        copied = by_label.get(label)
+        if not copied:
+            continue
+        names = {output.name for output in copied} if run.overwrite else set()
+        check_one_kind(
+            [*(one for one in in_target if one.name not in names), *copied], display_location(run.output_path)
+        )
+        comparer = ExampleComparer(check_one_kind(copied, source), COMBINE)
+        replaced = (one for one in in_target if one.name in names and one.provenance.is_known)
+        differing += [one for one in replaced if comparer.find_conflict(Example.from_output(one)) is not None]
+    return differing
+
+
+def _replace_all(
+    outputs: Sequence[SavedOutput], differing: Sequence[SavedOutput], sink: Sink, run: RunSettings
+) -> Iterator[Outcome]:
+    """Set the `differing` outputs aside, convert, and delete each old output that has got a new one."""
+    storage = sink.storage
+    assert storage is not None
+    for of_model in _group_by_label(differing).values():
+        model_folder = get_model_folder(of_model[0].provenance)
+        with lock_model_folder(storage, model_folder, run.claim_seconds):
+            set_aside(storage, model_folder, of_model, {})
+    dated_folders = list_replaced_folders(storage)
+    replaced = {
+        label: [ReplacedOutputs(storage, dated, get_model_folder(first.provenance)) for dated in dated_folders]
+        for label, (first, *_) in _group_by_label(outputs).items()
+    }
+    with closing(_convert_all(outputs, sink, run)) as outcomes:
+        for outcome, output in zip(outcomes, outputs, strict=True):
+            if outcome.status != "failed":
+                for old in replaced[output.model_label]:
+                    old.remove_superseded(output.name, output.metadata.source)
+            yield outcome
+    for old in chain.from_iterable(replaced.values()):
+        old.finish(run.claim_seconds)
 
 
 def _as_run(outcomes: Iterator[Outcome], target: Location) -> Run:
@@ -156,7 +209,7 @@ def _is_inside(inner: Location, outer: Location) -> bool:
     return f"{inner}/".startswith(f"{outer}/")
 
 
-def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -> Iterator[Outcome]:
+def _convert_all(outputs: Iterable[SavedOutput], sink: Sink, run: RunSettings) -> Generator[Outcome]:
     """Convert each output. For a dataset format such as Parquet, also pack the copies into shards in the background."""
     packers: dict[str, BackgroundPacker | None] = {}
     try:

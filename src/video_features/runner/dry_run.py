@@ -30,6 +30,7 @@ from ..media.video_spec import Video
 from ..messages import Message, to_message
 from ..model_info.feature_traits import get_traits
 from ..models.loading import has_several_videos, match_labels_by_stem, watch_for_filler
+from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.load_features import load_features
 from ..results import Change, Features
@@ -42,8 +43,9 @@ from ..storage.paths.locations import Location, join_location
 from .benchmark_files import get_recipe_to_write
 from .notices import warn_about_stride_gaps, warn_about_unused_prompts
 from .preparing.checks import check_distinct_folders, check_no_broken_shards, list_model_folders
-from .preparing.run_videos import check_folder, collect_request_videos, iter_named_tasks, resolve_folders
+from .preparing.run_videos import collect_request_videos, create_run_inputs, iter_named_tasks, resolve_folders
 from .request import Request
+from .resume.folder_guard import FolderGuard
 from .resume.known_videos import count_missing
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
@@ -54,7 +56,6 @@ from .resume.update_decision import (
     Verb,
     count_removed_videos,
     decide_duplicate_removals,
-    decide_outdated_removals,
     decide_removals,
 )
 
@@ -235,16 +236,25 @@ class DryRun:
         if has_several_videos(self._videos):
             match_labels_by_stem(self._extractors)
         self._request = request
+        self._set_aside: list[SavedOutput] = []
         model_folders = list_model_folders(self._extractors)
         self._folder = PredictedFolder(self._extractors, self._run, model_folders, request.origins)
         self._videos = list(keep_saved_ranges(self._videos, self._folder.context))
         if self._folder.has_outputs:
-            check_folder(self._folder.decider, request, self._videos, self._folders)
+            inputs = create_run_inputs(self._videos, request, self._folders, self._folder.context.known)
+            guard = FolderGuard(self._folder.decider, inputs)
+            guard.check()
+            self._set_aside = guard.list_pending()
         self._unverified = UnverifiedOutputsNotice(self._folder.context, request.recipe)
 
     @property
     def has_outputs(self) -> bool:
         return self._folder.has_outputs
+
+    @property
+    def num_set_aside(self) -> int:
+        """How many outputs with other values `overwrite` would move out of the models' folders."""
+        return len(self._set_aside)
 
     def iter_plans(self) -> Iterator[Plan]:
         """Yield a plan for each video. An extractor whose weights are unusable fails in every plan."""
@@ -307,12 +317,9 @@ class DryRun:
         """
         if not self.has_outputs:
             return [], 0, 0
+        self._folder.set_aside(self._set_aside)
         index = self._folder.open_index()
-        outdated, pruned = [], []
-        if self._run.overwrite:
-            scope = PruneScope(index, self._folders, self._run)
-            outdated = decide_outdated_removals(index, scope, self._folder.context, self._folder.decider.moved_paths)
-            index = self._simulate_removals(outdated, index)
+        pruned = []
         if self._run.prune:
             pruned = decide_removals(index, PruneScope(index, self._folders, self._run))
             pruned += decide_duplicate_removals(index, self._folder.context, self._videos, self._folders)
@@ -325,7 +332,7 @@ class DryRun:
             index = self._simulate_removals(episodes, index)
             pruned += episodes
         num_pruned = count_removed_videos(pruned)
-        return [removal.reason for removal in (*outdated, *pruned)], count_missing(index, self._features), num_pruned
+        return [removal.reason for removal in pruned], count_missing(index, self._features), num_pruned
 
     def _simulate_removals(self, removals: list[Removal], index: OutputIndex) -> OutputIndex:
         if not removals:

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 from ..errors import VideoFeaturesError, pluralize
-from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.videos.saved_videos import SavedSource
+from ..outputs.set_aside import list_replaced_folders
 from .benchmark_files import remove_benchmark_files, write_benchmark_files
 from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
-from .resume.known_videos import count_missing, list_permitted_outputs, open_run_index
-from .resume.prune_scope import PruneScope, is_file_gone
+from .resume.known_videos import count_missing, open_run_index
+from .resume.prune_scope import PruneScope
 from .resume.saved_episodes import SurplusOutputs
 from .resume.update_decision import (
     Removal,
     count_removed_videos,
     decide_duplicate_removals,
-    decide_outdated_removals,
     decide_removals,
 )
 
@@ -32,7 +32,7 @@ def prune_outputs(prepared: PreparedRun) -> int:
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
     removals = decide_removals(index, scope)
     removals += decide_duplicate_removals(index, prepared.context, prepared.inputs.listed, prepared.inputs.folders)
-    removed = _remove(prepared, removals, scope.is_gone)
+    removed = _remove(prepared, removals, scope.is_gone) + _prune_replaced(prepared)
     index.warn_about_deleted_from_copy()
     return count_removed_videos(removed)
 
@@ -48,19 +48,17 @@ def prune_or_report_episodes(prepared: PreparedRun) -> int:
     return count_removed_videos(removed)
 
 
-def remove_outdated_outputs(prepared: PreparedRun) -> None:
-    """Complete `overwrite`: remove the outputs with other settings that remain under former names of videos."""
-    known = prepared.context.known
-    # A run that has only skipped a few files does not list the output folder.
-    if known is None or not (known.is_listed or prepared.inputs.folders) or not known.has_moved_videos():
-        return
-    assert prepared.run.output_path is not None
-    outputs, _ = list_permitted_outputs(prepared.run, prepared.model_folders, with_unfinished=True)
-    index = OutputIndex(prepared.run.output_path, outputs)
-    scope = PruneScope(index, prepared.inputs.folders, prepared.run)
-    removals = decide_outdated_removals(index, scope, prepared.context, prepared.decider.moved_paths)
-    if removals:
-        _remove(prepared, removals, is_file_gone)
+def _prune_replaced(prepared: PreparedRun) -> list[Removal]:
+    """Remove the outputs of deleted videos that `overwrite` has set aside."""
+    storage = prepared.context.sink.storage
+    assert storage is not None
+    removed = []
+    for folder in list_replaced_folders(storage):
+        run = replace(prepared.run, output_path=storage.location(folder))
+        index = open_run_index(run, prepared.model_folders, with_unfinished=True)
+        scope = PruneScope(index, prepared.inputs.folders, run)
+        removed += remove_outputs(decide_removals(index, scope), scope.is_gone, run)
+    return removed
 
 
 def _remove(prepared: PreparedRun, removals: list[Removal], is_gone: Callable[[SavedSource], bool]) -> list[Removal]:

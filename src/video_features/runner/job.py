@@ -27,7 +27,6 @@ from .finishing import (
     count_missing_videos,
     prune_or_report_episodes,
     prune_outputs,
-    remove_outdated_outputs,
     write_recipe_files,
 )
 from .notices import RunNotices, describe_idle_tensor_cores
@@ -82,7 +81,8 @@ class Job:
             with _ignoring_model_state(self.prepared.request):  # the run must not change a user model's digest
                 yield from self._run(observer or Observer())
         except Exception:
-            if self.prepared.run_log is not None and not self._has_outcomes:
+            if self.prepared.run_log is not None and self.prepared.guard is not None and not self._has_outcomes:
+                self.prepared.guard.leave()
                 self.prepared.run_log.unregister_run()
                 self.prepared.new_folders.remove_if_empty()
             raise
@@ -127,6 +127,9 @@ class Job:
         # For a read-only folder, the error is returned. The scheduler raises it only if a video needs new outputs.
         write_error = None if run.retry_failed else register_run(prepared)
         is_writable = write_error is None
+        guard = prepared.guard
+        if guard is not None and is_writable:
+            guard.start()
         storage = prepared.context.sink.storage
         claims = None
         # Claims are locks that keep several jobs from extracting the same video. A run on Ray (`streams_list`) needs no
@@ -150,6 +153,7 @@ class Job:
             prepared.run_log,
             observer,
             write_error,
+            before_values=(lambda: None) if guard is None else guard.enter,
             on_decision=note_decision,
         )
         outcomes = self._process_videos(scheduler, executor, notices, observer, is_writable=is_writable)
@@ -184,6 +188,8 @@ class Job:
                         print_arrays(outcome.features.arrays())
                 if packer is not None:
                     packer.add(outcome)
+                if self.prepared.guard is not None and is_writable:
+                    self.prepared.guard.note_outcome(outcome)
                 notices.add_outcome(outcome)
                 if outcome.status == "done" and not scheduler.shares_folder:  # other jobs may use the other cores
                     advice.update(scheduler.num_ended)
@@ -200,8 +206,8 @@ class Job:
         if prepared.inputs.has_unlisted_members:
             # The videos inside the archives are known by now, so register the complete list.
             register_run(prepared, replaces=True)
-        if run.overwrite and is_writable and scheduler.has_local_videos:
-            remove_outdated_outputs(prepared)
+        if prepared.guard is not None and is_writable:
+            prepared.guard.finish()
         if run.prune:
             self.num_pruned = prune_outputs(prepared)
         if prepared.inputs.datasets and prepared.root is not None:
@@ -209,7 +215,9 @@ class Job:
         if self._has_outcomes:
             write_recipe_files(prepared)
         is_alone = not run.shard and not scheduler.shares_folder
-        notices.finish(is_alone=is_alone)
+        notices.finish(is_alone=is_alone, has_set_aside=prepared.guard is not None and prepared.guard.has_set_aside)
+        if prepared.guard is not None:
+            prepared.guard.report_kept(is_alone=is_alone)
         # If several jobs share the folder, skip the count: every job would have to list the outputs of all jobs.
         if is_alone and scheduler.has_local_videos:
             self.num_missing = count_missing_videos(prepared)

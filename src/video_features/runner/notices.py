@@ -95,7 +95,7 @@ class RunNotices:
                 self._without_checkpoint.remove(outcome.extractor_name)
                 _warn_about_untracked_files(outcome.extractor_name)
 
-    def finish(self, *, is_alone: bool) -> None:
+    def finish(self, *, is_alone: bool, has_set_aside: bool) -> None:
         """Log the warnings that depend on the whole run. `is_alone` means that no other job shares the folder."""
         if self._displaced_namesakes:
             _warn_about_displaced_namesakes(self._displaced_namesakes)
@@ -110,7 +110,8 @@ class RunNotices:
             self._reencoded.finish()
         if self._run.prune:  # with `overwrite`, this keeps a folder up to date, and there may be nothing to replace
             return
-        if self._run.overwrite and self._num_kept and not self._has_replaced and (is_alone or self._run.shard):
+        has_replaced = self._has_replaced or has_set_aside
+        if self._run.overwrite and self._num_kept and not has_replaced and (is_alone or self._run.shard):
             self._warn_about_kept_outputs()
         if self._num_renamed and self._writes_dataset:
             count = pluralize(self._num_renamed, "renamed video")

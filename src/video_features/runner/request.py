@@ -142,6 +142,8 @@ class Request:
         # Only the names that are not plain feature names: models such as "siglip", and the user's own models.
         feature_by_name = {name: feature for name, (feature, _) in selections.items() if name != feature}
         given = set(settings)
+        if run.recipe is not None:
+            given.add("interpolation")  # a recipe includes its resize filter, even if that is the default
         for name, extractor in loaded.items():
             given.update(f"{name}.{setting}" for setting in extractor.arguments.given_settings)
         request = cls(

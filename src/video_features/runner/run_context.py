@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from ..extraction import ExtractorCore
 from ..inputs.tasks import Task
-from ..outputs.base import Sink
+from ..outputs.base import Sink, SinkResult
+from ..outputs.kind_marker import KindMarker, create_markers
 from ..outputs.provenance import Provenance
 from ..settings import RunSettings
 from ..storage.atomic_write import remove_stale_temporaries
@@ -23,6 +24,7 @@ class RunContext:
     Attributes:
         known: The other videos in the output folder. Without it, only the outputs under a video's name count.
         provenance: The settings and weights of each extractor, by name.
+        markers: The kind of value of each extractor, by name. Workers get them from the process that starts the run.
     """
 
     extractors: Sequence[ExtractorCore]
@@ -31,6 +33,7 @@ class RunContext:
     known: KnownVideos | None
     provenance: Mapping[str, Provenance]
     origins: SettingOrigins
+    markers: Mapping[str, KindMarker]
 
     @classmethod
     def from_extractors(
@@ -43,7 +46,20 @@ class RunContext:
     ) -> RunContext:
         """Take the provenance from the extractors, which requires their checkpoint files."""
         provenance = {extractor.name: extractor.provenance() for extractor in extractors}
-        return cls(extractors, sink, run, known, provenance, origins)
+        return cls(extractors, sink, run, known, provenance, origins, create_markers(provenance))
+
+    def write_unless_taken(self, name: str, task: Task, write: Callable[[], SinkResult]) -> SinkResult:
+        """Save a task's output for the extractor `name`. Raises FolderTakenError if another kind has its folder."""
+        storage, marker = self.sink.storage, self.markers[name]
+        if storage is None:
+            return write()
+        if marker.is_taken(storage):
+            raise marker.explain_taken(storage)
+        written = write()
+        if marker.is_taken(storage):  # the other job may not have seen this output
+            self.sink.retract(task.name, self.provenance[name])
+            raise marker.explain_taken(storage)
+        return written
 
     def list_sidecar_paths(self, task: Task) -> list[Path]:
         """Return the local files, one per feature, that mark a video's outputs as complete."""

@@ -187,5 +187,5 @@ def describe_changes(counts: Mapping[str, int]) -> str:
     if counts["pruned"]:
         changes.append("pruned")
     text = ", ".join(f"{counts[change]} {change}" for change in changes)
-    note = "; `extract --prune` on their folder removes the outputs of those that were deleted"
-    return f"videos: {text}{note if counts['missing'] else ''}"
+
+    return f"videos: {text}"

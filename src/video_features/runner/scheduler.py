@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ..errors import WriteError
 from ..inputs.tasks import ArchiveTasks, Task, flatten_tasks
 from ..outputs.file_sink import FileSink
+from ..outputs.kind_marker import FolderTakenError
 from ..outputs.run_log import RunLog
 from ..results import NOT_APPLICABLE, Outcome
 from ..storage.concurrency import map_concurrently
@@ -58,6 +59,7 @@ class Scheduler:
 
     Args:
         write_error: Why the output folder is read-only. It is raised for the first video that needs new arrays.
+        before_values: Called before any features are computed or copied. It may raise, to stop the run.
         on_decision: Called with the decision about each video, before any extraction of that video. It is not called
             for unchanged videos that the fast path skips.
     """
@@ -72,6 +74,7 @@ class Scheduler:
         observer: Observer,
         write_error: WriteError | None = None,
         *,
+        before_values: Callable[[], object] = lambda: None,
         on_decision: Callable[[Decision], object] = lambda _: None,
     ) -> None:
         self.has_local_videos = False
@@ -81,6 +84,7 @@ class Scheduler:
         self._executor = executor
         self._observer = observer
         self._write_error = write_error  # set if the output folder is read-only
+        self._before_values = before_values
         self._on_decision = on_decision
         self._updater = OutputUpdater(context, decider)
         self._log = OutcomeLog(context, run_log, is_read_only=write_error is not None)
@@ -252,6 +256,8 @@ class Scheduler:
             if claimed is None:  # the task was queued, and will be started again later
                 return
             decision = claimed
+            if decision.has(Verb.EXTRACT) or decision.has(Verb.COPY):
+                self._before_values()
             # Do what needs no model, such as copying outputs.
             outcomes = self._updater.carry_out(decision)
             # Do not extract a feature for which another job has just found the video to be broken.
@@ -338,6 +344,7 @@ class Scheduler:
 
     def _report(self, task: Task, outcomes: list[Outcome]) -> Iterator[Outcome]:
         """Log the outcomes, release the task's claim, and yield the outcomes that are next in order."""
+        self._check_not_taken(outcomes)
         outcomes = [outcome.with_name(task.name) for outcome in outcomes]
         self._running_names.discard(task.name)
         if task.packed is not None:
@@ -369,3 +376,10 @@ class Scheduler:
         if any(outcome.error == WriteError.__name__ for outcome in outcomes):
             self._log.check_can_write()  # raises if the whole folder has become unwritable
         self._health.check()  # raises if the failures so far mean that the run should stop
+
+    def _check_not_taken(self, outcomes: Iterable[Outcome]) -> None:
+        """Stop the run if another job has taken a model's folder. That is no failure of the video."""
+        for outcome in outcomes:
+            if outcome.error == FolderTakenError.__name__:
+                assert self._context.sink.storage is not None
+                raise self._context.markers[outcome.extractor_name].explain_taken(self._context.sink.storage)

@@ -28,9 +28,12 @@ from ..errors import (
 )
 from ..inputs.scanning.archive_scan import is_whole_archive
 from ..inputs.tasks import Task
+from ..media.video_spec import Video
 from ..messages import Message, Setting, to_message
 from ..model_info.feature_traits import get_traits
 from ..outputs.base import Sink
+from ..outputs.comparison.one_kind import Example
+from ..outputs.comparison.policies import ADD_TO_FOLDER
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import ExtraFiles
 from ..outputs.legacy_fingerprints import LegacyFingerprints
@@ -42,6 +45,7 @@ from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.videos.expected_videos import ExpectedVideo, RunGroup, get_extractor_names, list_run_groups
 from ..outputs.readers.videos.saved_videos import may_differ_in_copy
 from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
+from ..outputs.set_aside import ReplacedOutputs, list_replaced_folders
 from ..outputs.sink_factory import create_sink
 from ..outputs.verdict_log import VerdictLog
 from ..results import NOT_APPLICABLE, Features
@@ -49,7 +53,7 @@ from ..settings import RunSettings
 from ..storage.concurrency import map_concurrently
 from ..storage.file_versions import is_unchanged_at
 from ..storage.locks.leases import LeaseHolder
-from ..storage.paths.locations import EMPTY_PATH_MESSAGE, parse_location
+from ..storage.paths.locations import EMPTY_PATH_MESSAGE, display_location, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
 from .corrections import DefectChecker
@@ -152,7 +156,11 @@ def status(folder: str | PathLike[str], *, verify: bool = False) -> list[Status]
     groups = list_run_groups(RunLog(root))
     features = {group.provenance.feature for group in groups}
     index = open_run_index(RunSettings(output_path=root), features, skips_forbidden=True)
-    counted = [_count_videos(group, index, verify=verify) for group in groups]
+    latest = {group.provenance.model_label: group for group in reversed(groups)}
+    counted = [
+        _count_videos(group, index, verify=verify, is_latest=latest[group.provenance.model_label] is group)
+        for group in groups
+    ]
     open_catalog(root).save()  # cache the metadata that was read, for the next command
     names = get_extractor_names(groups)
     for group, (report, _) in zip(groups, counted, strict=True):
@@ -285,7 +293,7 @@ def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
     return replace(logged, weights=weights), notes
 
 
-def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple[Status, int]:
+def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool, is_latest: bool) -> tuple[Status, int]:
     """Return the status of a group of runs, and the number of finished videos that no longer exist.
 
     The counts in the status do not include these missing videos.
@@ -302,6 +310,7 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
     # videos that a rerun would skip, and then the rest, which need a rerun's full decision.
     unsettled = _count_settled(report, group, index, rerun)
     undecided: list[ExpectedVideo] = []
+    unchecked: list[str] = []
     num_missing = 0
     for expected, would_skip in zip(
         unsettled, map_concurrently(rerun.skips, unsettled, rerun.concurrency), strict=True
@@ -312,10 +321,16 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool) -> tuple
         _note_losses(report, expected)
         if expected.saved_video is not None and expected.saved_video.is_missing:
             num_missing += 1
+            if any(map(rerun.is_unchecked, expected.outputs)):
+                unchecked.append(expected.video.location)
         else:
             report.videos += 1
             report.done += 1
     _count_by_decision(report, group, rerun, undecided)
+    for location in sorted(unchecked):
+        report.notes.append(f"{location}: an older release may have computed it incorrectly, and the video is missing")
+    if is_latest:
+        _count_other_kinds(report, rerun)
     report.is_total_known &= group.is_total_known(report.videos + num_missing)
     # It is unknown which videos an unreadable shard holds, so report the shard itself.
     if isinstance(sink, DatasetSink):
@@ -346,6 +361,26 @@ def _count_settled(report: Status, group: RunGroup, index: OutputIndex, rerun: _
             videos.append(expected)
     videos += group.iter_unlogged_videos(index, output_names)
     return videos
+
+
+def _count_other_kinds(report: Status, rerun: _Rerun) -> None:
+    """Count the further outputs that would stop a rerun, such as those of deleted videos or of a merged folder."""
+    counted = {location for videos in report.conflicting_videos.values() for location in videos}
+    for output, reason in rerun.iter_other_kinds():
+        location = _get_location(output)
+        if location not in counted:
+            report.conflicting[reason] += 1
+            report.conflicting_videos.setdefault(reason, []).append(location)
+    for folder in rerun.iter_replaced():
+        if count := folder.count_finished():
+            report.notes.append(f"{display_location(folder.location)} keeps {pluralize(count, 'old output')}")
+
+
+def _get_location(output: SavedOutput) -> str:
+    segment = output.metadata.source.segment
+    if segment is None:
+        return output.source
+    return Video(output.source, float(segment.start), None if segment.end is None else float(segment.end)).location
 
 
 def _note_losses(report: Status, finished: ExpectedVideo) -> None:
@@ -420,6 +455,28 @@ class _Rerun:
         for extras in self._rules:
             tasks = iter_expected_tasks([one for one in videos if self._get_extras(one.run) == extras], self._index)
             yield from map_concurrently(partial(self._decide_task, extras), tasks, self.concurrency)
+
+    def iter_other_kinds(self) -> Iterator[tuple[SavedOutput, str]]:
+        """Yield the model's outputs that may not share a folder with the run's, each with the reason."""
+        check = SettingsCheck(self._provenance, self._verdicts, policy=ADD_TO_FOLDER)
+        reasons: dict[str, str] = {}
+        for output in self._index.listing.outputs:
+            if not output.entry.names_video or output.model_label != self._label or check.accepts(output.entry):
+                continue
+            conflict = check.comparer.find_conflict(output.entry, Example.from_output(output).open_video)
+            if conflict is not None:
+                if repr(conflict) not in reasons:
+                    reasons[repr(conflict)] = check.explain(conflict, output.metadata)
+                yield output, reasons[repr(conflict)]
+
+    def iter_replaced(self) -> Iterator[ReplacedOutputs]:
+        storage = self._sink.storage
+        assert storage is not None
+        for folder in list_replaced_folders(storage):
+            yield ReplacedOutputs(storage, folder, self._settings.model_folder)
+
+    def is_unchecked(self, output: SavedOutput) -> bool:
+        return output.entry.names_video and self._defects.is_unchecked(output.entry)
 
     def get_holder(self, task: Task) -> LeaseHolder | None:
         return get_claim_holder(self._sink, task.name, self._provenance)

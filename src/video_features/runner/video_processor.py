@@ -38,6 +38,7 @@ from ..models.loading import (
     share_run_folder,
 )
 from ..outputs.buffers import Staging
+from ..outputs.kind_marker import KindMarker
 from ..outputs.provenance import TrackedModel
 from ..outputs.sink_factory import create_sink
 from ..results import NOT_APPLICABLE, Features, Outcome
@@ -79,6 +80,7 @@ class WorkerConfig:
         origins: See `Request.origins`.
         run_folder: A temporary folder that the workers on this machine share, if the run uses a model's server.
         served_models: By extractor name, the model that a server's replies must name.
+        markers: See `RunContext.markers`.
     """
 
     by_feature: Mapping[str, FeatureSettings | PackedSettings]
@@ -91,6 +93,7 @@ class WorkerConfig:
     origins: SettingOrigins = field(default_factory=SettingOrigins)
     run_folder: Path | None = None
     served_models: dict[str, str] = field(default_factory=dict)
+    markers: Mapping[str, KindMarker] = field(default_factory=dict)
 
     def __getstate__(self) -> dict[str, Any]:
         packed = dict(self.by_feature)
@@ -149,6 +152,7 @@ class WorkerConfig:
         extractors = self.build(device)
         obtain_weights(extractors, run, self.weights)
         context = RunContext.from_extractors(extractors, create_sink(run), run, self.origins)
+        context = replace(context, markers={**context.markers, **self.markers})
         return VideoProcessor(UpdateDecider(context), run)
 
 
@@ -463,8 +467,11 @@ class VideoInProgress:
         if isinstance(result, Features):
             num_truncated = count_truncated(result)
             try:
+                write = partial(
+                    self._context.sink.write, self.task.name, self._with_identity(result), self.staging[name]
+                )
                 with timed("writing"):
-                    written = self._context.sink.write(self.task.name, self._with_identity(result), self.staging[name])
+                    written = self._context.write_unless_taken(name, self.task, write)
                 done = Outcome(self.task.location, feature, "done", "", written.features, written.files)
                 return replace(
                     done,

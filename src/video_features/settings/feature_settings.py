@@ -20,7 +20,7 @@ from .conflicts import check_conflicts
 from .lengths import parse_length
 from .model_kwargs import ModelKwargs
 from .player_defaults import AS_STORED_VALUES, resolve_auto
-from .shared import Group, get_shared, is_set, is_shared, keep_own_names, resolve_shared, shared_settings
+from .shared import Effect, Group, get_shared, is_set, is_shared, keep_own_names, resolve_shared, shared_settings
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
 if TYPE_CHECKING:
@@ -60,6 +60,7 @@ def setting(
     is_recorded_by_default: bool = True,
     bounds: Bounds | None = None,
     group: Group | None = None,
+    effect: Effect | None = None,
     is_private: bool = False,
 ) -> Any:
     """Declare a field of a settings dataclass. Annotate it with `Literal` if it has a fixed set of choices.
@@ -82,6 +83,8 @@ def setting(
             metadata, so that outputs that predate the setting still match. Not needed if the default is None.
         bounds: The valid range of a number. A redeclared setting inherits its bounds.
         group: The category of a shared setting, such as `Group.SPEED`. Only the package's own settings need it.
+        effect: What another value of a shared setting does to saved features, if its `group` does not imply that. Only
+            the package's own settings need it.
         is_private: Whether only the user may choose the value, as for a server's address. Saved configs omit the
             setting, and recipes cannot set it.
     """
@@ -97,6 +100,7 @@ def setting(
         "is_recorded_by_default": is_recorded_by_default,
         "bounds": bounds,
         "group": group,
+        "effect": effect,
         "is_private": is_private,
     }
     return dataclasses.field(default=default, metadata=metadata)
@@ -179,12 +183,14 @@ class FeatureSettings:
         "Data type of the saved features. float16 keeps about 3 digits. int8 takes a quarter of the space: each "
         "embedding is quantized with its own scale, with an error of at most 0.4 % of its largest value.",
         group=Group.STORAGE,
+        effect=Effect.ROUNDING,
     )
     segments: str | None = processing_setting(
         None,
         "Process each segment independently: shots, spoken sentences, or a table with path, start_seconds and "
         "end_seconds. Sampling and windows restart in each segment.",
         group=Group.SEGMENTS,
+        effect=Effect.STEPS,
         metavar="shots|sentences|FILE",
     )
     per: Literal["shot", "shot-middle", "sentence", "sentence-middle", "video"] | None = processing_setting(
@@ -401,6 +407,7 @@ class AudioSettings(OutputSettings):
         None,
         "Audio stream to read: its index in ffprobe, or its language, such as eng.  [default: the main audio]",
         group=Group.DECODING,
+        effect=Effect.SOURCE,
         metavar="INDEX|LANGUAGE",
         changes_model=False,
     )
@@ -413,7 +420,10 @@ class AudioSettings(OutputSettings):
     )
 
     tail: Literal["drop", "pad"] = processing_setting(
-        "drop", "Audio left over after the last full window: drop it, or pad it with silence.", group=Group.CLIPS
+        "drop",
+        "Audio left over after the last full window: drop it, or pad it with silence.",
+        group=Group.CLIPS,
+        effect=Effect.STEPS,
     )
 
     def __post_init__(self) -> None:

@@ -16,6 +16,8 @@ from enum import Enum, auto
 from functools import lru_cache
 from typing import Any, ClassVar, get_type_hints
 
+from .player_defaults import DECODING_CORRECTIONS
+
 
 class Group(Enum):
     """The category of a shared setting. Code can select all settings of a category instead of listing their names."""
@@ -36,6 +38,37 @@ class Group(Enum):
     STORAGE = auto()
     SPEED = auto()
 
+
+class Effect(Enum):
+    """What another value of a setting does to saved features. See `outputs.comparison.policies`."""
+
+    NONE = auto()  # nothing that matters
+    FAST = auto()  # `fast` has replaced some defaults
+    PREDICTIONS = auto()  # only the predicted classes change
+    SOURCE = auto()  # another track, language or table of segments, which may differ from video to video
+    REGION = auto()  # another part of the frames. Two regions of one video are two items
+    ASSUMED = auto()  # other code, which counts as the same although no run has checked that
+    ROUNDING = auto()
+    STEPS = auto()  # other time steps exist, but each embedding keeps its meaning
+    SAMPLING = auto()  # other frames or windows, for the same model
+    DECODING = auto()  # a decoding correction, which leaves most videos untouched
+    VALUES = auto()  # any other change of the model's input or output
+    SPACE = auto()  # another model, checkpoint or layer
+    CODE = auto()  # a user's model has other code, or behaves differently
+
+
+# A setting that declares no effect has that of its group, or else `Effect.VALUES`.
+_GROUP_EFFECTS = {
+    Group.WEIGHTS: Effect.SPACE,
+    Group.LAYERS: Effect.SPACE,
+    Group.RATE: Effect.SAMPLING,
+    Group.FRAMES: Effect.SAMPLING,
+    Group.SKIPPING: Effect.SAMPLING,
+    Group.STEPS: Effect.SAMPLING,
+    Group.SEGMENTS: Effect.SAMPLING,
+    Group.REGION: Effect.REGION,
+    Group.SPEED: Effect.ROUNDING,
+}
 
 # Features that need every frame unmodified do not have the settings of these groups.
 SAMPLING_GROUPS = (Group.FRAMES, Group.PIXELS, Group.STEPS)
@@ -84,6 +117,24 @@ def list_settings(*groups: Group) -> tuple[str, ...]:
 def get_group(name: str) -> Group | None:
     """Return the group of a shared setting, or None for any other name."""
     return _get_field(name).metadata["group"] if name in _declarations else None
+
+
+def get_effect(name: str, *, is_own_model: bool = False) -> Effect:
+    """Return the effect of a setting in saved metadata.
+
+    Readers import no model, so the two settings of single families that need an effect have it here.
+    """
+    if name == "pred_texts":
+        return Effect.PREDICTIONS
+    if name == "language" and not is_own_model:
+        return Effect.SOURCE
+    if name in DECODING_CORRECTIONS:
+        return Effect.DECODING
+    if name not in _declarations:
+        return Effect.VALUES
+    metadata = _get_field(name).metadata
+    effect: Effect = metadata["effect"] or _GROUP_EFFECTS.get(metadata["group"], Effect.VALUES)
+    return effect
 
 
 def is_shared(settings: Any, name: str) -> bool:

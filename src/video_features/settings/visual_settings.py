@@ -19,7 +19,7 @@ from .feature_settings import (
     setting,
 )
 from .player_defaults import AUTO
-from .shared import Group, get_shared, is_set, is_shared, shared_settings
+from .shared import Effect, Group, get_shared, is_set, is_shared, shared_settings
 from .validation import (
     EXTRACTION_TOTAL_BOUNDS,
     FPS_BOUNDS,
@@ -130,6 +130,7 @@ class VisualSettings(FeatureSettings):
         "Video stream to read: its index in ffprobe, or its language, such as eng.  [default: the stream marked as "
         "default, or else the stream with the highest resolution, as in ffmpeg]",
         group=Group.DECODING,
+        effect=Effect.SOURCE,
         metavar="INDEX|LANGUAGE",
         changes_model=False,
     )
@@ -486,6 +487,7 @@ class ClipSettings(VisualSettings, OutputSettings):
         "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last "
         "frame. If you choose pad, an extra output array, padded_frames, counts the repeated frames in each clip.",
         group=Group.CLIPS,
+        effect=Effect.STEPS,
         changes_model=False,
     )
     extraction_total: int | None = processing_setting(

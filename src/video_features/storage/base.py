@@ -96,6 +96,10 @@ class Storage(ABC):
     def read(self, name: str, end: int | None = None) -> bytes:
         """Return a file's content, or only its first `end` bytes."""
 
+    def read_fresh(self, name: str) -> bytes:
+        """Like `read`, for a small file that another process may have created since its folder was listed."""
+        return self.read(name)
+
     @abstractmethod
     def open(self, name: str) -> IO[bytes]:
         """Open a file for random-access reading."""
@@ -152,6 +156,10 @@ class Storage(ABC):
     def iter_appended_lines(self, name: str, start: int) -> Iterator[bytes]:
         """Yield the complete lines of `read_appended`, with their line breaks."""
         return (line for line in io.BytesIO(self.read_appended(name, start)) if line.endswith(b"\n"))
+
+    @abstractmethod
+    def copy(self, name: str, target: str) -> None:
+        """Give a file a second name, atomically. Raises FileNotFoundError if it is missing."""
 
     @abstractmethod
     def add_suffix(self, name: str, suffix: str) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import os
+import shutil
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -176,6 +177,18 @@ class LocalStorage(Storage):
             return b""
         except OSError as error:
             raise OutputError(f"{self.location(name)}.jsonl: cannot be read ({describe_os_error(error)})") from error
+
+    def copy(self, name: str, target: str) -> None:
+        source, copy = self._root / name, self._root / target
+        real_source = source.resolve(strict=True)  # a relative link would break in another folder
+        with translate_write_errors(copy.parent):
+            copy.parent.mkdir(parents=True, exist_ok=True)
+        try:
+            copy.hardlink_to(real_source)
+        except OSError as error:  # exFAT and most FUSE mounts have no hard links
+            log.debug("Copying %s, because it cannot be linked: %s", source, error)
+            with self.atomic_write(target) as temporary:
+                shutil.copyfile(real_source, temporary)
 
     def add_suffix(self, name: str, suffix: str) -> None:
         with _leaving_for_next_run():

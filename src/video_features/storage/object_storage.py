@@ -107,6 +107,10 @@ class ObjectStorage(Storage):
         with self._translate_errors(name):
             return self._fs.cat_file(self._address(name), start=None if end is None else 0, end=end, **options)
 
+    def read_fresh(self, name: str) -> bytes:
+        with self._translate_errors(name):
+            return self._fs.cat_file(self._address(name), **self._small_file_options)
+
     @cached_property
     def _small_file_options(self) -> dict[str, int]:
         """Options for `cat_file` that turn off parallel downloads, which cost s3fs an extra request for the size."""
@@ -153,6 +157,12 @@ class ObjectStorage(Storage):
         files = self.stat_files(name, recursive=False)
         parts = [file for file in files if not is_system_file(posixpath.basename(file))]
         return b"".join(self.map(read, sorted(parts)))
+
+    def copy(self, name: str, target: str) -> None:
+        with self._translate_errors(name, "copied"):
+            self._fs.cp_file(self._address(name), self._address(target))
+        if posixpath.dirname(target) in self._sizes:
+            self._update_listing(target, self.size(name))
 
     def add_suffix(self, name: str, suffix: str) -> None:
         path = self._address(name)

@@ -22,7 +22,7 @@ from ..analysis.search.query_model import QueryModel, open_query_model
 from ..analysis.search.search_index import SearchIndex
 from ..analysis.search.spoken_words import list_searched_texts
 from ..errors import OutputError, SettingsError, VideoFeaturesError
-from ..outputs.comparability import check_one_kind
+from ..outputs.comparison.one_kind import check_one_kind
 from ..outputs.readers.index import OutputIndex
 from ..outputs.readers.layouts.discovery import list_outputs
 from ..outputs.readers.omissions import Omissions

@@ -148,7 +148,7 @@ def _find_class_folders(
     for paths, problem in (
         (relabeled, "moved to another class folder, and labeled by the new folder; `extract` updates the paths"),
         (ambiguous, "moved, and now in several class folders, so not labeled"),
-        (deleted, "no longer in a class folder, but still labeled by the old folder; `extract --prune` removes them"),
+        (deleted, "no longer in a class folder, but still labeled by the old folder"),
     ):
         if paths:
             labels.warnings.append(f"{pluralize(len(set(paths)), 'video')}, such as {paths[0]}: {problem}")

@@ -16,7 +16,9 @@ import safetensors.numpy
 
 from ...errors import MissingInputError, OutputError, SettingsError, failure_reason
 from ...inputs.segment_tables import parse_names
-from ...outputs.comparability import find_conflicts
+from ...outputs.comparison.explain import format_values
+from ...outputs.comparison.one_kind import Example, ExampleComparer
+from ...outputs.comparison.policies import COMBINE
 from ...outputs.export.public_metadata import PublicPaths, to_public_json
 from ...outputs.metadata_format import NewerFormatError
 from ...outputs.provenance import Provenance
@@ -69,13 +71,16 @@ class Classifier:
         trained_on = set(self.training_videos)
         present = [video for video in feature_set.videos if _hash_video(video) in trained_on]
         has_training_videos = bool(present) and len(set(map(_hash_video, present))) == len(trained_on)
-        for video in present if has_training_videos else feature_set.videos:
-            provenance, source_fps = video.metadata.provenance, video.metadata.source.fps
-            for name, (trained, here) in find_conflicts(self.provenance, provenance, source_fps).items():
-                raise OutputError(
-                    f"{video.source}: its {name} is {here}, but the classifier was trained with {trained}; "
-                    "extract it with the same command as the training videos"
-                )
+        examples = map(Example.from_output, present if has_training_videos else feature_set.videos)
+        found = ExampleComparer(self.provenance, COMBINE).find_first(examples)
+        if found is not None:
+            example, conflict = found
+            difference = min(conflict.differences, key=lambda one: one.is_correction)
+            here, trained = format_values(difference)
+            raise OutputError(
+                f"{example.entry.path or example.name}: its {difference.name} is {here}, but the classifier was "
+                f"trained with {trained}; extract it with the same command as the training videos, or train again"
+            )
 
     def save(self, location: str | os.PathLike[str], guard: WriteGuard | None = None) -> None:
         provenance = self.provenance.as_json()

@@ -17,7 +17,7 @@ from ...errors import OutputError, SettingsError, escape_unprintable, missing_ex
 from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
-from ...outputs.readers.index import load_index
+from ...outputs.readers.index import OutputIndex, load_index
 from ...outputs.segments import SegmentTable, check_segment_path, parse_cell
 from ...results.selectors import name_model, name_models
 from ...settings import unknown_name_message
@@ -209,7 +209,7 @@ def classify(
 
     if classifier is None:
         chosen = _train(
-            feature_sets,
+            _split_by_settings(index, feature_sets),
             known_labels,
             LinearProbe(balance) if method == "linear" else NearestNeighbors(int(neighbors or DEFAULT_NEIGHBORS)),
             key=key,
@@ -487,6 +487,15 @@ def _evaluate_saved(
         num_missing=len(samples.missing),
         warnings=list(_iter_held_out_caveats(classifier, samples)),
     )
+
+
+def _split_by_settings(index: OutputIndex, feature_sets: Mapping[str, FeatureSet]) -> dict[str, FeatureSet]:
+    """Give each of a model's settings a set of its own, named like `clip ViT-B/32 fps=1`."""
+    return {
+        f"{label} {settings}".rstrip(): variant
+        for label, feature_set in feature_sets.items()
+        for settings, variant in index.split_by_settings(feature_set).items()
+    }
 
 
 def _iter_arrays(feature_sets: Mapping[str, FeatureSet], key: str | None) -> Iterator[tuple[str, FeatureSet, str]]:

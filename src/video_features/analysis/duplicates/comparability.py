@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ...errors import OutputError, SettingsError
 from ...messages import Hint, either
-from ...outputs.comparability import Mixture, find_common_provenance
+from ...outputs.comparison.one_kind import Mixture, find_kind
 from ...outputs.readers.feature_set import FeatureSet
 from ...storage.paths.locations import canonical_location, display_location
 
@@ -19,8 +19,8 @@ def check_comparable_sets(checked: FeatureSet, against: FeatureSet, key: str) ->
                 either("extract each set into its own folder", Hint("omit {against} to find duplicates within one set"))
             ],
         )
-    examples = [*checked.list_examples(), *against.list_examples()]
-    mixture = find_common_provenance(examples, in_one_folder=False)
+    against.check_one_kind()
+    mixture = find_kind([*checked.videos, *against.videos])
     if isinstance(mixture, Mixture):
         raise OutputError(f"the sets are not comparable ({mixture.describe()}); extract both with the same command")
     dim_here = checked.get_embedding_dim(key)

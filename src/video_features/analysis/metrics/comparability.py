@@ -4,31 +4,26 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import combinations
 from statistics import median
 
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, either
-from ...outputs.code_versions import find_differences
-from ...outputs.comparability import (
-    changes_embedding_space,
-    find_common_provenance,
-    get_common_settings,
-    is_decoding_correction,
-    list_examples,
-    list_ineffective_settings,
-)
-from ...outputs.decoding_verdicts import check_decoded_alike
+from ...outputs.comparison.comparer import find_conflicts
+from ...outputs.comparison.differences import Difference, diff, get_kind
+from ...outputs.comparison.explain import format_values
+from ...outputs.comparison.one_kind import Example, ExampleComparer, find_common_provenance
+from ...outputs.comparison.policies import MEASURE
 from ...outputs.file_names import OutputPaths
 from ...outputs.provenance import ARCHITECTURE_KEY, REVISION_KEY, OutputMetadata, Provenance
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key
-from ...settings.player_defaults import DECODING_CORRECTIONS
+from ...settings.shared import Effect
 from ...storage.paths.locations import display_location
 from .standards import Standard, match_standard
 
-# Settings that affect only rounding or stream selection, with their defaults.
-MINOR_SETTINGS = {
+# The settings that may differ between sets, but are reported like their frame rates, with their defaults.
+REPORTED_SETTINGS = {
     "dtype": "float32",
     "precision": "fp32",
     "tf32": False,
@@ -57,22 +52,25 @@ class SetMetadata:
     circumstances: dict[str, dict[str, int]]  # video counts by property and value: {"frame rate": {"25 fps": 2048}}
     seconds: float | None  # median duration
     remarks: list[str]  # warnings about this set
+    examples: Sequence[Example] = field(default=(), compare=False, repr=False)  # its videos; not in summary files
 
     @classmethod
     def from_feature_set(cls, feature_set: FeatureSet, requested_key: str | None) -> SetMetadata:
         """Summarize how a set's videos were extracted. `requested_key` names the array to compare, if given."""
         key = feature_set.resolve_key(requested_key)
         sidecars = [video.metadata for video in feature_set.drop_unmeasured(key).videos]
-        provenances: dict[str, Provenance] = {}
+        provenances: dict[tuple[str, int], Provenance] = {}
         circumstances: dict[str, dict[str, int]] = {}  # video counts, such as {"frame rate": {"25 fps": 2048}}
-        check_decoded_alike(feature_set.videos, display_location(feature_set.root))
-        common = find_common_provenance(list_examples(feature_set.videos))
-        for sidecar in sidecars:
-            provenance = sidecar.provenance
-            if isinstance(common, Provenance) and provenance.predates_corrections and not common.predates_corrections:
+        if feature_set.check_no_choice is not None:
+            feature_set.check_no_choice(feature_set.videos[0].model_label)
+        examples = list(map(Example.from_output, feature_set.videos))
+        common = find_common_provenance(examples, MEASURE)
+        by_id = {id(sidecar.provenance): sidecar.provenance for sidecar in sidecars}  # the outputs of a run share one
+        for provenance in by_id.values():
+            if isinstance(common, Provenance) and provenance.is_known:
                 provenance = _as_continued(provenance, common)
-            configuration = sorted(provenance.get_compared_settings().items()), provenance.revision
-            provenances[str(configuration)] = provenance
+            provenances[get_kind(provenance), provenance.revision] = provenance
+        for sidecar in sidecars:
             for name, value in _get_circumstances(sidecar).items():
                 circumstances.setdefault(name, Counter())[value] += 1
         location = display_location(feature_set.root)
@@ -82,7 +80,15 @@ class SetMetadata:
         median_seconds = median(durations) if durations else None
         dim = feature_set.get_embedding_dim(key)
         return cls(
-            location, list(provenances.values()), key, dim, len(sidecars), circumstances, median_seconds, remarks
+            location,
+            list(provenances.values()),
+            key,
+            dim,
+            len(sidecars),
+            circumstances,
+            median_seconds,
+            remarks,
+            examples,
         )
 
     @property
@@ -90,11 +96,12 @@ class SetMetadata:
         return "sample rate" in self.circumstances and "frame rate" not in self.circumstances
 
 
-def _as_continued(legacy: Provenance, newer: Provenance) -> Provenance:
-    """Return a legacy output's provenance with the defaults of the run that has found them to leave it untouched."""
-    common = get_common_settings(newer.settings)
-    defaults = {name: value for name, value in newer.settings.items() if name not in common}
-    return replace(legacy, settings=legacy.settings | defaults, implied_settings=newer.implied_settings)
+def _as_continued(saved: Provenance, common: Provenance) -> Provenance:
+    """Return a provenance with those settings of its set that are known to leave its videos untouched."""
+    untouched = {one.name: common.settings.get(one.name) for one in diff(saved, common) if one.depends_on_video}
+    if not untouched:
+        return saved
+    return replace(saved, settings=saved.settings | untouched, implied_settings=common.implied_settings)
 
 
 def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, has_metadata: bool) -> Iterator[str]:
@@ -122,7 +129,7 @@ def _get_circumstances(sidecar: OutputMetadata) -> dict[str, str]:
     """Return the known properties of an output that affect a metric but do not rule out a comparison, like fps."""
     source, provenance = sidecar.source, sidecar.provenance
     properties = {
-        **{name: str(provenance.settings.get(name, default)) for name, default in MINOR_SETTINGS.items()},
+        **{name: str(provenance.settings.get(name, default)) for name, default in REPORTED_SETTINGS.items()},
         "runtime": " and ".join(sorted(set(sidecar.runtime.values()))),
         **{f"version of {name}": text for name, text in provenance.versions.items() if name not in NOT_LIBRARIES},
         "CPU architecture": provenance.versions.get(ARCHITECTURE_KEY),
@@ -156,46 +163,35 @@ def _find_mismatches(sets: Sequence[SetMetadata]) -> list[str]:
     configurations = [(metadata, provenance) for metadata in sets for provenance in metadata.made_by]
     mismatches: dict[str, str] = {}
     for (first_set, first), (other_set, other) in combinations(configurations, 2):
-        differences = find_differences(first, other)
-        for name in _list_harmless_differences(first_set, first, other_set, other):
-            differences.pop(name, None)
-        if first_set.key != other_set.key:
-            differences["key"] = first_set.key, other_set.key
-        for name in _select_comparable_settings(first, other, list(differences)):
-            if name in differences and name not in MINOR_SETTINGS:
-                first_value, other_value = differences[name]
-                where = "for other videos there" if other_set is first_set else f"in {other_set.location}"
-                mismatches.setdefault(name, f"{name}: {first_value} in {first_set.location}, {other_value} {where}")
+        differences = _select_known(first, other, find_conflicts(first, other, MEASURE))
+        may_be_untouched = bool(differences) and other_set is not first_set
+        if may_be_untouched and (_has_values_of(first_set, other) or _has_values_of(other_set, first)):
+            differences = []
+        values = {difference.name: format_values(difference) for difference in differences}
+        if first_set.key != other_set.key and first.feature == other.feature:
+            values["key"] = first_set.key, other_set.key
+        for name, (first_value, other_value) in values.items():
+            where = "for other videos there" if other_set is first_set else f"in {other_set.location}"
+            mismatches.setdefault(name, f"{name}: {first_value} in {first_set.location}, {other_value} {where}")
     return list(mismatches.values())
 
 
-def _list_harmless_differences(
-    first_set: SetMetadata, first: Provenance, other_set: SetMetadata, other: Provenance
-) -> list[str]:
-    """Return the defaults that an older release lacked, if the rule allows them. `find_confounders` reports them."""
-    if first.predates_corrections == other.predates_corrections:
-        return []
-    names = list(DECODING_CORRECTIONS)
-    for metadata in (first_set, other_set):
-        rates = [float(text.removesuffix(" fps")) for text in metadata.circumstances.get("frame rate", ())]
-        if rates and all("frame_step" in list_ineffective_settings(first, other, fps) for fps in rates):
-            names.append("frame_step")
-    return names
+def _has_values_of(metadata: SetMetadata, provenance: Provenance) -> bool:
+    """Return whether other settings are known to give all videos of a set the values that they have."""
+    return bool(metadata.examples) and ExampleComparer(provenance, MEASURE).find_first(metadata.examples) is None
 
 
-def _select_comparable_settings(first: Provenance, other: Provenance, all_names: list[str]) -> list[str]:
-    """Return the names of the settings that can be compared between two outputs."""
-    if first.feature != other.feature:
-        return ["feature"]
-    if first.weights and other.weights:
-        return all_names
+def _select_known(first: Provenance, other: Provenance, differences: list[Difference]) -> list[Difference]:
+    """Return the differences that the metadata of both outputs can show."""
+    if first.feature != other.feature or (first.weights and other.weights):
+        return differences
     if first.code and other.code:  # a user's model without weights; `_iter_remarks` says what is not compared
-        return ["key", *filter(changes_embedding_space, all_names)]
+        return [difference for difference in differences if difference.effect is Effect.SPACE]
     # An output has no metadata, so only its file and folder names are known.
     paths_differ = OutputPaths.for_video("", first) != OutputPaths.for_video("", other)
     if first.model_name and other.model_name and paths_differ:
-        return ["key", "model_name"]
-    return ["key"]
+        return [difference for difference in differences if difference.name == "model_name"]
+    return []
 
 
 def match_common_standard(sets: Sequence[SetMetadata], forced: Sequence[str]) -> Standard | None:
@@ -225,9 +221,6 @@ def find_confounders(a: SetMetadata, b: SetMetadata) -> Iterator[str]:
             if common_share <= 1 - MIN_DIFFERENCE:
                 label = "frame size" if name == FRAME_SIZE else name
                 yield f"{label}: {_format_shares(left)} in {a.location}, {_format_shares(right)} in {b.location}"
-    older = [metadata for metadata in (a, b) if metadata.made_by[0].predates_corrections]
-    if len(older) == 1 and any(map(is_decoding_correction, find_differences(a.made_by[0], b.made_by[0]))):
-        yield f"decoding: only {older[0].location} is from a release that ignored tags such as the color matrix"
     if a.seconds and b.seconds and abs(a.seconds - b.seconds) >= MIN_DIFFERENCE * max(a.seconds, b.seconds):
         yield f"median length: {a.seconds:.2f} s in {a.location}, {b.seconds:.2f} s in {b.location}"
 

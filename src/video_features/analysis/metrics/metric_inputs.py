@@ -70,13 +70,14 @@ class ComparedSet:
         for provenance in self.metadata.made_by:  # without local paths, since summaries are shared
             weights = {key: {**vars(entry), "file": ""} for key, entry in provenance.weights.items()}
             made_by.append({**provenance.as_json(), "weights": weights})
+        saved = {name: value for name, value in vars(self.metadata).items() if name != "examples"}
         content = io.BytesIO()
         np.savez_compressed(
             content,
             count=[half.count for half in halves],
             mean=[half.mean for half in halves],
             factor=[np.pad(factor, [(0, height - len(factor)), (0, 0)]) for factor in factors],
-            settings=json.dumps({**vars(self.metadata), "location": "", "made_by": made_by, "format": SUMMARY_FORMAT}),
+            settings=json.dumps({**saved, "location": "", "made_by": made_by, "format": SUMMARY_FORMAT}),
         )
         return content.getvalue()
 

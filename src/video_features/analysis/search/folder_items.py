@@ -15,7 +15,8 @@ from ...errors import OutputError, SettingsError
 from ...media.sources.source_paths import source_exists
 from ...media.timeline.segments import Segment
 from ...model_info.feature_traits import get_traits
-from ...outputs.comparability import changes_embedding_space
+from ...outputs.comparison.differences import get_kind
+from ...outputs.comparison.policies import SAME_SPACE
 from ...outputs.provenance import OutputMetadata, Provenance
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
@@ -53,13 +54,11 @@ class EmbeddingSpace:
         metadata = output.metadata
         provenance = metadata.provenance
         dim = get_vector_dim(metadata.shapes[get_array_key(output, searched_key)])
-        compared = provenance.get_compared_settings()
-        settings = {name: value for name, value in compared.items() if changes_embedding_space(name)}
         shapes: list[object] = [shape[1:] for shape in metadata.shapes.values()]
         if metadata.is_from_own_model:  # the other axes may differ between videos, and are averaged
             shapes = [searched_key, dim]
         # Embeddings can be compared only if their spaces have the same key.
-        space_key = json.dumps([provenance.feature, settings, shapes], sort_keys=True)
+        space_key = json.dumps([get_kind(provenance, SAME_SPACE), shapes])
         is_searchable = dim > 0 and has_vector_shapes(metadata.shapes, provenance.settings, provenance.measures)
         is_first_array = searched_key == next(iter(metadata.shapes))
         return cls(space_key, dim, is_searchable, "" if is_first_array else searched_key)

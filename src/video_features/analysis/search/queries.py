@@ -45,8 +45,9 @@ from ...messages import Hint, Message, either, name_choices, shell_quote, to_mes
 from ...model_info.feature_traits import get_traits
 from ...models.custom.base import FeatureRef
 from ...models.registry import family, is_restorable
-from ...outputs.code_versions import find_differences
-from ...outputs.comparability import check_one_kind
+from ...outputs.comparison.differences import diff
+from ...outputs.comparison.explain import format_values
+from ...outputs.comparison.one_kind import check_one_kind
 from ...outputs.readers.feature_set import (
     VARYING_SHAPES_HINT,
     describe_default_key,
@@ -143,7 +144,8 @@ def check_outputs(items: FolderItems) -> None:
 def select_transcripts(items: FolderItems, feature: str | None) -> list[FeatureItem]:
     transcripts = list_searched_texts(items, feature)
     if transcripts:
-        items.index.warn_about_other_settings(saved.model for saved in transcripts)
+        for label in dict.fromkeys(saved.model for saved in transcripts):
+            items.index.check_no_choice(label)
         if feature is None and items.transcripts:
             report_other_texts(items.index.listing.outputs, "searching")
         return transcripts
@@ -175,7 +177,7 @@ def select_embeddings(
     if TextQuery in map(type, queries):
         usable_groups = [group for group in usable_groups if not _is_found_only_by_words(group.first, model)]
     if len(usable_groups) == 1:
-        items.index.warn_about_other_settings([usable_groups[0].first.model])
+        items.index.check_no_choice(usable_groups[0].first.model)
         space = usable_groups[0].with_example(check_one_kind(usable_groups[0].outputs, items.index.name))
         _report_searched_array(space.first, is_default=items.key is None)
         return space
@@ -239,17 +241,17 @@ def _build_ambiguity_error(root: Location, spaces: Sequence[SpaceItems], model: 
     if len(models) > 1 and model is None:
         hint = Hint("choose one with {}", name_choices("feature", models))
         return SettingsError(f"{folder} has several features that fit the query", hints=[hint])
-    # One model has several spaces. If their weights and settings (the fingerprint) agree, their shapes must differ.
+    # One model has several spaces. If their weights and settings agree, their shapes must differ.
     first, second, *_ = (space.first for space in spaces)
-    if first.output.metadata.provenance.get_fingerprint() == second.output.metadata.provenance.get_fingerprint():
+    differences = diff(first.output.metadata.provenance, second.output.metadata.provenance)
+    if not differences:
         shapes = " and ".join(f"{item.output.metadata.shapes} for {item.output.name}" for item in (first, second))
         return SettingsError(f"{folder}: the shapes of {models[0]} differ, {shapes}", hints=[VARYING_SHAPES_HINT])
     folders = [display_location(split_location(space.first.output.files[0])[0]) for space in spaces]
     advice = f"search one of {' or '.join(folders)}"
     if len(set(folders)) < len(folders):
         advice = "extract all videos with the same settings"
-    differences = find_differences(first.output.metadata.provenance, second.output.metadata.provenance)
-    details = ", ".join(f"{name}: {one} and {other}" for name, (one, other) in differences.items())
+    details = ", ".join(f"{one.name}: {' and '.join(format_values(one))}" for one in differences)
     cause = f"{folder} has {models[0]} with different weights or settings ({details})"
     return SettingsError(cause, hints=[advice])
 

@@ -17,14 +17,17 @@ from ...models.custom.arguments import open_models
 from ...models.custom.base import CustomFeature, FeatureRef
 from ...models.custom.model_file import is_model_file
 from ...models.registry import family
-from ...outputs.code_versions import CodeVersions, find_differences, get_code_settings, signatures_agree
+from ...outputs.code_versions import CodeVersions, get_code_settings, signatures_agree
+from ...outputs.comparison.comparer import find_conflicts
+from ...outputs.comparison.differences import RESULTS
+from ...outputs.comparison.policies import EMBED_QUERY
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, get_recorded_settings
 from ...outputs.readers.base import SavedOutput
 from ...outputs.run_log import RUNS_FOLDER
 from ...results.vectors import SHOTS, SPEECH
 from ...settings.parsing import get_setting_names
-from ...settings.shared import Group, is_shared, list_settings
+from ...settings.shared import Group, is_shadowed, is_shared, list_settings
 from ...settings.validation import get_choices
 from ...storage import open_storage
 from ...storage.paths.locations import Location, absolute_path, parse_location
@@ -41,9 +44,6 @@ else:
     FeatureInput = Any  # many searches need no model, and importing these classes is slow
 
 log = logging.getLogger(__name__)
-
-# Embeddings remain comparable if these settings differ.
-SAME_SPACE_GROUPS = (Group.RATE, Group.FRAMES, Group.SKIPPING, Group.STEPS, Group.SEGMENTS, Group.REGION, Group.STORAGE)
 
 
 def _suggest_saved_settings() -> str:
@@ -116,11 +116,12 @@ class QueryModel:
     def warn_if_different(self, saved: Provenance, extractor: ExtractorCore) -> None:
         """Warn unless this model's `extractor` counts as the model that computed the saved output."""
         current = CodeVersions(open_storage(self.root)).apply(extractor.provenance())
-        differences = self._drop_groups(find_differences(saved, current), *SAME_SPACE_GROUPS)
+        own_names = {name for name in current.settings if is_shadowed(extractor.settings, name)}
+        differences = [one.name for one in find_conflicts(saved, current, EMBED_QUERY, own_names)]
         code_names = get_code_settings(current) if current.code else {}
         names = list(dict.fromkeys("code" if name in code_names else name for name in differences))
-        if not signatures_agree(saved, current):
-            names.append("results on test inputs")
+        if RESULTS not in names and not signatures_agree(saved, current):
+            names.append(RESULTS)
         if not names:
             return
         hint = f"extract again, or {_suggest_saved_settings()}"

@@ -9,7 +9,6 @@ from functools import cached_property
 
 from ...errors import OutputError, SettingsError, pluralize
 from ...messages import Hint, name_choices, shell_quote
-from ...outputs.comparability import check_one_kind
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
@@ -75,6 +74,8 @@ class SavedRun:
                     hints=["extract the video again with `extract --overwrite`"],
                 )
         self.by_label = {label: feature_set.videos for label, feature_set in self.index.select().items()}
+        for label in self.by_label:
+            self.index.check_no_choice(label)
         if not self.by_label:
             advice = self.suggest_extraction("shots,quality", "run")
             raise OutputError(f"{self.name}: no saved features; if these are videos, {advice}")
@@ -108,7 +109,7 @@ class SavedRun:
 
     def check_one_kind(self, label: str) -> None:
         """Raise OutputError if the numbers of a model's videos cannot share a column."""
-        check_one_kind(self.by_label[label], self.name)
+        self.index.check_one_kind(label)
 
     def suggest_extraction(self, features: str, folder: str | None = None) -> str:
         return f"first run `video-features extract {features} VIDEOS -o {shell_quote(folder or self.name)}`"

@@ -15,7 +15,7 @@ from ..._utils.hints import render
 from ..._utils.logs import is_verbose
 from ..._utils.signals import EXIT_INTERRUPTED
 from ..._utils.strict_json import dump_json
-from ...errors import VideoFeaturesError, escape_unprintable, failure_category
+from ...errors import VideoFeaturesError, escape_unprintable, failure_category, pluralize
 from ...inputs.similar_files import FileSuggester
 from ...messages import Message, to_message
 from ...results import NOT_APPLICABLE, Outcome, format_predictions, format_realtime_factor
@@ -26,6 +26,7 @@ from ...storage.paths.locations import display_location
 from ..error_handling import EXIT_FAILED, EXIT_OK, TRACEBACK_HINT
 from ..repeated_failures import RepeatedFailures
 from .caption_sample import CaptionSample
+from .next_commands import showing_next_commands
 from .setting_advice import SettingAdvice
 from .terminal_display import is_brief, showing_steps
 
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 ACTIVITY_NAMES = {"network": "model inference", "loading networks": "loading models"}
 
 
+@showing_next_commands()
 def run_and_report(
     request: Request,
     *,
@@ -254,6 +256,7 @@ class OutcomePrinter:
         self._held_back.clear()
 
 
+@showing_next_commands()
 def report_dry_run(request: Request) -> int:
     """Print the expected outputs of each video, and return the exit status: 1 if any video would fail."""
     from ...runner.dry_run import DryRun
@@ -270,6 +273,8 @@ def report_dry_run(request: Request) -> int:
                 failures.add((name, reason))
                 _print_problem("would fail", name, suggester.annotate(reason, plan.location))
     removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
+    if dry_run.num_set_aside:
+        click.echo(f"would set aside {pluralize(dry_run.num_set_aside, 'output')} with other values")
     for removal in removals:
         click.echo(f"would remove {removal}")
     if dry_run.has_outputs:

@@ -27,6 +27,7 @@ class ResultBuilder:
         self._frame_size: tuple[int, int] | None = None
         self._is_transposed = False
         self._source_metadata: SourceMetadata | None = None
+        self._corrections: set[str] | None = None  # None if the source does not report them
         self._media_types: set[str] = set()  # of the tracks that were decoded from a file
 
     def note_sample(self, sample: object) -> None:
@@ -63,6 +64,19 @@ class ResultBuilder:
             metadata = replace(metadata, range_rule=RANGE_RULE_VERSION)
         self._source_metadata = metadata
         self._media_types = {track.kind for track in tracks if isinstance(track, FileTrack)}
+        if all(isinstance(track, FileTrack) for track in tracks):
+            self._corrections = self._list_audio_corrections(tracks)
+
+    def _list_audio_corrections(self, tracks: Sequence[Track]) -> set[str]:
+        """Return the corrections of the audio that decoding does not report."""
+        corrections = set()
+        for track in tracks:
+            if isinstance(track, FileTrack) and track.kind == "audio":
+                if len(track.container.handle.streams.audio) > 1:  # the roles may have chosen the stream
+                    corrections.add("as_stored")
+                if self._source.segment is not None:  # time ranges may share one pass, which reports to only one
+                    corrections.add("channels")
+        return corrections
 
     def build(
         self,
@@ -102,6 +116,9 @@ class ResultBuilder:
             losses=losses or None,
             gaps=[[float(start), float(end)] for start, end in gaps] or None,
         )
+        if self._corrections is not None:
+            reported = (self._source.warnings.corrections[media_type] for media_type in self._media_types)
+            source = replace(source, corrections=sorted(self._corrections.union(*reported)))
         if fps is None:
             fps = float(source.fps or source.sample_rate or math.nan)
         shapes = {key: list(array.shape) for key, array in values.items()}

@@ -36,6 +36,9 @@ class Downmixer:
         count = waveform.shape[1]
         if count == 1:
             return waveform[:, 0]
+        is_mean = mode == "mean" or (mode == "auto" and count == 2)
+        if not is_mean:
+            _note_correction(chunk)
         if mode in ("left", "right", "loudest"):
             return np.ascontiguousarray(waveform[:, self._select_channel(chunk, count)])
         if mode == "mean":
@@ -47,6 +50,7 @@ class Downmixer:
         for piece in measure_pieces(chunk, waveform, weights):
             if piece.cancels and self._is_lasting_cancellation(*piece.locate(chunk)):
                 mixed[piece.samples] = waveform[piece.samples, piece.first_loud_channel]
+                _note_correction(chunk)
         return mixed
 
     def _is_lasting_cancellation(self, start: Fraction, end: Fraction) -> bool:
@@ -70,6 +74,11 @@ class Downmixer:
             return names.index(name) if name in names else default
         powers = self._track.channel_powers.get(count) if isinstance(self._track, AudioFileTrack) else None
         return int(np.argmax(chunk.waveform.var(axis=0) if powers is None else powers))
+
+
+def _note_correction(chunk: AudioChunk) -> None:
+    if chunk.warnings is not None:
+        chunk.warnings.corrections["audio"].add("channels")
 
 
 def _get_ffmpeg_weights(chunk: AudioChunk, count: int) -> MonoSamples:

@@ -71,6 +71,7 @@ class FrameConverter:
     def __init__(self, container: Container, stream: VideoStream, options: ReadOptions) -> None:
         self.planner = RenderPlanner(container, stream, options)
         self._options = options
+        self._applied_corrections = container.warnings.corrections["video"]
         self._location = container.location
         self._scaler = Scaler(container.location)
         self._cropper = Cropper(container.location)
@@ -119,6 +120,9 @@ class FrameConverter:
     def to_lazy_frame(self, decoded: VideoFrame, neighbors: Neighbors) -> LazyFrame:
         """Wrap a frame so that any thread can later get it as RGB, as YUV planes for a GPU, or unconverted."""
         plan = self.planner.plan(decoded)
+        self._applied_corrections.update(self.planner.corrections)
+        if self._options.background is not None and self.may_composite(decoded):
+            self._applied_corrections.add("background")
         alpha = None if self._heif_alpha is None else self._heif_alpha.get_frame(decoded)
         get_pixels = self._defer_filters(decoded, neighbors, plan)
         return self._wrap(decoded, get_pixels, alpha, plan)

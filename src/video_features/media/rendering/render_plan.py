@@ -72,6 +72,7 @@ class RenderPlanner:
         self._layout: DisplayLayout | None = None
         self._rotation = 0  # of the frame that `_layout` was read from
         self._has_seen_keyframe = False
+        self.corrections = set[str]()  # the settings that have changed any plan so far
         self._latest: tuple[object, RenderPlan] | None = None  # a frame's properties, and the plan for them
 
     def use_layout_of(self, decoded: VideoFrame) -> None:
@@ -103,7 +104,20 @@ class RenderPlanner:
         properties = decoded.width, decoded.height, decoded.interlaced_frame, colors, layout
         if self._latest is None or self._latest[0] != properties:
             self._latest = properties, self._create_plan(decoded, layout)
+            self.corrections.update(self._list_corrections(self._latest[1], layout))
         return self._latest[1]
+
+    def _list_corrections(self, plan: RenderPlan, layout: DisplayLayout) -> list[str]:
+        """Return the settings that a plan may follow. Turning any other correction off gives the same pixels."""
+        is_applied = {
+            "as_stored": plan.has_draft or (self._options.one_view and layout.stereo is not None),
+            "colours": plan.matrix != BT601 or (self._options.as_stored and self._options.colours == "tagged"),
+            "container_crop": self._margins != NO_MARGINS,
+            "deinterlace": plan.deinterlaces,
+            "square_pixels": plan.size is not None,
+            "tone_map": plan.maps_tones,
+        }
+        return [name for name, value in is_applied.items() if value]
 
     def _create_plan(self, decoded: VideoFrame, layout: DisplayLayout) -> RenderPlan:
         margins = self._margins

@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from ...extraction.extractor import ExtractorCore
+from ...outputs.comparison.differences import get_identifying_values
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
@@ -67,7 +68,7 @@ def _read_array(arrays: LazyArrays, key: str) -> object:
 
 def _describe_extractor(extractor: ExtractorCore) -> list[object]:
     provenance = extractor.provenance()
-    settings = sorted(provenance.get_compared_settings().items())  # which a new setting does not change
+    settings = sorted(get_identifying_values(provenance).items())  # which a new setting does not change
     results = [signature.cache_key for signature in provenance.signatures.values()]
     return [extractor.feature, settings, provenance.fast is None, extractor.predicts, results]
 

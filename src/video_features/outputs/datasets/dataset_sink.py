@@ -22,6 +22,7 @@ from ...storage.paths.locations import Location, display_location
 from ..base import BareArrays, ExistingOutput, SinkResult, write_copy
 from ..buffers import Staging
 from ..checksums import checksum_features, checksum_texts
+from ..comparison.differences import diff
 from ..file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, get_model_folder
 from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
@@ -57,7 +58,7 @@ class DatasetSink:
         self._cache_listings = cache_listings and not self.storage.has_fast_size
         self._limits = NameLimits.for_location(root)
         self._datasets: dict[str, ShardedDataset] = {}
-        self._first_entries: dict[tuple[str, str], ShardEntry] = {}  # by folder and fingerprint
+        self._first_entries: dict[str, ShardEntry] = {}  # by folder
         self._has_warned_about_grids = False
 
     def check_compatible(
@@ -67,12 +68,14 @@ class DatasetSink:
         extras: ExtraFiles,
         *,
         has_texts: bool | None = None,
+        overwrite: bool = False,
     ) -> None:
         """Raise SettingsError if the format cannot hold a feature, or the feature does not fit the existing shards.
 
         `shapes` has the shape of one time step for each output, or None if it depends on the video.
         It is empty if the outputs are not known in advance.
         `has_texts` is whether the time steps come with texts, or None if that is unknown.
+        With `overwrite`, shards that do not fit have other settings, and are about to be set aside.
         """
         model = find_short_name(provenance.feature, provenance.model_name) or provenance.feature
         try:
@@ -88,7 +91,7 @@ class DatasetSink:
         shards.check_no_broken_links()
         shards.refresh()
         saved_video = next(shards.iter_videos(), None)
-        if saved_video is None:
+        if saved_video is None or overwrite:
             return
         folder = display_location(self.storage.location(self.get_folder(provenance)))
         dtype = provenance.settings.get("dtype") or "float32"
@@ -181,6 +184,11 @@ class DatasetSink:
         result = self._to_lazy_result(video)
         return result if is_staged else replace(result, features=features)
 
+    def retract(self, name: str, provenance: Provenance) -> None:
+        video = self.get_dataset(provenance).find(name, provenance.feature)
+        if video is not None and not video.is_packed and not diff(provenance, video.entry.metadata.provenance):
+            self.storage.remove([video.file])
+
     def _match_token_sequences(self, features: Features) -> Features:
         """Reshape token grids (N, H, W, D) to (N, H × W, D) if the dataset's existing videos have that shape.
 
@@ -223,13 +231,13 @@ class DatasetSink:
             yield
             return
         provenance = entry.metadata.provenance
-        key = self.get_folder(provenance), provenance.get_fingerprint()
+        key = self.get_folder(provenance)
         _check_no_empty_steps(entry, self.format)
         first = self._find_first_entry(provenance)
         if first is not None:
             _check_same_schema(entry, [first], self.format)
         yield
-        if key not in self._first_entries:  # no reference entry is cached yet for this dataset and these settings
+        if key not in self._first_entries:  # no reference entry is cached yet for this dataset
             try:
                 _check_same_schema(entry, self._iter_table_entries(provenance), self.format)
             except OutputError:
@@ -239,7 +247,7 @@ class DatasetSink:
 
     def _find_first_entry(self, provenance: Provenance) -> ShardEntry | None:
         """Return a video that has the schema of the table, or None if the table has no rows yet."""
-        key = self.get_folder(provenance), provenance.get_fingerprint()
+        key = self.get_folder(provenance)
         if key in self._first_entries:
             return self._first_entries[key]
         return next(self._iter_table_entries(provenance), None)
@@ -249,21 +257,12 @@ class DatasetSink:
 
         An unpacked video still has a file of its own, whereas a packed video has been merged into a shard.
         """
-        fingerprint = provenance.get_fingerprint()
-
-        def decides_schema(entry: ShardEntry) -> bool:
-            if entry.fits_any_schema:
-                return False
-            # Lance, which has a manifest, needs one schema for all videos. In Parquet, only videos with the same
-            # settings must agree, because `overwrite` may be replacing the other videos.
-            return self.format.commit is not None or entry.metadata.provenance.get_fingerprint() == fingerprint
-
         dataset = self.get_dataset(provenance)
         unpacked = filter(None, dataset.read_entries(sorted(dataset.list_unpacked())))
-        yield from filter(decides_schema, unpacked)
+        yield from (entry for entry in unpacked if not entry.fits_any_schema)
         dataset.shards.refresh()
         packed = (video.entry for video in dataset.shards.iter_videos())
-        yield from islice(filter(decides_schema, packed), 1)
+        yield from islice((entry for entry in packed if not entry.fits_any_schema), 1)
 
     def is_intact(self, output: SavedOutput) -> bool:
         if not isinstance(output, DatasetOutput) or output.dataset.format.name != self.format.name:

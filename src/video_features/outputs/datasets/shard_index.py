@@ -14,6 +14,7 @@ import numpy.typing as npt
 from ...results import SCALE_SUFFIX, TEXTS_KEY, Features, Prediction
 from ...results.predictions import load_predictions
 from ..checksums import checksum_features, checksum_texts
+from ..comparison.differences import has_same_values
 from ..formats import VideoArrays
 from ..metadata_format import FORMAT_VERSION, check_format_version
 from ..provenance import OutputMetadata, Provenance, SourceMetadata
@@ -90,7 +91,7 @@ class ShardEntry:
         """
         if self.fits_any_schema and not metadata.num_steps:
             metadata = replace(metadata, shapes=self.metadata.shapes)
-        return metadata.describes_same_values(self.metadata)
+        return has_same_values(metadata, self.metadata)
 
     def with_arrays_of(self, features: Features) -> ShardEntry:
         """Return the entry with the shapes and checksums of these features."""

@@ -14,10 +14,12 @@ import yaml
 from ..._utils.hints import names_unsupported_libraries
 from ...errors import OutputError, SettingsError, one_line_message, pluralize
 from ...results.vectors import is_flow
+from ...settings.shared import Effect
 from ...storage.atomic_write import short_hash
 from ...storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 from ...storage.paths.locations import glob_user_files, is_file, parse_location
-from ..comparability import get_common_settings
+from ..comparison.one_kind import group_by_kind
+from ..comparison.policies import ADD_TO_FOLDER
 from ..file_names import get_model_folder
 from ..provenance import OutputMetadata, Provenance
 from ..readers.index import OutputIndex, load_index
@@ -128,13 +130,15 @@ def _upload(repo_id: str, card: str, files: Mapping[str, OutputFile], paths: Pub
 
 def _group_by_provenance(index: OutputIndex, folder: Path, paths: PublicPaths) -> list[FeatureGroup]:
     """Group the outputs by feature and settings, and collect each group's files, shapes and counts."""
-    groups: dict[tuple[str, str], FeatureGroup] = {}
+    groups: dict[int, FeatureGroup] = {}
     former = set(index.former_outputs)
-    counted: set[tuple[tuple[str, str], SavedVideo]] = set()  # (key of the group, video)
-    for output in [*index.outputs, *index.former_outputs]:
+    counted: set[tuple[int, SavedVideo]] = set()  # (key of the group, video)
+    outputs = [*index.outputs, *index.former_outputs]
+    kinds = group_by_kind(outputs, ADD_TO_FOLDER | {Effect.ASSUMED})
+    keys = {output: number for number, kind in enumerate(kinds) for output in kind}
+    for output in outputs:
         metadata = OutputMetadata.from_json({"weights": {}, "shapes": {}, **output.metadata_json})  # reads no arrays
-        provenance = metadata.provenance
-        key = provenance.feature, str(sorted(get_common_settings(provenance.get_compared_settings()).items()))
+        provenance, key = metadata.provenance, keys[output]
         if key not in groups:
             groups[key] = FeatureGroup(Provenance.from_json(to_public_json(provenance.as_json(), paths)))
         group = groups[key]

@@ -34,6 +34,8 @@ from ...storage.owned_files import OwnedFiles
 from ...storage.paths.locations import Location, display_location
 from ...storage.paths.member_paths import split_member_path
 from ...storage.write_guard import WriteGuard
+from ..comparison.one_kind import Mixture, find_kind
+from ..comparison.policies import INTERCHANGE
 from ..formats import SEGMENT_FORMATS, SUBTITLE_FORMATS, TABLE_FORMATS, TEXT_FORMATS, TIMELINE_FORMATS
 from ..readers.base import SavedOutput
 from ..readers.feature_set import name_text_models, report_other_texts
@@ -251,7 +253,7 @@ def _check_single_texts(outputs: Iterable[SavedOutput]) -> None:
         is_transcript = get_traits(output.feature).finds_words
         video = output.source if is_transcript else get_file_key(output)  # regions have their own settings
         other = first.setdefault((video, output.metadata.source.segment), output)
-        if other.metadata.provenance.get_compared_settings() != output.metadata.provenance.get_compared_settings():
+        if isinstance(find_kind([other, output], INTERCHANGE), Mixture):
             files = " and ".join(display_location(item.files[0]) for item in (other, output))
             kind = "transcripts" if is_transcript else f"outputs of {output.feature}"
             raise SettingsError(f"{output.source} has two {kind}, {files}; convert the folder of one of them")

@@ -14,7 +14,7 @@ from ...results.selectors import name_model, name_models
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
 from ...storage.paths.locations import Location, display_location
-from ..comparability import Example, check_one_kind
+from ..comparison.one_kind import check_one_kind
 from ..provenance import Provenance
 from .base import SavedOutput
 
@@ -30,6 +30,7 @@ class FeatureSet:
     root: Location
     videos: Sequence[SavedOutput]
     count_unfinished: Callable[[str], int] | None = field(default=None, repr=False, compare=False)
+    check_no_choice: Callable[[str], None] | None = field(default=None, repr=False, compare=False)
 
     @property
     def provenance(self) -> Provenance:
@@ -37,13 +38,9 @@ class FeatureSet:
 
     def check_one_kind(self) -> Provenance:
         """Return the settings that give the values of all videos. Raises OutputError if there are none."""
+        if self.check_no_choice is not None:
+            self.check_no_choice(self.videos[0].model_label)
         return check_one_kind(self.videos, display_location(self.root))
-
-    def list_examples(self) -> list[Example]:
-        """Return what another set is compared with: the settings of this set, at each frame rate of its videos."""
-        provenance = self.check_one_kind()
-        rates = dict.fromkeys(video.entry.get_source_field("fps") for video in self.videos)
-        return [Example(display_location(self.root), provenance, fps) for fps in rates]
 
     @cached_property
     def unique_names(self) -> dict[SavedOutput, str]:

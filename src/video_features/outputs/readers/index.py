@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import os
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -20,9 +21,13 @@ from ...media.timeline.segments import Segment
 from ...media.video_spec import Video
 from ...messages import Setting, shell_quote, to_message
 from ...results import NOT_APPLICABLE, Features
-from ...results.selectors import name_model, name_models, suggest_selector
+from ...results.selectors import name_models, suggest_selector
 from ...settings.parsing import check_not_empty
-from ...storage.paths.locations import Location, display_location, parse_location, split_location
+from ...storage.paths.locations import Location, display_location, parse_location
+from ..comparison.comparer import find_conflicts
+from ..comparison.explain import name_variants
+from ..comparison.one_kind import check_one_kind, group_by_kind
+from ..comparison.policies import INTERCHANGE
 from ..provenance import segment_as_json
 from ..run_log import RunLog
 from .base import SavedOutput
@@ -30,6 +35,7 @@ from .feature_set import FeatureSet
 from .layouts.discovery import list_outputs
 from .omissions import Omissions
 from .videos.expected_videos import RunGroup, list_run_groups
+from .videos.name_origins import find_output_root
 from .videos.output_listing import OutputListing
 from .videos.project_copies import find_deleted_from_copy
 from .videos.saved_videos import FileState, SavedVideo, get_fingerprint, locate_video
@@ -108,7 +114,7 @@ class OutputIndex:
     def __init__(self, root: Location, outputs: Sequence[SavedOutput]) -> None:
         self.root = root
         self.listing = OutputListing(root, outputs)
-        self._warned_labels = set[str]()
+        self._checked_labels = set[str]()
 
     @cached_property
     def _names(self) -> VideoNames:
@@ -268,7 +274,7 @@ class OutputIndex:
 
         Raises:
             SettingsError: The name or the feature is ambiguous, or the range is empty.
-            OutputError: There is no such output, or it is damaged.
+            OutputError: There is no such output, it is damaged, or the model's outputs have different settings.
         """
         if not isinstance(video, SavedVideo):
             video = self.find(video)
@@ -280,7 +286,7 @@ class OutputIndex:
         if len(outputs) > 1:
             choices = " or ".join(f"feature={name!r}" for name in name_models(one.model_label for one in outputs))
             raise SettingsError(f"{self.name} has several features of {video.name}; choose one with {choices}")
-        self.warn_about_other_settings([outputs[0].model_label])
+        self.check_one_kind(outputs[0].model_label)
         warn_if_changed(outputs[0])
         features = outputs[0].load().with_name(outputs[0].name)
         if start_seconds is None and end_seconds is None:
@@ -290,13 +296,7 @@ class OutputIndex:
 
     def select(self, feature: str | None = None) -> dict[str, FeatureSet]:
         """Return the outputs of each model that `feature` names, by label. A set has at most one output per video."""
-        selected = {
-            label: feature_set
-            for label, feature_set in self._feature_sets.items()
-            if feature_set.videos[0].matches(feature)
-        }
-        self.warn_about_other_settings(selected)
-        return selected
+        return {label: one for label, one in self._feature_sets.items() if one.videos[0].matches(feature)}
 
     def select_embeddings(self, feature: str | None = None, key: str | None = None) -> dict[str, FeatureSet]:
         """Return the outputs of `feature` that have embeddings, by model. Raises OutputError if there are none.
@@ -425,7 +425,7 @@ class OutputIndex:
         candidates = self.listing.iter_displaced_videos() if videos is None else videos
         paths = {video.path for video in candidates if video.is_missing}
         if paths:
-            advice = "`extract` finds moved videos, and `extract --prune` removes the outputs of deleted ones"
+            advice = "their saved features are used, and `extract` finds videos that have moved"
             log.warning("%s: not found; %s", describe_paths(paths), advice)
         self.warn_about_deleted_from_copy(videos)
 
@@ -437,8 +437,7 @@ class OutputIndex:
             originals = {deleted: original for deleted, original in originals.items() if original in paths}
         if originals:
             log.warning(
-                "%s: not found in this copy, so the original is listed instead, as %s; `extract --prune` keeps the "
-                "outputs of a video as long as its original exists",
+                "%s: not found in this copy, so the original is listed instead, as %s",
                 describe_paths(originals),
                 escape_unprintable(originals[min(originals)]),
             )
@@ -466,15 +465,49 @@ class OutputIndex:
             )
             log.warning("%s; to remove them, rerun their command as `extract --prune`", escape_unprintable(cause))
 
-    def warn_about_other_settings(self, labels: Iterable[str]) -> None:
-        """Warn once per model in `labels` if a video has several outputs of that model, with different settings."""
-        examples = self.listing.find_other_settings()
-        for label in sorted((examples.keys() & labels) - self._warned_labels):
-            self._warned_labels.add(label)
-            outputs = examples[label]
-            chosen, other = (display_location(split_location(output.files[0])[0]) for output in outputs)
-            message = "%s has %s of the same videos with different settings: using the outputs in %s, not in %s"
-            log.warning(message, self.name, name_model(label), chosen, other)
+    def check_one_kind(self, label: str) -> None:
+        """Raise OutputError unless a model's outputs hold one kind of value, so that no settings have to be chosen."""
+        if label in self._checked_labels:
+            return
+        if not self._has_single_settings(label):
+            self.check_no_choice(label)
+            positions = [position for position, one in enumerate(self.listing.outputs) if one.model_label == label]
+            check_one_kind(list(self.listing.iter_current_outputs(positions)), self.name)
+        self._checked_labels.add(label)
+
+    def check_no_choice(self, label: str) -> None:
+        """Raise OutputError if a video has outputs of a model with different settings."""
+        if not self._has_single_settings(label):
+            for outputs in self.listing.iter_repeated_outputs(label):
+                check_one_kind(outputs, self.name, INTERCHANGE)
+
+    def _has_single_settings(self, label: str) -> bool:
+        first, *others = self.listing.kinds[label]
+        return not any(find_conflicts(other, first, INTERCHANGE) for other in others)
+
+    def split_by_settings(self, feature_set: FeatureSet) -> dict[str, FeatureSet]:
+        """Return a set for each of the settings with which separate runs have extracted the same videos.
+
+        The keys name the settings that differ, as in `fps=1`. If there is nothing to choose, the only key is "".
+        """
+        label = feature_set.provenance.model_label
+        with suppress(OutputError):
+            self.check_no_choice(label)
+            return {"": feature_set}
+        outputs = [output for output in self.outputs if output.model_label == label and output.num_steps]
+        groups = group_by_kind(outputs, INTERCHANGE, find_output_root)
+        provenances = [check_one_kind(group, self.name) for group in groups]
+        by_name = {}
+        for name, group in zip(name_variants(provenances), groups, strict=True):
+            by_video = defaultdict[SavedVideo, list[SavedOutput]](list)
+            for output in group:
+                by_video[self.get_video(output)].append(output)
+            for repeated in by_video.values():
+                check_one_kind(repeated, self.name, INTERCHANGE)
+            by_name[name] = replace(
+                feature_set, videos=[first for first, *_ in by_video.values()], check_no_choice=None
+            )
+        return by_name
 
     @cached_property
     def _feature_sets(self) -> dict[str, FeatureSet]:
@@ -483,7 +516,10 @@ class OutputIndex:
             output for video in self.listing.group_all() for output in video.outputs.values()
         ):
             by_label.setdefault(output.model_label, []).append(output)
-        return {label: FeatureSet(self.root, outputs, self.count_unfinished) for label, outputs in by_label.items()}
+        return {
+            label: FeatureSet(self.root, outputs, self.count_unfinished, self.check_no_choice)
+            for label, outputs in by_label.items()
+        }
 
     def _in_file_order(self, outputs: Iterable[SavedOutput]) -> list[SavedOutput]:
         return sorted(outputs, key=self.listing.get_position)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -13,15 +14,16 @@ from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Literal, get_args, overload
 
 from ..._utils.hints import names_unsupported_libraries
-from ...errors import OutputError, SettingsError, short_repr
+from ...errors import OutputError, SettingsError, escape_unprintable, short_repr
 from ...messages import Message, Setting
 from ...model_info.model_catalog import WELL_KNOWN
 from ...results import Features, LazyArrays, LazyFeatures
-from ...results.selectors import suggest_selector
+from ...results.selectors import name_model, suggest_selector
 from ...settings import unknown_name_message
 from ...settings.validation import find_close_names
 from ...storage.paths.locations import EMPTY_PATH_MESSAGE, Location, display_location, parse_location, split_location
-from ..comparability import Mixture, find_common_provenance, list_examples
+from ..comparison.differences import get_kind
+from ..comparison.one_kind import Mixture, find_kind
 from .base import SavedOutput
 from .index import NO_OUTPUTS_HINT, OutputIndex, open_index, prefer_entire_videos, warn_if_changed
 from .layouts.discovery import (
@@ -307,41 +309,28 @@ def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Itera
         available = ", ".join(sorted({suggest_selector(output.feature, output.model_name) for output in listed}))
         raise OutputError(f"{display_location(folder)}: no outputs of {feature!r}, only of {available}")
     index.warn_about_unfinished({listed[position].model_label for position in wanted})
-    outputs = index.listing.iter_current_outputs(wanted)
-    for output in _warn_about_mixed_outputs(outputs, folder, feature):
+    _warn_about_mixed_outputs(index, wanted, feature)
+    for output in index.listing.iter_current_outputs(wanted):
         features = LazyFeatures(partial(_load_as, output, to), output.metadata_json, reads_predictions=True)
         yield features.with_name(output.name)
 
 
-def _warn_about_mixed_outputs(
-    outputs: Iterator[SavedOutput], folder: Location, feature: str | None
-) -> Iterator[SavedOutput]:
-    """Pass outputs through. Warn once if `feature` matches several models, and once per model with mixed settings."""
-    first_by_model: dict[tuple[str, str], SavedOutput] = {}
-    warned_models = set[tuple[str, str]]()
-    for output in outputs:
-        model = output.feature, output.model_name
-        is_second_model = len(first_by_model) == 1 and model not in first_by_model
-        if feature is not None and is_second_model:
-            message = "%s: %r matches several models, whose embeddings are not comparable; choose one, such as %s"
-            log.warning(message, display_location(folder), feature, _list_selectors(*first_by_model.values(), output))
-        first = first_by_model.setdefault(model, output)
-        if model not in warned_models:
-            differing = _list_differing_settings(first, output)
-            if differing:
-                warned_models.add(model)
-                paths = " and ".join(display_location(item.files[0]) for item in (first, output))
-                message = "%s have %s features with different settings (%s); use a separate output folder for each run"
-                log.warning(message, paths, output.feature, ", ".join(differing))
-        yield output
-
-
-def _list_differing_settings(output: SavedOutput, other: SavedOutput) -> list[str]:
-    # Outputs with the same `kind_text` have the same settings, so their metadata need not be parsed.
-    if output.entry.kind_text and output.entry.kind_text == other.entry.kind_text:
-        return []
-    mixture = find_common_provenance(list_examples([output, other]))
-    return list(mixture.differences) if isinstance(mixture, Mixture) else []
+def _warn_about_mixed_outputs(index: OutputIndex, positions: Sequence[int], feature: str | None) -> None:
+    """Warn if `feature` matches several models, and for each model whose outputs hold several kinds of value."""
+    by_label = defaultdict[str, list[int]](list)
+    for position in positions:
+        by_label[index.listing.outputs[position].model_label].append(position)
+    if feature is not None and len(by_label) > 1:
+        first, second, *_ = (index.listing.outputs[of_model[0]] for of_model in by_label.values())
+        message = "%s: %r matches several models, whose embeddings are not comparable; choose one, such as %s"
+        log.warning(message, index.name, feature, _list_selectors(first, second))
+    for label, of_model in by_label.items():
+        if len({get_kind(provenance) for provenance in index.listing.kinds[label]}) == 1:
+            continue
+        mixture = find_kind(list(index.listing.iter_current_outputs(of_model)))
+        if isinstance(mixture, Mixture):
+            cause = f"{index.name}: {mixture.describe()}, so their features of {name_model(label)} are not comparable"
+            log.warning("%s; use a separate output folder for each run", escape_unprintable(cause))
 
 
 def _load_as(output: SavedOutput, to: str) -> Features:

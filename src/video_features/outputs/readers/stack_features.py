@@ -18,10 +18,11 @@ from ...results.stacked_features import StackBuilder, StackedFeatures, StackedVi
 from ...results.vectors import has_vector_shapes
 from ...results.video_means import average_video
 from ...settings import unknown_name_message
-from ..code_versions import find_differences
-from ..comparability import SAME_COMMAND_HINT, Example, Mixture, find_common_provenance, selects_region
-from ..decoding_verdicts import check_decoded_alike
-from ..provenance import Provenance
+from ...settings.shared import Effect, get_effect
+from ..comparison.comparer import find_conflicts
+from ..comparison.one_kind import SAME_COMMAND_HINT, Example, Mixture, find_common_provenance
+from ..comparison.policies import COMBINE
+from ..provenance import OutputMetadata, Provenance, SourceMetadata
 from .base import SavedOutput, choose_vector_key
 from .feature_set import describe_default_key, get_single_feature_set
 from .index import OutputIndex, load_index
@@ -129,11 +130,11 @@ def _check_not_consumed(source: object) -> None:
 def _stack_folder(index: OutputIndex, feature: str | None, key: str | None, per: Per) -> StackedFeatures:
     index = index.without_stray_arrays()
     feature_set = get_single_feature_set(index.select_embeddings(feature, key))
+    feature_set.check_one_kind()
     outputs = [output for chosen in feature_set.videos for output in _list_outputs_by_id(index, chosen)]
-    check_decoded_alike(outputs, index.name)
     index.warn_about_changed()
     expected_rows = len(outputs) if per == "video" else sum(output.num_steps for output in outputs)
-    stacker = _Stacker(key, per, expected_rows, in_one_folder=True)
+    stacker = _Stacker(key, per, expected_rows, is_one_kind=True)
     for output in outputs:  # in file order, which reads each shard once
         stacker.add(output.load().with_name(output.name), index.get_video(output).path)
     label = outputs[0].model_label
@@ -151,8 +152,7 @@ def _list_outputs_by_id(index: OutputIndex, chosen: SavedOutput) -> list[SavedOu
         return [chosen]
     by_id = {find_given_id(chosen): chosen}
     for output in outputs:
-        differences = find_differences(chosen.metadata.provenance, output.metadata.provenance)
-        if output.num_steps and all(map(selects_region, differences)):
+        if output.num_steps and output.model_label == chosen.model_label:
             by_id.setdefault(find_given_id(output), output)
     return list(by_id.values())
 
@@ -204,23 +204,21 @@ def _has_embeddings(features: Features[Any], key: str | None) -> bool:
 
 
 class _Stacker:
-    """Stacks one array of videos, and checks that all of them hold one kind of value."""
+    """Stacks one array of videos, and checks that all of them hold one kind of value, unless `is_one_kind`."""
 
-    def __init__(self, key: str | None, per: Per, expected_rows: int = 0, *, in_one_folder: bool = False) -> None:
+    def __init__(self, key: str | None, per: Per, expected_rows: int = 0, *, is_one_kind: bool = False) -> None:
         self._per = per
-        self._in_one_folder = in_one_folder
+        self._is_one_kind = is_one_kind
         self._key = key
         self._builder = StackBuilder(expected_rows)
-        self._provenances: list[Provenance] = []
-        self._examples: dict[tuple[int, float | None], Example] = {}  # by provenance and frame rate
+        self._examples: list[Example] = []
+        self._kinds = set[str]()
         self._regions: dict[tuple[str, str], str] = {}  # by path and name
 
     def add(self, features: Features[Any], path: str) -> None:
         provenance = Provenance.from_json({"feature": "", "settings": {}, "weights": {}, **features.record})
-        is_new_kind = provenance not in self._provenances
-        self._add_example(path, provenance, features.record.get("source", {}).get("fps"))
-        if is_new_kind:  # before another shape fails with a less helpful error
-            self._check_one_kind()
+        if not self._is_one_kind:
+            self._add_example(path, provenance, features.record)
         if self._key is None:
             self._key = choose_vector_key(features)
             for message in describe_default_key(features.shapes, self._key):
@@ -232,27 +230,32 @@ class _Stacker:
         self._builder.add(features, self._key, path)
         self._regions[path, features.name] = _describe_region(provenance)
 
-    def _add_example(self, path: str, provenance: Provenance, source_fps: float | None) -> None:
-        if provenance not in self._provenances:
-            self._provenances.append(provenance)
-        kind = self._provenances.index(provenance)
-        self._examples.setdefault((kind, source_fps), Example(path, self._provenances[kind], source_fps))
-        first_label = self._provenances[0].model_label
+    def _add_example(self, path: str, provenance: Provenance, record: Mapping[str, Any]) -> None:
+        source = SourceMetadata.from_json({"path": path, **record.get("source", {})})
+        example = Example.from_metadata(path, OutputMetadata(provenance, source, dict(record.get("shapes", {}))))
+        self._examples.append(example)
+        first_label = self._examples[0].provenance.model_label
         if provenance.model_label != first_label:
             first_name, other_name = name_models([first_label, provenance.model_label])
             raise SettingsError(
                 f"cannot stack {first_name} and {other_name}, whose embeddings are not comparable",
                 hints=[Hint("choose one, such as {feature}", feature=first_name)],
             )
+        if example.entry.kind_text not in self._kinds:  # before another shape fails with a less helpful error
+            self._kinds.add(example.entry.kind_text)
+            differences = find_conflicts(provenance, self._examples[0].provenance, COMBINE)
+            if not all(difference.depends_on_video for difference in differences):
+                self._check_one_kind()
 
     def _check_one_kind(self) -> None:
-        mixture = find_common_provenance(list(self._examples.values()), in_one_folder=self._in_one_folder)
+        mixture = find_common_provenance(self._examples)
         if isinstance(mixture, Mixture):
             model = name_model(mixture.first.provenance.model_label)
             raise OutputError(f"cannot stack {model}: {mixture.describe()}", hints=[SAME_COMMAND_HINT])
 
     def finish(self, failed: dict[str, str], *, by_path: bool) -> StackedFeatures:
-        self._check_one_kind()
+        if not self._is_one_kind:
+            self._check_one_kind()
         videos = self._builder.videos
         if by_path:
             videos = sorted(videos, key=_get_sort_key)
@@ -268,7 +271,7 @@ def _get_sort_key(video: StackedVideo) -> tuple[str, float, list[tuple[int, str]
 
 
 def _describe_region(provenance: Provenance) -> str:
-    return str([value for name, value in provenance.concise_settings.items() if selects_region(name)])
+    return str([value for name, value in provenance.concise_settings.items() if get_effect(name) is Effect.REGION])
 
 
 def _get_label(features: Features[Any]) -> str:

@@ -11,7 +11,6 @@ Commands that only read outputs need two more parts, which are therefore in a lo
 """
 
 from .checker import DefectChecker
-from .family_defects import align_legacy_settings
-from .video_probe import VideoProbe
+from .video_probe import SharedSource, VideoProbe
 
-__all__ = ["DefectChecker", "VideoProbe", "align_legacy_settings"]
+__all__ = ["DefectChecker", "SharedSource", "VideoProbe"]

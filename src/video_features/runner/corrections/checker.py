@@ -17,8 +17,8 @@ from ...outputs.verdict_log import VerdictLog, get_video_key
 from ...results import Features
 from ...storage.atomic_write import short_hash
 from .decoding_defects import find_decoding_defect, has_legacy_reading, may_have_decoding_defect
-from .known_fixes import list_missing_corrections
-from .video_probe import VideoProbe
+from .known_fixes import Correction, list_missing_corrections
+from .video_probe import SharedSource, VideoProbe
 
 log = logging.getLogger(__name__)
 
@@ -32,9 +32,9 @@ class DefectChecker:
         self._recomputed_verdicts: dict[str, dict[str, bool]] = {}  # by extractor name; see `VideoProbe`
         self._may_have_defect: dict[tuple[str, str, str, bool], bool] = {}
 
-    def create_probe(self, task: Task, extractor: ExtractorCore) -> VideoProbe:
+    def create_probe(self, task: Task, extractor: ExtractorCore, shared: SharedSource | None = None) -> VideoProbe:
         verdicts = self._recomputed_verdicts.setdefault(extractor.name, {})
-        return VideoProbe(task, extractor, self._source_fps, verdicts)
+        return VideoProbe(task, extractor, self._source_fps, verdicts, shared)
 
     def is_known_correct(self, entry: CatalogEntry, extractor: ExtractorCore) -> bool:
         """Return whether no known defect concerns an output, or a run has found that it has none. Opens no file."""
@@ -51,6 +51,27 @@ class DefectChecker:
         answers = self._verdicts.get_answers(_get_question(entry.kind_text))
         answer = answers.get(f"{get_video_key(entry)} {entry.segment_key}")
         return Message.from_json(answer) if answer else answer
+
+    def find_without_video(self, entry: CatalogEntry, extractor: ExtractorCore) -> str | None:
+        """Describe the defect of an output whose video is gone, if it is certain. Otherwise, note it as unchecked."""
+        defect = self.get_verdict(entry)
+        if defect is not None:
+            return defect or None
+        for correction in list_missing_corrections(extractor, entry.to_metadata().as_json()):
+            if correction.changes is None:
+                return _describe_outdated(correction)
+        if not self._is_noted_as_unchecked(entry):
+            self._verdicts.add(f"unchecked {_get_question(entry.kind_text)}", get_video_key(entry), True)
+        return None
+
+    def is_unchecked(self, entry: CatalogEntry) -> bool:
+        """Return whether a bug may have affected an output, and no run has been able to check that. Needs no model."""
+        if self.get_verdict(entry) is not None:
+            return False
+        return self._is_noted_as_unchecked(entry) or bool(list_missing_corrections(None, entry.to_metadata().as_json()))
+
+    def _is_noted_as_unchecked(self, entry: CatalogEntry) -> bool:
+        return get_video_key(entry) in self._verdicts.get_answers(f"unchecked {_get_question(entry.kind_text)}")
 
     def find(self, probe: VideoProbe, features: Features) -> str | None:
         """Describe what an older release got wrong in a stored output, or return None."""
@@ -84,6 +105,10 @@ def _find_defect(probe: VideoProbe, features: Features) -> str | None:
     for correction in list_missing_corrections(probe.extractor, metadata):
         # A check that fails is no evidence of a defect.
         with log_and_ignore(Exception, log, "Cannot check whether %s", correction.defect):
-            if correction.changes(probe, features):
-                return Message("outdated: an older release computed these features incorrectly ({})", correction.defect)
+            if correction.changes is None or correction.changes(probe, features):
+                return _describe_outdated(correction)
     return None
+
+
+def _describe_outdated(correction: Correction) -> Message:
+    return Message("outdated: an older release computed these features incorrectly ({})", correction.defect)

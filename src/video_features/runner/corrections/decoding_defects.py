@@ -182,7 +182,7 @@ def lost_moved_streams(probe: VideoProbe, features: Features) -> bool:
 
     if is_remote(probe.task.video.path):
         return False
-    with probe.task.open(probe.source_fps) as source:
+    with probe.open_header() as source:
         tracks = [track for track in probe.extractor.sampler(source).tracks if isinstance(track, FileTrack)]
         moved = [seconds for track in tracks for seconds in list_moved_packets(track)]
     segment = probe.task.video.segment

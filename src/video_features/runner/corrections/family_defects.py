@@ -7,35 +7,15 @@ from typing import Any
 
 from ...extraction import ExtractorCore
 from ...outputs.legacy_revisions import (
-    PYTORCH_I3D_REVISION,
-    TENCROP_TAIL_REVISION,
     has_legacy_i3d_padding,
     has_legacy_pwc_warp,
     is_padded_tencrop,
 )
-from ...outputs.provenance import Provenance
 from ...results import Features
 from .video_probe import VideoProbe
 
 # The Swin V2 models for 192 pixels have no other weights, so their tag may be omitted. A Hub name may have a revision.
 SWIN_22K_NAME = re.compile(r"(swin\w+\.ms_in22k|swinv2_\w+_192)(@|$)")
-
-
-def align_legacy_settings(
-    stored: Provenance, current: Provenance, *, overwrite: bool
-) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the stored and the current settings, adjusted so that changes between releases cause no conflict."""
-    old, new = stored.get_compared_settings(), current.get_compared_settings()
-    if current.feature == "i3d" and stored.revision < PYTORCH_I3D_REVISION:
-        # `configuration` records that the user gave the default epsilon explicitly for a pytorch-i3d checkpoint. Older
-        # releases did not record this.
-        new.pop("configuration", None)
-    recipe_has_changed = stored.revision < TENCROP_TAIL_REVISION and is_padded_tencrop(current.feature, new)
-    # The ten-crop recipe now pads its last clip. Accept outputs with its old `tail`. With `overwrite`, keep the
-    # difference, so that the old outputs are recomputed.
-    if recipe_has_changed and not overwrite:
-        old["tail"] = new["tail"]
-    return old, new
 
 
 def is_swin_22k(extractor: ExtractorCore) -> bool:

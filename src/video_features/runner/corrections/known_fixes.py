@@ -72,7 +72,8 @@ class Correction:
     Attributes:
         revision: The first `REVISION` that has the correction.
         defect: What older releases did, for the error.
-        applies: Whether the correction concerns an extractor's model and settings. Must be fast.
+        applies: Whether the correction concerns an extractor's model and settings. Must be fast. None if it
+            concerns all models.
         changes: Whether the correction changes a given output. By default, it changes all outputs of the model.
         suffixes: The file suffixes of the videos that may be affected. By default, any video may be.
         concerns: Whether the correction concerns an output with this metadata. It may read only the settings, the
@@ -81,8 +82,8 @@ class Correction:
 
     revision: int
     defect: str
-    applies: Callable[[ExtractorCore], bool]
-    changes: Callable[[VideoProbe, Features], bool] = lambda probe, features: True
+    applies: Callable[[ExtractorCore], bool] | None
+    changes: Callable[[VideoProbe, Features], bool] | None = None
     suffixes: tuple[str, ...] = ("",)
     concerns: Callable[[Mapping[str, Any]], bool] = lambda metadata: True
 
@@ -101,9 +102,7 @@ CORRECTIONS = (
         may_follow_i3d_checkpoint,
         has_pytorch_i3d_checkpoint,
     ),
-    Correction(
-        5, "it gave frames wrong times", lambda extractor: True, had_guessed_times, (".asf", ".avi", ".divx", ".wmv")
-    ),
+    Correction(5, "it gave frames wrong times", None, had_guessed_times, (".asf", ".avi", ".divx", ".wmv")),
     Correction(
         5, "it saved another tensor, or mixed up its axes or frames", had_guessed_layout, differs_when_recomputed
     ),
@@ -138,13 +137,11 @@ CORRECTIONS = (
     Correction(
         RAW_STREAM_REVISION,
         "it gave the frames after the 50th almost no duration",
-        lambda extractor: True,
+        None,
         had_collapsed_times,
         concerns=may_be_raw_stream,
     ),
-    Correction(
-        11, "it read pages that share a palette as black", lambda extractor: True, lost_shared_palette, TIFF_SUFFIXES
-    ),
+    Correction(11, "it read pages that share a palette as black", None, lost_shared_palette, TIFF_SUFFIXES),
     Correction(
         13,
         Message("{container_crop} shifted or ruined the colors"),
@@ -155,15 +152,18 @@ CORRECTIONS = (
     Correction(
         13,
         "it skipped the parts of a broadcast that have other stream IDs",
-        lambda extractor: True,
+        None,
         lost_moved_streams,
         BROADCAST_SUFFIXES,
     ),
 )
 
 
-def list_missing_corrections(extractor: ExtractorCore, metadata: Mapping[str, Any]) -> list[Correction]:
-    """Return the corrections that may change a stored output whose settings match the extractor's."""
+def list_missing_corrections(extractor: ExtractorCore | None, metadata: Mapping[str, Any]) -> list[Correction]:
+    """Return the corrections that may change a stored output whose settings match the extractor's.
+
+    Without an extractor, return only those that concern all models.
+    """
     if not metadata.get("weights") and REVISION_KEY not in metadata.get("versions", {}):  # another tool's output
         return []
     revision = get_revision(metadata.get("versions", {}))
@@ -171,4 +171,9 @@ def list_missing_corrections(extractor: ExtractorCore, metadata: Mapping[str, An
         correction for correction in CORRECTIONS if correction.revision > revision and correction.concerns(metadata)
     )
     path = metadata.get("source", {}).get("path", "").lower()
-    return [correction for correction in newer if path.endswith(correction.suffixes) and correction.applies(extractor)]
+    return [
+        correction
+        for correction in newer
+        if path.endswith(correction.suffixes)
+        if correction.applies is None or (extractor is not None and correction.applies(extractor))
+    ]

@@ -66,7 +66,7 @@ def check_distinct_folders(request: Request, extractors: Iterable[ExtractorCore]
             )
 
 
-def check_fits_dataset(extractor: ExtractorCore, sink: DatasetSink) -> None:
+def check_fits_dataset(extractor: ExtractorCore, sink: DatasetSink, *, overwrite: bool) -> None:
     """Fail before any download if the dataset format cannot hold an extractor's outputs."""
     # A callable shape depends on the size of the frames.
     shapes = [
@@ -76,7 +76,13 @@ def check_fits_dataset(extractor: ExtractorCore, sink: DatasetSink) -> None:
     if None not in shapes and any(probe is not None and not probe.has_fixed_size for probe in probes):
         # The model's output shape may vary between videos, so the sink checks each video's shapes when writing.
         shapes = []
-    sink.check_compatible(_describe_without_weights(extractor), shapes, extractor.extras, has_texts=extractor.has_texts)
+    sink.check_compatible(
+        _describe_without_weights(extractor),
+        shapes,
+        extractor.extras,
+        has_texts=extractor.has_texts,
+        overwrite=overwrite,
+    )
 
 
 def check_no_broken_shards(run: RunSettings, extractors: Iterable[ExtractorCore]) -> None:

@@ -36,6 +36,7 @@ from ..benchmark_files import get_recipe_to_write
 from ..engines.executor_factory import check_engine_output_path, get_local_devices, probing_for_engine
 from ..notices import warn_about_stride_gaps, warn_about_unused_prompts
 from ..request import Request
+from ..resume.folder_guard import FolderGuard
 from ..resume.known_videos import KnownVideos
 from ..resume.served_models import choose_served_models
 from ..resume.update_decision import UpdateDecider, Verb
@@ -50,7 +51,7 @@ from .checks import (
     check_needs_no_files,
     list_model_folders,
 )
-from .run_videos import RunVideos, check_folder, resolve_folders
+from .run_videos import RunVideos, resolve_folders
 
 log = logging.getLogger(__name__)
 
@@ -77,7 +78,7 @@ class PreparedRun:
         devices: The devices on this machine that the run uses.
         worker_config: What a worker needs to build its own processor.
         processor: Extracts the videos if the run has no worker processes.
-        run_log: None if the run writes no files.
+        guard: None if the run writes no files, like `run_log`.
         recipe: The recipe whose benchmark files the run writes, if any.
     """
 
@@ -89,6 +90,7 @@ class PreparedRun:
     decider: UpdateDecider
     worker_config: WorkerConfig
     processor: VideoProcessor
+    guard: FolderGuard | None
     run_log: RunLog | None
     recipe: Recipe | None
     new_folders: NewFolders
@@ -155,7 +157,9 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
             run_log = RunLog(sink.root)
 
         inputs = RunVideos(request, folders, context, run_log)
-        check_folder(decider, request, inputs.videos, inputs.folders)
+        guard = None if known_videos is None else inputs.create_guard(decider)
+        if guard is not None:
+            guard.check()
         prepared = PreparedRun(
             request=request,
             features=features,
@@ -163,8 +167,11 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
             devices=devices,
             context=context,
             decider=decider,
-            worker_config=replace(config, matches_labels_by_stem=inputs.matches_labels_by_stem),
+            worker_config=replace(
+                config, matches_labels_by_stem=inputs.matches_labels_by_stem, markers=context.markers
+            ),
             processor=VideoProcessor(decider, run),
+            guard=guard,
             run_log=run_log,
             recipe=recipe,
             new_folders=new_folders,
@@ -193,7 +200,7 @@ def _create_checked_sink(run: RunSettings, extractors: Sequence[ExtractorCore]) 
     sink = create_sink(run, cache_listings=True)
     if isinstance(sink, DatasetSink):
         for extractor in extractors:
-            check_fits_dataset(extractor, sink)
+            check_fits_dataset(extractor, sink, overwrite=run.overwrite)
     check_engine_output_path(run, sink.root)
     return sink
 

@@ -31,7 +31,7 @@ from ...storage.paths.locations import Location, parse_location
 from ...storage.paths.member_paths import get_holding_file
 from ..prune import check_can_prune, check_folders_have_videos
 from ..request import Request
-from ..resume.folder_check import FolderCheck
+from ..resume.folder_guard import FolderGuard
 from ..resume.known_videos import KnownVideos
 from ..resume.output_names import OutputNames
 from ..resume.run_inputs import RunInputs
@@ -80,6 +80,19 @@ class RunVideos:
 
     def iter_tasks(self, *, warns: bool = True) -> Iterator[Task | ArchiveTasks]:
         return iter_named_tasks(self.videos, self._request, self.folders, self._context.known, warns=warns)
+
+    def create_guard(self, decider: UpdateDecider) -> FolderGuard:
+        if isinstance(self.videos, list):
+            return FolderGuard(
+                decider, create_run_inputs(self.videos, self._request, self.folders, self._context.known)
+            )
+        return FolderGuard(decider, None, self._read_ahead)
+
+    def _read_ahead(self) -> RunInputs:
+        """Read a streamed list to its end. The run still gets all of its videos."""
+        videos = list(self.videos)
+        self.videos = iter(videos)
+        return create_run_inputs(videos, self._request, self.folders, self._context.known)
 
     def list_with_members(self) -> list[Video] | None:
         """Return the videos, replacing each archive whose contents are known with its videos. None if streaming."""
@@ -229,16 +242,11 @@ def iter_named_tasks(
     return iter_task_groups(videos, request.run, names.choose_name, folders)
 
 
-def check_folder(decider: UpdateDecider, request: Request, videos: Iterable[Video], folders: list[Location]) -> None:
-    """Raise OutputError if a run would put another kind of value beside the saved outputs."""
-    known = decider.context.known
-    if known is None:  # nothing is saved
-        return
-    inputs = None
-    if isinstance(videos, list):
-        all_shards = replace(request, run=replace(request.run, shard=None))
-        inputs = RunInputs(videos, folders, partial(iter_named_tasks, videos, all_shards, folders, known, warns=False))
-    FolderCheck(decider, inputs).run()
+def create_run_inputs(
+    videos: list[Video], request: Request, folders: list[Location], known: KnownVideos | None
+) -> RunInputs:
+    all_shards = replace(request, run=replace(request.run, shard=None))
+    return RunInputs(videos, folders, partial(iter_named_tasks, videos, all_shards, folders, known, warns=False))
 
 
 def _reject_arrays(videos: Iterable[Video]) -> Iterator[Video]:

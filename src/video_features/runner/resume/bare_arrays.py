@@ -16,6 +16,7 @@ from ...inputs.tasks import Task
 from ...media.open_source import open_source
 from ...media.video_spec import Video
 from ...messages import Message, Setting
+from ...outputs.comparison.policies import REUSE
 from ...outputs.former_defaults import get_version_1_defaults
 from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...results import Features
@@ -60,10 +61,12 @@ def describe_other_inputs(
         if provenance.settings.get("frame_step") != settings.provenance.settings.get("frame_step"):
             with open_file() as opened:
                 source = replace(source, fps=extractor.track(opened).describe().fps)
-    conflict = settings.describe_conflict(OutputMetadata(provenance, source, {}), SourceMetadata(""), open_file)
-    return (
-        None if conflict is None else Message("has no metadata; if it is from v-iashin/video_features, it {}", conflict)
-    )
+    assumed = OutputMetadata(provenance, source, {})
+    conflict = settings.find_conflict(assumed, SourceMetadata(""), open_file)
+    if conflict is None:
+        return None
+    explain = settings.explain_with_options if settings.policy == REUSE else settings.explain
+    return Message("has no metadata; if it is from v-iashin/video_features, it {}", explain(conflict, assumed))
 
 
 def find_mismatch(stored: Features, probe: VideoProbe, *, is_native: bool = False) -> str | None:

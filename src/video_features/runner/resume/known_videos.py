@@ -257,14 +257,6 @@ class KnownVideos:
                 return None  # the video is still where it was recorded
         return self._find_gone_original(task)
 
-    def is_separate_copy(self, task: Task, saved: SourceMetadata) -> bool:
-        """Return whether the task's file has outputs of its own, and has never been where the `saved` video was."""
-        address = task.fingerprint.identity.address
-        own = [source for source in self.list_sources_at(task) if source.metadata.path == address]
-        if not any(is_unchanged(source.metadata, task.fingerprint) for source in own):
-            return False
-        return all(set(saved.known_paths).isdisjoint(source.metadata.known_paths) for source in own)
-
     def _find_gone_original(self, task: Task) -> SavedSource | None:
         """Return a missing file with the task's content, unless the file was already matched to another moved video."""
         fingerprint = task.fingerprint
@@ -307,10 +299,6 @@ class KnownVideos:
             self._moved.add(origin)
         if updated_name is not None and self._index is not None:  # a later listing will already show the move
             self._moved.update(source for _, source in self.list_holders(updated_name))
-
-    def has_moved_videos(self) -> bool:
-        """Return whether this run or an earlier one has found a video at a new path."""
-        return bool(self._moved) or any(output.entry.former_paths for output in self.list_outputs().listing.outputs)
 
     def list_names(self, task: Task, model_label: str) -> list[str]:
         """Return the names under which a model has outputs for the same SHA-256 and time range."""

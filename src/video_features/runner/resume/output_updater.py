@@ -9,12 +9,14 @@ import logging
 from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 
 from ...errors import OutputError, WriteError, escape_unprintable
 from ...inputs.tasks import Task
 from ...media.identification.fingerprint import reads_most_of_file
 from ...outputs.base import write_copy
 from ...outputs.file_names import OutputPaths
+from ...outputs.kind_marker import FolderTakenError
 from ...outputs.provenance import OutputMetadata, SourceMetadata
 from ...results import Outcome
 from ...results.vectors import SEGMENTING_FEATURES
@@ -65,7 +67,7 @@ class OutputUpdater:
                 else:
                     outcomes |= self._decider.to_outcomes(Decision(task, {name: action}))
             except (OutputError, OSError) as error:
-                if isinstance(error, WriteError):
+                if isinstance(error, WriteError | FolderTakenError):
                     outcomes[name] = task.failed_outcome(extractor.feature, error, name)
                 else:
                     log.warning("%s; extracting %s instead", error, escape_unprintable(task.location))
@@ -101,7 +103,8 @@ class OutputUpdater:
                 preview_path = OutputPaths.for_video(action.original_name, metadata.provenance).preview
                 preview = stack.enter_context(storage.open(preview_path))
             metadata = metadata.updated(source, self._context.provenance[name])
-            written = write_copy(self._sink, task.name, features, metadata, preview)
+            write = partial(write_copy, self._sink, task.name, features, metadata, preview)
+            written = self._context.write_unless_taken(name, task, write)
         stored = self._sink.to_lazy_features(task.name, written.features)
         feature, reason = metadata.provenance.feature, escape_unprintable(action.reason)
         return Outcome(task.location, feature, "done", reason, stored, written.files, extractor_name=name)

@@ -13,6 +13,7 @@ from ...inputs.tasks import Task
 from ...outputs.base import NullSink
 from ...outputs.file_names import ExtraFiles, get_model_folder
 from ...outputs.formats import DatasetFormat, Format, find_format
+from ...outputs.kind_marker import create_markers
 from ...outputs.provenance import OutputMetadata, SourceMetadata, WeightsMetadata
 from ...outputs.readers.base import PREDICTIONS, PREVIEW, SavedOutput
 from ...outputs.readers.index import OutputIndex
@@ -65,7 +66,7 @@ class PredictedFolder:
         # Record in each user-defined model which earlier versions of its code count as the same model.
         link_code_versions(extractors, sink, run, self._get_weights, is_dry_run=True)
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
-        self.context = RunContext(extractors, sink, run, known_videos, provenance, origins)
+        self.context = RunContext(extractors, sink, run, known_videos, provenance, origins, create_markers(provenance))
         self.decider = UpdateDecider(self.context, is_dry_run=True)
 
     def _get_weights(self, extractor: ExtractorCore) -> dict[str, WeightsMetadata]:
@@ -110,6 +111,12 @@ class PredictedFolder:
         assert self._run.output_path is not None
         metadata = OutputMetadata(provenance, source, {})
         outputs.append(_PredictedOutput(task.name, metadata, self._run.output_path, format, contents))
+
+    def set_aside(self, outputs: Iterable[SavedOutput]) -> None:
+        """Remove outputs of another listing of the folder, unless a simulated write has replaced them."""
+        for output in outputs:
+            named = self._by_name[output.name, output.model_label]
+            named[:] = [one for one in named if one.entry.details != output.entry.details]
 
     def remove(self, outputs: Iterable[SavedOutput]) -> None:
         for output in outputs:

@@ -14,7 +14,7 @@ from ...outputs.readers.layouts.discovery import list_first_outputs
 from ...outputs.readers.layouts.reference_outputs import ReferenceOutput
 from ...storage.paths.locations import display_location, join_location
 from ..run_context import RunContext
-from .folder_check import MAX_SAMPLED_OUTPUTS
+from .folder_guard import MAX_SAMPLED_OUTPUTS
 from .known_videos import list_run_outputs
 from .update_decision import Decision, Verb
 

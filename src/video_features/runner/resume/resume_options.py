@@ -7,11 +7,13 @@ from collections.abc import Collection, Container, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, NamedTuple
 
-from ...messages import Hint, Message, Setting, join_messages
+from ...messages import Hint, Message, Setting, Way, join_messages
 from ...model_info.trained_inputs import AUTO_STEP, UNSET_PIXEL_SETTINGS
-from ...outputs.comparability import is_decoding_correction
+from ...outputs.comparison.differences import Difference
+from ...outputs.comparison.explain import is_implied_by_as_stored, list_changed_settings
+from ...outputs.provenance import Provenance
 from ...settings import FeatureSettings
-from ...settings.player_defaults import AS_STORED_VALUES, AUTO, DECODING_CORRECTIONS, resolve_auto
+from ...settings.player_defaults import AS_STORED_VALUES, DECODING_CORRECTIONS
 from ...settings.shared import is_shared
 
 # With any of these settings, `frame_step="auto"` is off.
@@ -44,30 +46,15 @@ class ResumeOptions(NamedTuple):
     to_remove: list[Setting]
 
 
-def list_changed_settings(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[str]:
-    changed = [key for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
-    # Changing `segments` also adds or removes settings such as `shots.threshold`, which need no mention.
-    if "segments" in changed:
-        changed = [key for key in changed if "." not in key]
-    return changed
-
-
-def is_implied_by_as_stored(settings: Mapping[str, Any], key: str) -> bool:
-    """Return whether a correction, such as `tone_map` or `shots.tone_map`, has the value that "auto" would give it."""
-    segmenter, dot, name = key.rpartition(".")
-    if name not in AS_STORED_VALUES:
-        return False
-    as_stored = settings.get(f"{segmenter}{dot}as_stored", False)
-    return bool(settings.get(key) == resolve_auto({"as_stored": as_stored, name: AUTO}).get(name, AUTO))
-
-
 def find_resume_options(
-    feature: str, old: Mapping[str, Any], new: Mapping[str, Any], requested: RequestedSettings
+    differences: Sequence[Difference], stored: Provenance, current: Provenance, requested: RequestedSettings
 ) -> ResumeOptions | None:
-    """Return what turns the `new` settings into the `old` ones, or None if that is unknown, as for other weights."""
+    """Return what removes these differences of a run from saved outputs, or None if that is unknown, as for weights."""
+    feature, new = stored.feature, current.requested_settings
+    old = stored.requested_settings | {difference.name: difference.first for difference in differences}
     declared = {field.name: field for field in fields(requested.settings)}
     options = ResumeOptions(requested, [], [])
-    for key in _list_keys_to_restore(old, new, requested.settings):
+    for key in _list_keys_to_restore(differences, requested.settings):
         value = old.get(key)
         if key == "weights" or key not in declared or not _can_be_typed(value):
             return None
@@ -94,10 +81,10 @@ def find_resume_options(
     return options
 
 
-def _list_keys_to_restore(old: Mapping[str, Any], new: Mapping[str, Any], settings: FeatureSettings) -> list[str]:
+def _list_keys_to_restore(differences: Sequence[Difference], settings: FeatureSettings) -> list[str]:
     """Return the changed settings, and the unchanged ones whose default depends on them."""
     # A segmenter's corrections are restored through its own extractor.
-    keys = {key for key in list_changed_settings(old, new) if "." not in key or not is_decoding_correction(key)}
+    keys = {one.name for one in list_changed_settings(differences) if "." not in one.name or not one.is_correction}
     if "as_stored" in keys:
         keys.update(name for name in AS_STORED_VALUES if is_shared(settings, name))
     if keys.intersection(FRAME_CHOOSING_SETTINGS) and getattr(type(settings), "frame_step", None) == AUTO_STEP:
@@ -105,8 +92,8 @@ def _list_keys_to_restore(old: Mapping[str, Any], new: Mapping[str, Any], settin
     return sorted(keys, key=lambda key: (key in DECODING_CORRECTIONS, key))
 
 
-def suggest_resuming(all_options: Sequence[ResumeOptions], others: Collection[FeatureSettings] = ()) -> Hint | None:
-    """Return a hint such as `set --fps 2 to resume`. `others` are the settings of extractors that need no change."""
+def find_way_to_resume(all_options: Sequence[ResumeOptions], others: Collection[FeatureSettings] = ()) -> Way | None:
+    """Return a way such as `set --fps 2 to resume`. `others` are the settings of extractors that need no change."""
     to_set: list[Setting] = []
     for options in all_options:
         for setting in options.to_set:
@@ -117,7 +104,10 @@ def suggest_resuming(all_options: Sequence[ResumeOptions], others: Collection[Fe
             to_set.append(Setting(prefix + setting.name, setting.value))
     to_remove = [setting for options in all_options for setting in options.to_remove]
     steps = [Message("set {}", setting) for setting in to_set] + [Message("remove {}", one) for one in to_remove]
-    return Hint("{} to resume", join_messages(" and ", dict.fromkeys(steps))) if steps else None
+    if not steps:
+        return None
+    hint = Hint("{} to resume", join_messages(" and ", dict.fromkeys(steps)))
+    return Way(hint, tuple(dict.fromkeys(to_set)), tuple(dict.fromkeys(to_remove)))
 
 
 def _spell_value(value: Any) -> Any:

@@ -12,19 +12,18 @@ from ...media.identification.fingerprint import may_be_same_content
 from ...media.video_spec import Video
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.videos.name_origins import may_have_default_name
-from ...outputs.readers.videos.saved_videos import locate_video
+from ...outputs.readers.videos.saved_videos import FileState, locate_video
 from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.locations import Location, is_redacted, is_remote
 from ...storage.paths.member_paths import get_holding_file
-from .known_videos import KnownVideos
 
 
 @dataclass
 class _TaskTables:
     by_name: dict[str, Task] = field(default_factory=dict)
     by_size: defaultdict[int | None, list[Task]] = field(default_factory=lambda: defaultdict(list))
+    failing: set[str] = field(default_factory=set)  # the names and paths of the inputs that cannot be identified
     archives: set[str] = field(default_factory=set)  # without random access, so their videos are not listed
 
 
@@ -45,6 +44,8 @@ class RunInputs:
             elif group.identity is not None and group.error is None:
                 tables.by_name[group.name] = group
                 tables.by_size[group.identity.size_bytes].append(group)
+            else:
+                tables.failing.update(filter(None, [group.name, group.video.recorded_key()[0]]))
         return tables
 
     def get_by_name(self, output_name: str) -> Task | None:
@@ -54,27 +55,26 @@ class RunInputs:
         """Yield the inputs with a saved video's content, even if it was moved."""
         return (task for task in self._tables.by_size.get(source.size_bytes, ()) if _has_content(task, source))
 
-    def has_video_of(self, output: SavedOutput, known: KnownVideos) -> bool:
-        """Return whether a run with `overwrite` gives the output's video a new output."""
-        if output.name in self._tables.by_name:
-            return True
-        if output.stored_metadata is None:
+    def leaves_out(self, output: SavedOutput) -> bool:
+        """Return whether an output's video may still exist, but would get no new output.
+
+        A local file that is deleted, unreadable or on an unmounted disk does not count.
+        """
+        if output.name in self._tables.by_name or output.name in self._tables.failing:
             return False
-        source = output.stored_metadata.source
-        if get_holding_file(source.path) in self._tables.archives:
+        if not output.entry.names_video:
             return True
-        # The output of a copy that still exists stays in use.
-        is_in_place = locate_video(source, output.local_folder, in_full=False).unchanged_path == source.path
+        source = output.metadata.source
+        if source.path in self._tables.failing or get_holding_file(source.path) in self._tables.archives:
+            return False
+        location = locate_video(source, output.local_folder, in_full=False)
+        path = location.unchanged_path or location.path
         for task in self.find_content(source):
-            if not source.has_segment(task.video.segment):
-                continue
-            if task.fingerprint.identity.address == source.path:
-                return True
-            # No run updates the path in a user's backup or under an ID, so it may be from before any move.
-            is_deleted_copy = may_have_default_name(output) and known.is_separate_copy(task, source)
-            if not is_in_place and not is_deleted_copy:
-                return True
-        return False
+            if task.fingerprint.identity.address == path and source.has_segment(task.video.segment):
+                return False
+        if not source.is_local:
+            return True
+        return location.unchanged_path is not None or location.state is FileState.REPLACED
 
 
 def iter_saved_videos(

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ...extraction import ExtractorCore
-from ...outputs.comparability import find_conflicts
+from ...outputs.comparison.comparer import find_conflicts
+from ...outputs.comparison.policies import COMBINE
 from ...settings import RunSettings
 from .known_videos import KnownVideos
 
@@ -26,7 +27,11 @@ def choose_served_models(extractors: Sequence[ExtractorCore], known: KnownVideos
         if client is None:
             continue
         current = extractor.provenance()
-        matching = [one for one in saved if not find_conflicts(one, current, in_one_folder=True)]
+        matching = [
+            one
+            for one in saved
+            if all(difference.depends_on_video for difference in find_conflicts(one, current, COMBINE))
+        ]
         if matching:
             names[extractor.name] = client.request_reply_name() if run.overwrite else matching[0].served_model
     return names

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from ...inputs.row_columns import add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
-from ...outputs.code_versions import lacks_link
+from ...outputs.comparison.differences import lacks_link
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_names import ExtraFiles
 from ...outputs.file_sink import FileSink

@@ -14,8 +14,8 @@
     broken links                                           CONFLICT    EXTRACT
     unknown, because it cannot be read                     CONFLICT    CONFLICT
 
-Settings are compared by their effect on the video (`SettingsCheck`). Before any of this, `FolderCheck` stops a run
-whose values would differ in kind from the saved ones.
+Settings are compared by their effect on the video (`SettingsCheck`). Before any of this, `FolderGuard` stops a run
+whose values would differ in kind from the saved ones or, with `overwrite`, sets those outputs aside.
 
 `counts_as` is the metadata that marks an edited version of a user's model as equivalent to an earlier version. "Cells"
 are the values that a model reads from the video's row in an input table.
@@ -24,9 +24,8 @@ If a video's output name belongs to another video, the video takes its next cand
 becomes COPY if an output under another name has the video's SHA-256 and the run's settings. If a user's model may be
 random, only the video's own output from before a rename is copied. With a segment table, no output is ever
 copied. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
-With `overwrite`, the outputs under a renamed video's former names are removed if they have other settings. A rename
-never removes an output that the user has named or copied. In a copy of a project, an output belongs to the file at its
-relative path, and `prune` also removes the stale duplicates of the run's models and inputs.
+A rename never removes an output that the user has named or copied. In a copy of a project, an output belongs to the
+file at its relative path, and `prune` also removes the stale duplicates of the run's models and inputs.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -42,7 +41,8 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import cached_property, partial
@@ -65,20 +65,19 @@ from ...media.identification.fingerprint import Content, Fingerprint, may_be_sam
 from ...media.video_spec import Video
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult
-from ...outputs.code_versions import find_differences, lacks_link
-from ...outputs.comparability import PER_VIDEO_SETTINGS
+from ...outputs.comparison.decoding import OpenVideo
+from ...outputs.comparison.differences import lacks_link
+from ...outputs.comparison.explain import CONFLICT_HINTS
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.videos.name_origins import has_default_name, may_have_default_name
+from ...outputs.readers.videos.name_origins import may_have_default_name
 from ...outputs.readers.videos.saved_videos import (
     FileState,
     SavedSource,
     can_replace,
-    describe_settings,
-    outdates,
 )
 from ...outputs.sink_factory import create_sink
 from ...outputs.verdict_log import VerdictLog
@@ -86,19 +85,18 @@ from ...results import Change, Features, Outcome
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...storage.paths.locations import Location, display_location, is_remote, local_address, to_local_path
 from ...storage.paths.member_paths import get_holding_file
-from ..corrections import DefectChecker, VideoProbe
+from ..corrections import DefectChecker, SharedSource, VideoProbe
 from ..run_context import RunContext
 from .bare_arrays import describe_other_inputs, find_foreign_setting, find_mismatch
 from .conflicts import (
-    CONFLICT_HINTS,
     SourceMatch,
     compare_sources,
     describe_source_conflict,
     find_displaced_video,
 )
-from .prune_scope import PruneScope, has_left_its_folder
+from .prune_scope import PruneScope
 from .resume_options import RequestedSettings
-from .settings_check import OpenVideo, SettingsCheck
+from .settings_check import SettingsCheck
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
 
 log = logging.getLogger(__name__)
@@ -210,15 +208,11 @@ class UpdateDecider:
         self.defects = DefectChecker(context.run.source_fps, self.verdicts)
         self.settings_checks = {
             extractor.name: SettingsCheck(
-                context.provenance[extractor.name],
-                self.verdicts,
-                self._get_requested(extractor),
-                overwrite=context.run.overwrite,
+                context.provenance[extractor.name], self.verdicts, self._get_requested(extractor)
             )
             for extractor in context.extractors
         }
         self.unchanged = UnchangedOutputs(context, self.settings_checks, self.defects)
-        self.moved_paths = set[str]()  # the current paths of the moved videos that get new outputs
 
     @property
     def reuses_copies(self) -> bool:
@@ -229,19 +223,20 @@ class UpdateDecider:
 
     def decide(self, task: Task) -> Decision:
         decision = self.avoid_taken_name(self.look_up(task))
-        decision = _keep_former_paths(self._reuse_other_outputs(decision))
-        if decision.task.former_paths:
-            self.moved_paths.add(decision.task.fingerprint.identity.address)
-        return decision
+        return _keep_former_paths(self._reuse_other_outputs(decision))
 
     def look_up(self, task: Task) -> Decision:
         """The first step of `decide`: judge by the outputs under the task's name. Any thread may call this."""
         if task.error is not None:
             return Decision(task, dict.fromkeys(self.context.provenance, Action.conflict(task.error)))
+        with closing(SharedSource(task, self.context.run.source_fps)) as video:
+            return Decision(task, self._decide_by_name(task, video))
+
+    def _decide_by_name(self, task: Task, video: SharedSource) -> dict[str, Action]:
         source = task.source_metadata(self.context.run.source_fps)
         actions = {}
         for extractor in self.context.extractors:
-            probe = self.defects.create_probe(task, extractor)
+            probe = self.defects.create_probe(task, extractor, video)
             actions[extractor.name] = decide_by_name(
                 self.context.sink,
                 task.name,
@@ -250,7 +245,7 @@ class UpdateDecider:
                 extractor.extras,
                 overwrite=self.context.run.overwrite,
                 settings=self.settings_checks[extractor.name],
-                open_video=partial(task.open_file, self.context.run.source_fps),
+                open_video=video.open,
                 probe=probe,
                 find_defect=partial(self.defects.find, probe),
                 content=task.fingerprint,
@@ -258,7 +253,7 @@ class UpdateDecider:
                 cells=add_file_cells(task.video.columns, task.fingerprint.identity),
                 has_id=task.video.id is not None and not task.video.is_in_memory,
             )
-        return Decision(task, actions)
+        return actions
 
     def _get_requested(self, extractor: ExtractorCore) -> RequestedSettings:
         prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
@@ -325,11 +320,14 @@ class UpdateDecider:
                 stored = self.verifying_sink.find(name, provenance, extractor.extras)
                 if stored is None or not self._is_same_input(stored.metadata.source, task):
                     continue
-                conflict = self.settings_checks[extractor.name].describe_conflict(stored.metadata, current, open_video)
+                settings = self.settings_checks[extractor.name]
+                conflict = settings.find_conflict(stored.metadata, current, open_video)
                 if conflict:
                     # Renaming a video must not hide a settings conflict that it would have had under its old name.
                     if task.former_paths and not self.context.run.overwrite:
-                        fallback = Action.conflict(OutputError(conflict))
+                        fallback = Action.conflict(
+                            OutputError(settings.explain_with_options(conflict, stored.metadata))
+                        )
                     continue
                 original = stored.open()
             except OutputError as error:
@@ -455,7 +453,7 @@ def decide_by_name(
         source=source,
         extras=extras,
         overwrite=overwrite,
-        settings=settings or SettingsCheck(provenance, VerdictLog(None), overwrite=overwrite),
+        settings=settings or SettingsCheck(provenance, VerdictLog(None)),
         open_video=open_video,
         probe=probe,
         find_defect=find_defect,
@@ -520,7 +518,9 @@ class _WantedOutput:
             match, saved, self.source, self.content, has_id=self.has_id, displaced_path=displaced_path
         )
         if conflict is None:
-            conflict = self.settings.describe_conflict(stored.metadata, self.source, self.open_video)
+            other_settings = self.settings.find_conflict(stored.metadata, self.source, self.open_video)
+            if other_settings is not None:
+                conflict = self.settings.explain_with_options(other_settings, stored.metadata)
         if conflict is None:
             conflict = _describe_column_conflict(saved, self.source, self.cells)
         if conflict is not None:
@@ -678,30 +678,6 @@ def count_removed_videos(removals: Iterable[Removal]) -> int:
     return len({removal.outputs[0].name if removal.is_episode else removal.source.path for removal in removals})
 
 
-def decide_outdated_removals(
-    index: OutputIndex, scope: PruneScope, context: RunContext, moved_paths: Collection[str]
-) -> list[Removal]:
-    """Return what `overwrite` replaces besides a video's own outputs: those under its former names.
-
-    An output is removed only if the video now has an output with the run's settings in its place. Also, the run must
-    have extracted the video, or have scanned the folder that the video has left.
-    """
-    run_settings = set(map(describe_settings, context.provenance.values()))
-    moved = [position for position, output in enumerate(index.listing.outputs) if output.entry.former_paths]
-    removals = []
-    for video in index.listing.list_videos(moved):
-        current = [output for source in video.sources if not source.is_former for output in source.outputs]
-        written = [output for output in current if describe_settings(output.metadata.provenance) in run_settings]
-        for source in video.sources:
-            originals = filter(has_default_name, source.outputs)
-            outdated = [output for output in originals if any(outdates(new, output) for new in written)]
-            if not source.is_former or not outdated:
-                continue
-            if (video.path in moved_paths and has_left_its_folder(source)) or scope.is_gone(source):
-                removals.append(Removal(source, gone=source, outputs=outdated, replacements=written))
-    return removals
-
-
 def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
     """Return the removals for videos that were deleted or renamed.
 
@@ -778,8 +754,6 @@ def add_replaceable_outputs(
         replacements = []
         for own_outputs in outputs_by_copy:
             replacement = next((own for own in own_outputs if can_replace(own, output)), None)
-            if replacement is None and not is_renamed:
-                replacement = next((own for own in own_outputs if _is_overwritten_copy(own, output)), None)
             if replacement is not None:
                 replacements.append(replacement)
         every_copy_has_replacement = len(replacements) == len(outputs_by_copy)  # also true without copies
@@ -788,13 +762,3 @@ def add_replaceable_outputs(
             removal.replacements.extend(replacements)
         else:
             log.debug("Keeping %s (%s): an existing file may have no other", output.name, output.feature)
-
-
-def _is_overwritten_copy(own: SavedOutput, deleted: SavedOutput) -> bool:
-    """Return whether a copy has other settings in the same model's folder, which cannot keep both kinds of value."""
-    if not may_have_default_name(deleted):  # the user's backup or ID, which may be kept for its settings
-        return False
-    if not own.metadata.source.has_segment(deleted.metadata.source.segment) or not outdates(own, deleted):
-        return False
-    differences = find_differences(own.metadata.provenance, deleted.metadata.provenance)
-    return differences.keys().isdisjoint(PER_VIDEO_SETTINGS)  # another region or track is other content

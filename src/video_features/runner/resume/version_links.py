@@ -22,12 +22,13 @@ from ...outputs.code_versions import (
     list_untracked_checkpoints,
     list_versions,
 )
+from ...outputs.comparison.differences import diff, get_identifying_values
+from ...outputs.comparison.explain import may_assume_unchanged
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import Provenance, WeightsMetadata
 from ...outputs.readers.layouts.discovery import list_first_outputs
 from ...settings import RunSettings
 from ...storage.paths.locations import Location
-from .conflicts import differs_only_in_code
 from .known_videos import list_run_outputs
 
 log = logging.getLogger(__name__)
@@ -75,16 +76,20 @@ def _link_to_saved_outputs(current: Provenance, root: Location) -> VersionLink |
     outputs = list_run_outputs(RunSettings(output_path=root), [get_model_folder(current)])
     # Outputs of one kind have the same model, settings and code. Outputs without metadata have no `kind_text`.
     kinds = Counter(output.entry.kind for output in outputs if output.entry.kind_text)
-    accepted = [kind for kind, _ in kinds.most_common() if differs_only_in_code(kind.provenance, current)]
+    accepted = [kind for kind, _ in kinds.most_common() if _differs_only_in_code(kind.provenance, current)]
     if not accepted:
         return None
     count = pluralize(sum(kinds[kind] for kind in accepted), "saved output")
     log.info("Assuming that %s is unchanged for %s", current.model_label, count)
     versions = list_versions(current).union(*(list_versions(kind.provenance) for kind in accepted))
     # In comparisons, all linked versions count as the version that has the most outputs.
-    most_common = accepted[0].provenance.get_compared_settings()
+    most_common = get_identifying_values(accepted[0].provenance)
     counts_as = {name: most_common.get(name) for name in get_code_settings(current)}
     return VersionLink(current.model_label, sorted(versions), counts_as, is_assumed=True)
+
+
+def _differs_only_in_code(stored: Provenance, current: Provenance) -> bool:
+    return stored.model_label == current.model_label and may_assume_unchanged(diff(stored, current), stored, current)
 
 
 def _link_to_equivalents(current: Provenance, root: Location) -> VersionLink | None:

@@ -23,6 +23,7 @@ from ....storage.paths.locations import display_location
 from ....storage.temporary_download import TemporaryDownload
 from ...buffers import Array
 from ...checksums import checksum_file
+from ...comparison.differences import has_same_values
 from ...file_names import ExtraFiles, OutputPaths
 from ...formats import BundleFormat, Format
 from ...provenance import OutputMetadata
@@ -118,7 +119,7 @@ def check_not_replaced(storage: Storage, paths: OutputPaths, metadata: OutputMet
     """
     with translate_read_errors(storage, paths.sidecar):
         current = OutputMetadata.from_json(json.loads(storage.read(paths.sidecar)))
-    if not metadata.describes_same_values(current):
+    if not has_same_values(metadata, current):
         raise OutputError(f"{display_location(storage.location(paths.sidecar))}: {REPLACED_MESSAGE}")
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator
@@ -16,6 +15,7 @@ from ....media.sources.lerobot_info import guess_dataset
 from ....media.sources.source_paths import source_exists
 from ....media.timeline.segments import Segment
 from ....media.video_spec import Video, has_empty_range
+from ....settings.shared import Effect
 from ....storage.paths.locations import (
     URL_PREFIX,
     LocalAddresses,
@@ -27,7 +27,8 @@ from ....storage.paths.locations import (
 )
 from ....storage.paths.member_paths import get_holding_file, is_archive
 from ....storage.paths.spellings import fold_name
-from ...comparability import get_common_settings
+from ...comparison.comparer import find_conflicts
+from ...comparison.policies import INTERCHANGE
 from ...provenance import Provenance, segment_as_json
 from ...run_log import LoggedOutcome, RunLog, RunMetadata
 from ..base import SavedOutput
@@ -356,27 +357,27 @@ def _is_finished(outcome: LoggedOutcome | None) -> bool:
 
 def list_run_groups(run_log: RunLog) -> list[RunGroup]:
     """Group the registered runs, latest first. Raises OutputError if there are none."""
-    groups: dict[str, RunGroup] = {}
-    keys: dict[int, str] = {}  # by the `id` of a provenance, which runs with the same settings share
+    groups: list[RunGroup] = []
+    group_by_id: dict[int, RunGroup] = {}  # by the `id` of a provenance, which runs with the same settings share
     for run in run_log.list_runs():
         for provenance in run.features:
-            if id(provenance) not in keys:
-                # A run with the corrections has checked that the outputs of earlier runs have its kind of value.
-                key = _get_group_key(provenance, run, by_effect=True)
-                if provenance.predates_corrections and key not in groups:
-                    key = _get_group_key(provenance, run, by_effect=False)
-                keys[id(provenance)] = key
-            groups.setdefault(keys[id(provenance)], RunGroup(provenance, run_log)).runs.append(run)
-    return list(groups.values())
+            if id(provenance) not in group_by_id:
+                group = next((group for group in groups if _is_continued_by(group, provenance, run)), None)
+                if group is None:
+                    group = RunGroup(provenance, run_log)
+                    groups.append(group)
+                group_by_id[id(provenance)] = group
+            group_by_id[id(provenance)].runs.append(run)
+    return groups
 
 
-def _get_group_key(provenance: Provenance, run: RunMetadata, *, by_effect: bool) -> str:
-    """With `by_effect`, leave out the settings whose defaults change the values of only some videos."""
-    compared = provenance.get_compared_settings()
-    if by_effect:
-        compared = get_common_settings(compared)
-    settings = {name: value for name, value in run.get_recorded_settings().items() if name != "input_root"}
-    return json.dumps([provenance.feature, compared, settings, by_effect], sort_keys=True)
+def _is_continued_by(group: RunGroup, provenance: Provenance, run: RunMetadata) -> bool:
+    """Return whether the later runs of a group go on with the work of an earlier run."""
+    earlier, later = (one.get_recorded_settings() | {"input_root": ""} for one in (run, group.runs[0]))
+    differences = find_conflicts(provenance, group.provenance, INTERCHANGE - {Effect.PREDICTIONS})
+    # Since the corrections exist, a run checks what a difference does to each video of earlier runs.
+    has_checked = not group.provenance.predates_corrections
+    return earlier == later and all(has_checked and difference.depends_on_video for difference in differences)
 
 
 def get_extractor_names(groups: Iterable[RunGroup]) -> dict[str, str]:

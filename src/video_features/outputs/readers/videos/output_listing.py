@@ -27,7 +27,7 @@ from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import Provenance, SourceMetadata
 from ..base import SavedOutput
 from ..caching.catalog_entry import CatalogEntry
-from .saved_videos import SavedVideo, choose_outputs, describe_settings, group_by_video, may_differ_in_copy
+from .saved_videos import SavedVideo, choose_outputs, group_by_video, may_differ_in_copy
 
 BATCH_OUTPUTS = 500  # a pass over the whole folder groups this many outputs at a time, to bound memory
 # Limits on the outputs that share file stems, per lookup and per batch. Above a limit, the whole folder is grouped once
@@ -38,14 +38,10 @@ MAX_BATCH_RELATED = 20 * BATCH_OUTPUTS
 
 @dataclass
 class _Groups:
-    """Maps outputs to their positions in the listing, and positions to videos.
-
-    `other_settings` has, per model, an example of two outputs of one video that differ in their settings.
-    """
+    """Maps outputs to their positions in the listing, and positions to videos."""
 
     videos: dict[int, SavedVideo] = field(default_factory=dict)
     positions: dict[SavedOutput, int] = field(default_factory=dict)
-    other_settings: dict[str, tuple[SavedOutput, SavedOutput]] = field(default_factory=dict)
 
 
 class OutputListing:
@@ -64,7 +60,6 @@ class OutputListing:
         self._kept = _Groups()
         self._all_videos: list[SavedVideo] = []
         self._unchosen: set[int] | None = None
-        self._other_settings: dict[str, tuple[SavedOutput, SavedOutput]] | None = None
 
     def group_all(self) -> list[SavedVideo]:
         """Group all outputs, unless that has been done, and return all videos."""
@@ -120,20 +115,12 @@ class OutputListing:
             self._unchosen = unchosen
         return self._unchosen
 
-    def find_other_settings(self) -> dict[str, tuple[SavedOutput, SavedOutput]]:
-        """Find the models with which one video was extracted under different settings.
-
-        Returns:
-            By model label, an example of a chosen output and of an output that was left out.
-        """
-        if self._other_settings is None:
-            examples = {}
-            if self._has_model_with_several_settings():
-                # Look only at videos that may have several outputs of one model.
-                for _, groups in self._iter_grouped(self.lookup.list_contested()):
-                    examples.update(groups.other_settings)
-            self._other_settings = examples
-        return self._other_settings
+    def iter_repeated_outputs(self, label: str) -> Iterator[list[SavedOutput]]:
+        """Yield the outputs of a model for each video that has several, as in two formats or two folders."""
+        for position, groups in self._iter_grouped(self.lookup.list_contested()):
+            outputs = [output for output in groups.videos[position].all_outputs if output.model_label == label]
+            if len(outputs) > 1 and groups.positions[outputs[0]] == position:
+                yield outputs
 
     def find_stale_duplicates(self) -> dict[SavedOutput, SavedOutput]:
         """Return the `SavedVideo.stale_duplicates` of all videos."""
@@ -141,11 +128,6 @@ class OutputListing:
         for video in self.list_videos(self.lookup.list_copied()):
             duplicates.update(video.stale_duplicates)
         return duplicates
-
-    def _has_model_with_several_settings(self) -> bool:
-        variants = {(provenance.model_label, describe_settings(provenance)) for provenance, _ in self._provenances}
-        models = {label for label, _ in variants}
-        return len(variants) > len(models)
 
     @cached_property
     def displaced(self) -> list[int]:
@@ -182,7 +164,7 @@ class OutputListing:
 
     def _add(self, groups: _Groups, positions: dict[SavedOutput, int]) -> None:
         videos = group_by_video(positions, self._fingerprints)
-        groups.other_settings.update(choose_outputs(videos, self._get_rank))
+        choose_outputs(videos)
         groups.positions.update(positions)
         by_position = {}
         for video in videos:
@@ -191,24 +173,16 @@ class OutputListing:
         # A single update: another thread that finds a position here assumes that its related outputs are grouped too.
         groups.videos.update(by_position)
 
-    def _get_rank(self, provenance: Provenance) -> int:
-        """Return 0 for the settings that most outputs in the folder have, 1 for the next most common, and so on."""
-        return self._ranks[describe_settings(provenance)]
-
     @cached_property
-    def _ranks(self) -> dict[tuple[str, str], int]:
-        counts = Counter[tuple[str, str]]()
-        for provenance, count in self._provenances:
-            counts[describe_settings(provenance)] += count
-        return {settings: rank for rank, (settings, _) in enumerate(counts.most_common())}
-
-    @cached_property
-    def _provenances(self) -> list[tuple[Provenance, int]]:
-        """The provenance of each distinct `OutputKind` in the folder, and how many outputs have that kind."""
-        entries = [output.entry for output in self.outputs if output.entry.kind_text]
-        counts = Counter(entry.kind_text for entry in entries)
-        examples = {entry.kind_text: entry for entry in entries}
-        return [(examples[text].kind.provenance, count) for text, count in counts.items()]
+    def kinds(self) -> dict[str, list[Provenance]]:
+        """The distinct metadata of each model's outputs, by label. Arrays without metadata count once."""
+        examples: dict[Hashable, SavedOutput] = {}
+        for output in self.outputs:
+            examples.setdefault(output.entry.kind_text or output.model_label, output)
+        kinds = defaultdict[str, list[Provenance]](list)
+        for output in examples.values():
+            kinds[output.model_label].append(output.provenance)
+        return kinds
 
 
 class EntryLookup:

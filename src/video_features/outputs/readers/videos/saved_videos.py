@@ -25,16 +25,16 @@ from ....media.identification.fingerprint import Fingerprint, is_same_content, m
 from ....media.identification.identity import identify
 from ....media.sources.source_paths import stat_source
 from ....media.timeline.segments import Segment
+from ....settings.shared import Effect, get_effect
 from ....storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
 from ....storage.paths.locations import is_http_url, is_remote
 from ....storage.paths.member_paths import split_member_path
 from ....storage.paths.spellings import StoredSpellings, fold_name
 from ....weights.digests import get_file_digests
-from ...code_versions import find_differences
-from ...comparability import selects_region
+from ...comparison.differences import diff, get_kind
 from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
-from ...provenance import OWN_CODE_RUNTIME, Provenance, SourceMetadata
+from ...provenance import OWN_CODE_RUNTIME, SourceMetadata
 from ..base import SavedOutput
 from .name_origins import (
     find_given_id,
@@ -272,7 +272,10 @@ def get_file_key(output: SavedOutput) -> Hashable:
 
 def _is_region(output: SavedOutput) -> bool:
     """Return whether an output holds a region of a video's frames, under an ID."""
-    return any(map(selects_region, output.metadata.provenance.concise_settings)) and find_given_id(output) is not None
+    return (
+        Effect.REGION in map(get_effect, output.metadata.provenance.concise_settings)
+        and find_given_id(output) is not None
+    )
 
 
 def get_fingerprint(path: str) -> Fingerprint | None:
@@ -408,8 +411,8 @@ def _find_videos_with_several_regions(outputs: Iterable[SavedOutput]) -> set[tup
             video = metadata.source.path, metadata.source.segment
             first = first_outputs.setdefault((video, output.model_label), output)
             if first.entry.stem != output.entry.stem:
-                differences = find_differences(first.metadata.provenance, metadata.provenance)
-                if any(map(selects_region, differences)):
+                differences = diff(first.metadata.provenance, metadata.provenance)
+                if any(difference.effect is Effect.REGION for difference in differences):
                     found.add(video)
     return found
 
@@ -650,7 +653,7 @@ def _supersedes(newer: SavedOutput, older: SavedOutput) -> bool:
     if _get_file_kind(newer) == _get_file_kind(older):
         return True
     # With a segment table, a renamed video is extracted without `overwrite`, so the user may want both outputs.
-    return newer.metadata.source.segments is None and outdates(newer, older)
+    return newer.metadata.source.segments is None and _outdates(newer, older)
 
 
 def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
@@ -671,12 +674,12 @@ def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
     one, two = output.metadata, other.metadata
     if not one.source.has_segment(two.source.segment) or one.source.segments != two.source.segments:
         return False
-    if one.source.columns != two.source.columns or one.provenance.is_approximation_of(two.provenance):
+    if one.source.columns != two.source.columns or not output.contents >= other.contents:
         return False
-    return _get_output_kind(output) == _get_output_kind(other) and output.contents >= other.contents
+    return all(difference.effect is Effect.ASSUMED for difference in diff(one.provenance, two.provenance))
 
 
-def outdates(newer: SavedOutput, older: SavedOutput) -> bool:
+def _outdates(newer: SavedOutput, older: SavedOutput) -> bool:
     """Return whether `newer` has other settings, and would have replaced `older` if the video had kept its name."""
     if _get_output_kind(newer) == _get_output_kind(older) or _get_destination(newer) != _get_destination(older):
         return False
@@ -690,13 +693,8 @@ def _get_destination(output: SavedOutput) -> Hashable:
     return find_output_root(output), get_model_folder(output.metadata.provenance), dataset
 
 
-def _get_output_kind(output: SavedOutput) -> tuple[str, str]:
-    """Return a key that is equal for outputs of one feature with the same settings and weights."""
-    return describe_settings(output.metadata.provenance)
-
-
-def describe_settings(provenance: Provenance) -> tuple[str, str]:
-    return provenance.feature, str(sorted(provenance.get_compared_settings().items()))
+def _get_output_kind(output: SavedOutput) -> str:
+    return get_kind(output.metadata.provenance)
 
 
 def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
@@ -768,26 +766,16 @@ def _iter_linked_sources(sources: Sequence[SavedSource]) -> Iterator[list[SavedS
             yield group
 
 
-def choose_outputs(
-    videos: Sequence[SavedVideo], get_rank: Callable[[Provenance], int]
-) -> dict[str, tuple[SavedOutput, SavedOutput]]:
-    """Fill each video's `outputs` in place with one output per model: the output with the lowest `get_rank`.
+def choose_outputs(videos: Sequence[SavedVideo]) -> None:
+    """Fill each video's `outputs` in place with its first output of each model.
 
-    Returns `{model label: (chosen output, rejected output)}`, with one example for each model whose competing outputs
-    differ in settings or weights.
+    Commands use it only if the video's other outputs of that model are interchangeable: see `check_no_choice`.
     """
-    examples = {}
     for video in videos:
         for output in video.all_outputs:
-            label = output.model_label
-            previous = video.outputs.setdefault(label, output)
-            # There is nothing to choose for a model's first output, or for outputs without metadata.
-            if previous is output or not video.sources:
+            chosen = video.outputs.setdefault(output.model_label, output)
+            if chosen is output or not video.sources:
                 continue
-            chosen, rejected = sorted([previous, output], key=lambda item: get_rank(item.metadata.provenance))
+            # An ID from before a rename is kept, but is not the default.
             if chosen.metadata.source.default_name == "" and chosen.name in video.former_names:
-                chosen, rejected = rejected, chosen  # an ID from before a rename is kept, but is not the default
-            video.outputs[label] = chosen
-            if _get_output_kind(chosen) != _get_output_kind(rejected):
-                examples[label] = chosen, rejected
-    return examples
+                video.outputs[output.model_label] = output

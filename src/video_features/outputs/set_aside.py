@@ -1,0 +1,280 @@
+"""Moves outputs out of a model's folder before others take their place, and deletes them once that has happened.
+
+    out/clip/ViT-B_32/a_clip.npy   →   out/.replaced/20270108-100436/clip/ViT-B_32/a_clip.npy
+
+Readers of `out` skip hidden folders, and `load_features` opens the dated folder like any other. An output is copied
+(on a disk, linked) before it is removed, so it is complete in at least one place at every moment.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import posixpath
+import time
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from functools import cached_property, partial
+from pathlib import Path
+
+from .._utils.logs import log_and_ignore
+from ..errors import OutputError, WriteError
+from ..media.identification.fingerprint import is_same_content
+from ..storage import Storage
+from ..storage.locks.folder_lock import folder_lock
+from ..storage.owned_files import EDITED_SUFFIX, choose_free_suffix, warn_about_set_aside
+from ..storage.paths.locations import Location, display_location
+from .datasets.dataset import UNPACKED_FOLDER, ShardedDataset
+from .datasets.packer import Packer
+from .edited_files import is_edited, is_extended
+from .file_names import is_foreign_bundle, list_array_endings
+from .formats import DatasetFormat, list_array_formats
+from .provenance import SourceMetadata
+from .readers.base import SavedOutput
+from .readers.caching.cached_folder import CachedFolder
+from .readers.layouts.dataset_outputs import DatasetOutput
+from .readers.layouts.discovery import list_subfolder_outputs
+from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS
+from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
+from .readers.videos.name_origins import may_have_default_name
+
+log = logging.getLogger(__name__)
+
+REPLACED_FOLDER = ".replaced"
+LOCK_POLL_SECONDS = 2
+
+type Leftovers = Mapping[str, Sequence[str]]  # {output name: its files}
+
+
+@contextmanager
+def lock_model_folder(storage: Storage, model_folder: str, lease_seconds: float) -> Iterator[None]:
+    """Keep other jobs from moving or packing a model's outputs. The lock of a job that has died expires."""
+    has_waited = False
+    while True:
+        with folder_lock(storage, model_folder, lease_seconds, blocking=True) as is_acquired:
+            if is_acquired:
+                yield
+                return
+        if not has_waited:
+            log.info("Waiting for another run that works in %s", display_location(storage.location(model_folder)))
+            has_waited = True
+        time.sleep(LOCK_POLL_SECONDS)
+
+
+def list_leftovers(storage: Storage, model_folder: str, feature: str, outputs: Iterable[SavedOutput]) -> Leftovers:
+    """Return the arrays in a model's folder that belong to none of its `outputs`, as after an interrupted write."""
+    claimed = {_to_name(storage, file) for output in outputs for file in output.files}
+    formats = list_array_formats()
+    suffixes = tuple(format.suffix for format in formats)
+    files = []
+    for file in storage.stat_files(model_folder):
+        is_other = f"/{UNPACKED_FOLDER}/" in file or posixpath.basename(file).startswith(".")
+        if file.endswith(suffixes) and file not in claimed and not is_other:
+            files.append(file)
+    keys = [*NATIVE_ONLY_KEYS, feature]
+    endings = {ending for format in formats for ending in list_array_endings(keys, feature, format)}
+    stems = {file.removesuffix(ending) for file in files for ending in endings if file.endswith(ending)}
+    leftovers = defaultdict[str, list[str]](list)
+    for file in files:
+        stem = file
+        while stem and stem not in stems:  # the longest stem wins: `a_b_clip.npy` is not of `a`
+            stem = stem.rpartition("_")[0]
+        if stem:
+            leftovers[stem.removeprefix(f"{model_folder}/")].append(file)
+    return leftovers
+
+
+def set_aside(storage: Storage, model_folder: str, outputs: Sequence[SavedOutput], leftovers: Leftovers) -> Location:
+    """Move outputs into a new dated folder, and return it. Hold `lock_model_folder`. Raises OutputError.
+
+    An output that another job has moved or rewritten since it was listed stays where it is.
+    """
+    target = _choose_target(storage, model_folder)
+    with_files = [output for output in outputs if not isinstance(output, DatasetOutput)]
+    list(storage.map(partial(_move_output, storage, target), with_files))
+    list(storage.map(partial(_move_files, storage, target), leftovers.values()))
+    for (folder, format), in_dataset in _group_by_dataset(storage, outputs).items():
+        _move_from_dataset(ShardedDataset(storage, folder, format), folder, target, in_dataset)
+    return storage.location(target)
+
+
+def _choose_target(storage: Storage, model_folder: str) -> str:
+    dated = f"{REPLACED_FOLDER}/{datetime.now():%Y%m%d-%H%M%S}"
+    target, number = dated, 1
+    while storage.stat_files(f"{target}/{model_folder}"):
+        number += 1
+        target = f"{dated}-{number}"
+    return target
+
+
+def _move_output(storage: Storage, target: str, output: SavedOutput) -> None:
+    if isinstance(output, SidecarOutput):
+        current = read_sidecar(CachedFolder(storage, output.folder.name), output.sidecar_name)
+        if current is None or (current.kind_text, current.details) != (output.entry.kind_text, output.entry.details):
+            return
+    _move_files(storage, target, _list_files(storage, output))
+
+
+def _move_files(storage: Storage, target: str, files: Sequence[str]) -> None:
+    for file in files:
+        with suppress(FileNotFoundError):
+            storage.copy(file, f"{target}/{file}")
+    storage.remove(files)
+    remaining = [file for file in files if storage.has_fast_size and storage.size(file) is not None]
+    if remaining:
+        location = display_location(storage.location(remaining[0]))
+        raise WriteError(
+            f"{location}: cannot be removed", hints=["check its permissions, and close programs that use it"]
+        )
+
+
+def _list_files(storage: Storage, output: SavedOutput) -> list[str]:
+    """Return an output's files, with its sidecar last."""
+    files = [_to_name(storage, file) for file in output.files]
+    if isinstance(output, SidecarOutput):
+        sidecar, *others = files
+        return [*(file for file in others if not is_foreign_bundle(storage, file)), sidecar]
+    return files
+
+
+def _move_from_dataset(dataset: ShardedDataset, folder: str, target: str, outputs: Sequence[DatasetOutput]) -> None:
+    """Copy the files that hold the outputs, and then drop from each side what belongs to the other."""
+    ids, feature = {output.entry.id for output in outputs}, outputs[0].feature
+    moved = [video for video in dataset.iter_videos() if video.listed.id in ids]
+    for file in dict.fromkeys(video.file for video in moved):
+        dataset.storage.copy(file, f"{target}/{file}")
+    Packer(dataset, feature).drop([video.entry for video in moved])
+    copied = ShardedDataset(dataset.storage, f"{target}/{folder}", dataset.format)
+    others = [video.entry for video in copied.iter_videos() if video.listed.id not in ids]
+    if others:
+        Packer(copied, feature).drop(others)
+
+
+def _group_by_dataset(
+    storage: Storage, outputs: Iterable[SavedOutput]
+) -> dict[tuple[str, DatasetFormat], list[DatasetOutput]]:
+    groups = defaultdict[tuple[str, DatasetFormat], list[DatasetOutput]](list)
+    for output in outputs:
+        if isinstance(output, DatasetOutput):
+            groups[_to_name(storage, output.dataset.shards.location), output.dataset.format].append(output)
+    return groups
+
+
+def _to_name(storage: Storage, location: Location) -> str:
+    if isinstance(location, Path):
+        return location.relative_to(storage.root).as_posix()
+    return location.removeprefix(f"{str(storage.root).rstrip('/')}/")
+
+
+def list_replaced_folders(storage: Storage) -> list[str]:
+    """Return the dated folders in an output folder, oldest first."""
+    entries = storage.list_folder(REPLACED_FOLDER)
+    return [f"{REPLACED_FOLDER}/{name}" for name in sorted(entries) if entries[name]]
+
+
+class ReplacedOutputs:
+    """The outputs of one model that are in one dated folder. They are listed on first use."""
+
+    def __init__(self, storage: Storage, dated_folder: str, model_folder: str) -> None:
+        self.location = storage.location(dated_folder)
+        self._storage = storage
+        self._dated_folder = dated_folder
+        self._model_folder = model_folder
+        self._folder = f"{dated_folder}/{model_folder}"
+        self._due_in_datasets: list[SavedOutput] = []
+
+    def count_finished(self) -> int:
+        return len(list_subfolder_outputs(self._storage.root, self._folder))
+
+    @cached_property
+    def _outputs(self) -> list[SavedOutput]:
+        return list_subfolder_outputs(self._storage.root, self._folder, with_unfinished=True)
+
+    @cached_property
+    def _by_name_or_path(self) -> dict[str, list[SavedOutput]]:
+        table = defaultdict[str, list[SavedOutput]](list)
+        for output in self._outputs:
+            for key in {output.name, output.entry.path}:
+                table[key].append(output)
+        return table
+
+    @cached_property
+    def _leftovers(self) -> Leftovers:
+        feature = self._model_folder.partition("/")[0]
+        return list_leftovers(self._storage, self._folder, feature, self._outputs)
+
+    def remove_superseded(self, name: str, source: SourceMetadata) -> None:
+        """Delete what a video's finished output in the model's folder supersedes. Datasets wait for `finish`."""
+        keys = (name, *source.known_paths)
+        candidates = dict.fromkeys(output for key in keys for output in self._by_name_or_path.get(key, ()))
+        with log_and_ignore(OutputError, log, "Keeping the old output of %s", name):
+            for output in candidates:
+                if not _is_superseded(output, name, source):
+                    continue
+                if isinstance(output, DatasetOutput):
+                    self._due_in_datasets.append(output)
+                else:
+                    self._remove_files(output)
+            self._storage.remove(self._leftovers.get(name, ()))
+
+    def _remove_files(self, output: SavedOutput) -> None:
+        """Remove an output. Its edited files return to the model's folder, as `NAME.edited`."""
+        files, metadata = _list_files(self._storage, output), output.stored_metadata
+        if metadata is not None and self._storage.size(files[-1]) is not None:
+            *others, sidecar = files
+            edited = [file for file in others if is_edited(self._storage, file, metadata)]
+            if is_extended(self._storage, sidecar, metadata):
+                edited.append(sidecar)
+            for file in edited:
+                original = file.removeprefix(f"{self._dated_folder}/")
+                suffix = choose_free_suffix(self._storage, original, EDITED_SUFFIX)
+                self._storage.copy(file, original + suffix)
+                warn_about_set_aside(self._storage, original, suffix)
+        self._storage.remove(files)
+
+    def finish(self, lease_seconds: float) -> None:
+        """Delete the superseded outputs in datasets, and then the folders that are empty."""
+        if not self._outputs and not self._leftovers and not isinstance(self.location, Path):
+            return
+        with lock_model_folder(self._storage, self._model_folder, lease_seconds):
+            for (folder, format), outputs in _group_by_dataset(self._storage, self._due_in_datasets).items():
+                _remove_from_dataset(ShardedDataset(self._storage, folder, format), outputs)
+            self._due_in_datasets = []
+            if isinstance(self.location, Path):
+                _remove_empty_folders(self.location / self._model_folder, until=self.location.parent.parent)
+
+
+def _is_superseded(old: SavedOutput, name: str, new: SourceMetadata) -> bool:
+    """Return whether an old output is of the video that now has the output `name`. In doubt, it is not."""
+    if not old.entry.names_video:  # the reference tool's arrays
+        return old.name == name
+    source = old.metadata.source
+    has_same_path = not set(source.known_paths).isdisjoint(new.known_paths)
+    if old.name == name:
+        return has_same_path or is_same_content(source, new)
+    # Another name may be the user's backup, or the ID of another region.
+    is_renamed = has_same_path and source.has_segment(new.segment) and is_same_content(source, new)
+    return is_renamed and may_have_default_name(old)
+
+
+def _remove_from_dataset(dataset: ShardedDataset, outputs: Collection[DatasetOutput]) -> None:
+    ids = {output.entry.id for output in outputs}
+    videos = list(dataset.iter_videos())
+    due = [video for video in videos if video.listed.id in ids]
+    if len(due) == len(videos) and dataset.format.commit is None:
+        # An edited shard was kept as `NAME.edited` when it left the model's folder, so the shards need not be read.
+        dataset.storage.remove(
+            [*dataset.shards.list_replaced(), *dataset.shards.get_current(), *dataset.list_unpacked()]
+        )
+    elif due:
+        Packer(dataset, next(iter(outputs)).feature).drop([video.entry for video in due])
+
+
+def _remove_empty_folders(folder: Path, *, until: Path) -> None:
+    """Remove the empty folders in `folder`, and then the folder itself and its parents below `until`."""
+    below = [Path(path) for path, _, _ in os.walk(folder, topdown=False)]
+    for path in (*below, *(parent for parent in folder.parents if until in parent.parents)):
+        with suppress(OSError):  # not empty
+            path.rmdir()

@@ -1,0 +1,311 @@
+"""`FolderGuard`: keeps one kind of value in each model's folder, at every moment of a run.
+
+before the run        compare all outputs with the run, and refuse if any differ
+with `overwrite`      set those outputs aside instead. From then on, it is an ordinary run
+before any write      write the `KindMarker`, so that a job with another kind stops, and compare again
+after each video      delete the old output that it has superseded
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from ..._utils.logs import log_and_ignore
+from ...errors import OutputError, escape_unprintable, pluralize
+from ...extraction import ExtractorCore
+from ...inputs.tasks import ArchiveTasks
+from ...messages import Message
+from ...outputs.comparison.policies import ADD_TO_FOLDER
+from ...outputs.datasets.dataset_sink import DatasetSink
+from ...outputs.file_sink import FileSink
+from ...outputs.kind_marker import KindMarker
+from ...outputs.provenance import SourceMetadata
+from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.layouts.discovery import list_first_outputs, list_subfolder_outputs
+from ...outputs.set_aside import (
+    Leftovers,
+    ReplacedOutputs,
+    list_leftovers,
+    list_replaced_folders,
+    lock_model_folder,
+    set_aside,
+)
+from ...results import Outcome
+from ...settings.shared import Effect
+from ...storage.paths.locations import display_location, is_remote
+from .folder_refusal import explain_refusal
+from .folder_survey import DifferingOutput, FolderSurvey, ModelFolder, is_finished
+from .run_inputs import RunInputs
+from .settings_check import SettingsCheck
+from .update_decision import UpdateDecider, Verb
+
+log = logging.getLogger(__name__)
+
+# A rerun that adds nothing to a folder in object storage reads only this many sidecars in advance.
+MAX_SAMPLED_OUTPUTS = 8
+
+
+@dataclass(frozen=True)
+class _Findings:
+    models: list[ModelFolder]
+    differing: list[DifferingOutput]
+    leftovers: dict[ModelFolder, Leftovers]
+
+    @property
+    def is_mixing(self) -> bool:
+        """Whether new outputs would lie beside other values. An output without its main array is redone as it is."""
+        return any(is_finished(one.output) for one in self.differing) or any(self.leftovers.values())
+
+
+class FolderGuard:
+    """Compares a run with all saved outputs of its models, in every format.
+
+    Args:
+        inputs: None if the list of videos is streamed.
+        read_ahead: Reads a streamed list to its end. It is called only if `overwrite` has outputs to set aside.
+    """
+
+    def __init__(
+        self, decider: UpdateDecider, inputs: RunInputs | None, read_ahead: Callable[[], RunInputs] | None = None
+    ) -> None:
+        context = decider.context
+        assert context.known is not None and context.sink.storage is not None
+        self._decider = decider
+        self._context = context
+        self._known = context.known
+        self._storage = context.sink.storage
+        self._run = context.run
+        self._inputs = inputs
+        self._read_ahead = read_ahead
+        self._seen_markers: dict[KindMarker, bytes | None] | None = None  # as they were when the folder was compared
+        self._pending: _Findings | None = None  # what `overwrite` sets aside
+        self._has_entered = False
+        self.has_set_aside = False
+        self._created_markers: list[KindMarker] = []
+
+    def check(self) -> None:
+        """Raise OutputError if the run would mix two kinds of value. Nothing is written but the `VerdictLog`."""
+        is_single_video = self._has_local_videos and self._inputs is not None and len(self._inputs.videos) == 1
+        if is_single_video and not self._run.overwrite and self._only_skips():
+            return  # without listing the folder
+        markers = self._read_markers()
+        if self._has_all_remote_sidecars() and self._is_sample_settled():
+            return
+        findings = self._survey(is_first=True)
+        if findings.is_mixing and self._run.overwrite and self._read_ahead is not None:
+            self._inputs = self._read_ahead()
+        try:
+            self._refuse_unless_replaceable(findings)
+        except OutputError:
+            if self._only_skips():
+                return
+            raise
+        self._seen_markers = markers
+        if self._run.overwrite and (findings.differing or findings.is_mixing):
+            self._pending = findings
+
+    def list_pending(self) -> list[SavedOutput]:
+        """Return the outputs that `overwrite` will set aside."""
+        return [] if self._pending is None else [one.output for one in self._pending.differing]
+
+    def start(self) -> None:
+        """Set the differing outputs aside, if there are any. Call this before the first decision about a video."""
+        if self._pending is not None:
+            self.enter()
+
+    def enter(self) -> None:
+        """Make the models' folders this run's. Call this before writing values. Raises OutputError."""
+        if self._has_entered:
+            return
+        markers = self._read_markers()
+        if markers != self._seen_markers:  # another job has begun, or the folder has not been compared yet
+            self._clear(self._survey())
+        elif self._pending is not None:
+            self._clear(self._pending)
+        others = [marker for marker, kind in markers.items() if kind != marker.kind]
+        for marker in others:
+            self._storage.write(marker.name, marker.kind)
+        self._created_markers = [marker for marker in others if markers[marker] is None]
+        if others:  # a job with another kind may have saved an output before it saw the marker
+            self._clear(self._survey())
+        self._has_entered, self._pending = True, None
+
+    def leave(self) -> None:
+        """Remove the markers that this run has created, after it has failed without any outcome."""
+        with log_and_ignore(OutputError, log, "Cannot remove the markers"):
+            self._storage.remove(marker.name for marker in self._created_markers if not marker.is_taken(self._storage))
+
+    def _read_markers(self) -> dict[KindMarker, bytes | None]:
+        return {marker: marker.read(self._storage) for marker in self._context.markers.values()}
+
+    def _clear(self, findings: _Findings) -> None:
+        self._refuse_unless_replaceable(findings)
+        if not self._run.overwrite:
+            return
+        for model in findings.models:
+            outputs = [one.output for one in findings.differing if one.model is model]
+            if outputs or findings.leftovers[model]:
+                self._set_aside(model, outputs, findings.leftovers[model])
+
+    def _set_aside(self, model: ModelFolder, outputs: Sequence[SavedOutput], leftovers: Leftovers) -> None:
+        marker, sink = self._context.markers[model.extractor.name], self._context.sink
+        with lock_model_folder(self._storage, marker.model_folder, self._run.claim_seconds):
+            if marker.read(self._storage) == marker.kind:  # another job of this kind may be writing these files
+                leftovers = {}
+            folder = set_aside(self._storage, marker.model_folder, outputs, leftovers)
+        if isinstance(sink, DatasetSink):
+            sink.get_dataset(model.provenance).refresh()
+        self.has_set_aside = True
+        vars(self).pop("_replaced", None)
+        count = pluralize(len(outputs) + len(leftovers), "old output")
+        log.info(
+            "Moved %s to %s, until their videos have new ones", count, escape_unprintable(display_location(folder))
+        )
+
+    def _refuse_unless_replaceable(self, findings: _Findings) -> None:
+        if not findings.is_mixing:
+            return
+        outside = []
+        if self._inputs is not None:
+            outputs = filter(is_finished, (one.output for one in findings.differing))
+            outside = [output for output in outputs if self._inputs.leaves_out(output)]
+        if outside or not self._run.overwrite or self._inputs is None:
+            differing = [one for one in findings.differing if is_finished(one.output)]
+            raise explain_refusal(self._storage, findings.models, differing, findings.leftovers, outside)
+
+    def _survey(self, *, is_first: bool = False) -> _Findings:
+        survey = FolderSurvey(self._decider, self._inputs)
+        try:
+            models = [self._list_model(extractor, survey, is_first=is_first) for extractor in self._context.extractors]
+            differing = survey.find_differing(models)
+        finally:
+            self._decider.verdicts.save()
+        leftovers = {model: self._list_leftovers(model, differing) for model in models}
+        return _Findings(models, differing, leftovers)
+
+    def _create_model(self, extractor: ExtractorCore, outputs: Sequence[SavedOutput]) -> ModelFolder:
+        own = self._decider.settings_checks[extractor.name]
+        policy = ADD_TO_FOLDER - {Effect.PREDICTIONS} if self._run.show_pred else ADD_TO_FOLDER
+        settings = SettingsCheck(own.provenance, self._decider.verdicts, own.requested, policy)
+        return ModelFolder(extractor, settings, outputs)
+
+    def _list_model(self, extractor: ExtractorCore, survey: FolderSurvey, *, is_first: bool) -> ModelFolder:
+        marker = self._context.markers[extractor.name]
+        # A run lists the folder anyway for a new local video, which may be a renamed one.
+        if is_first and self._has_local_videos:
+            model = self._create_model(extractor, self._known.list_outputs().listing.outputs)
+            if self._is_checked_and_settled(model, survey):
+                return model
+        outputs = list_subfolder_outputs(self._storage.root, marker.model_folder, with_unfinished=True)
+        return self._create_model(extractor, outputs)
+
+    def _is_checked_and_settled(self, model: ModelFolder, survey: FolderSurvey) -> bool:
+        """Return whether a cached or partial listing suffices, although it may lack the reference tool's arrays.
+
+        A run that has saved an output of the same kind has checked those arrays.
+        """
+        marker = self._context.markers[model.extractor.name]
+        kinds = {output.entry.kind for output in model.with_metadata}
+        saved = (kind.provenance for kind in kinds if not kind.provenance.predates_corrections)
+        if marker not in map(KindMarker.from_provenance, saved):
+            return False
+        return all(survey.is_settled(output, model) for output in model.with_metadata)
+
+    def _list_leftovers(self, model: ModelFolder, differing: Sequence[DifferingOutput]) -> Leftovers:
+        """Return the arrays without a sidecar, if the latest run in the folder has had other settings."""
+        marker = self._context.markers[model.extractor.name]
+        kind = marker.read(self._storage)
+        has_other_outputs = any(one.model is model for one in differing)
+        if kind == marker.kind or (kind is None and not has_other_outputs):
+            return {}
+        outputs = list_subfolder_outputs(self._storage.root, marker.model_folder, with_unfinished=True)
+        leftovers = list_leftovers(self._storage, marker.model_folder, model.provenance.feature, outputs)
+        return {} if marker.read(self._storage) == marker.kind else leftovers
+
+    @cached_property
+    def _has_local_videos(self) -> bool:
+        videos = () if self._inputs is None else self._inputs.videos
+        return any(not video.is_in_memory and not is_remote(video.path) for video in videos)
+
+    def _only_skips(self) -> bool:
+        if self._inputs is None:
+            return False
+        try:
+            for group in self._inputs.iter_groups():
+                if isinstance(group, ArchiveTasks):
+                    return False
+                if group.error is not None or self._decider.unchanged.skip(group) is not None:
+                    continue
+                actions = self._decider.look_up(group).actions.values()
+                if any(action.verb not in (Verb.SKIP, Verb.UPDATE) for action in actions):
+                    return False
+            return True
+        finally:
+            self._decider.verdicts.save()
+
+    def _has_all_remote_sidecars(self) -> bool:
+        """Return whether the run's cached listing of object storage shows that it neither adds nor replaces a video."""
+        sink = self._context.sink
+        if self._inputs is None or self._run.overwrite or self._known.is_listed or not is_remote(str(sink.root)):
+            return False
+        if not isinstance(sink, FileSink) or not self._storage.has_fast_size:
+            return False
+        for group in self._inputs.iter_groups():
+            if isinstance(group, ArchiveTasks):
+                return False
+            sidecars = (sink.get_marker_name(group.name, one) for one in self._context.provenance.values())
+            if group.error is None and None in map(self._storage.size, sidecars):
+                return False
+        return True
+
+    def _is_sample_settled(self) -> bool:
+        survey = FolderSurvey(self._decider, self._inputs)
+        for extractor in self._context.extractors:
+            folder = self._context.markers[extractor.name].model_folder
+            model = self._create_model(extractor, list_first_outputs(self._storage.root, folder, MAX_SAMPLED_OUTPUTS))
+            if not self._is_checked_and_settled(model, survey):
+                return False
+        return True
+
+    @cached_property
+    def _replaced(self) -> dict[str, list[ReplacedOutputs]]:
+        """What this run and earlier ones have set aside, by extractor name."""
+        folders = []
+        with log_and_ignore(OutputError, log, "Cannot look for old outputs"):
+            folders = list_replaced_folders(self._storage)
+        return {
+            name: [ReplacedOutputs(self._storage, folder, marker.model_folder) for folder in folders]
+            for name, marker in self._context.markers.items()
+        }
+
+    def note_outcome(self, outcome: Outcome) -> None:
+        """Delete the old outputs of a video that is finished."""
+        if outcome.status not in ("done", "skipped") or outcome.features is None:
+            return
+        for replaced in self._replaced[outcome.extractor_name]:
+            source = outcome.features.record["source"]
+            if "size_bytes" in source:  # unlike arrays without metadata
+                replaced.remove_superseded(outcome.features.name, SourceMetadata.from_json(source))
+
+    def finish(self) -> None:
+        for replaced in self._iter_replaced():
+            replaced.finish(self._run.claim_seconds)
+
+    def report_kept(self, *, is_alone: bool) -> None:
+        """Name the folders in which old outputs remain. Other jobs may still supersede them, unless `is_alone`."""
+        for replaced in self._iter_replaced():
+            count = replaced.count_finished()
+            if count:
+                message = Message(
+                    "{} keeps {} whose video has no new one",
+                    escape_unprintable(display_location(replaced.location)),
+                    pluralize(count, "old output"),
+                    hints=["`load_features` opens that folder"],
+                )
+                log.log(logging.WARNING if self._run.overwrite and is_alone else logging.INFO, message)
+
+    def _iter_replaced(self) -> Iterable[ReplacedOutputs]:
+        return (replaced for by_folder in self._replaced.values() for replaced in by_folder)

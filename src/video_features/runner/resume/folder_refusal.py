@@ -1,0 +1,161 @@
+"""The error for a run that would put a second kind of value into a model's folder, with the ways to go on."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Mapping, Sequence
+from itertools import count
+from pathlib import Path
+
+from ...errors import FolderConflictError, escape_unprintable, pluralize
+from ...messages import Hint, Message, Setting, Way, join_messages
+from ...outputs.comparison.comparer import Conflict
+from ...outputs.comparison.explain import OTHER_FOLDER_HINT, OVERWRITE_HINT, RECOMPUTE_HINT
+from ...outputs.comparison.one_kind import Mixture
+from ...outputs.readers.base import SavedOutput
+from ...outputs.set_aside import Leftovers
+from ...storage import Storage, open_storage
+from ...storage.paths.locations import Location, display_location, parse_location
+from .folder_survey import DifferingOutput, ModelFolder, is_decoded_alike
+from .resume_options import find_way_to_resume
+
+MAX_LISTED_REASONS = 5
+MAX_ADDED_INPUTS = 5  # in a suggested command
+ALL_VIDEOS_HINT = Hint("give all videos of the folder with {overwrite}", overwrite=True)
+
+
+def explain_refusal(
+    storage: Storage,
+    models: Sequence[ModelFolder],
+    differing: Sequence[DifferingOutput],
+    leftovers: Mapping[ModelFolder, Leftovers],
+    outside: Sequence[SavedOutput],
+) -> FolderConflictError:
+    """List what differs, and how many outputs it affects.
+
+    Args:
+        leftovers: The arrays of interrupted writes with other settings.
+        outside: The differing outputs whose videos may still exist, but are not among the inputs.
+    """
+    lines: list[str] = []
+    reasons: list[Message] = []
+    for model in models:
+        groups = _group_by_reason([one for one in differing if one.model is model])
+        if not groups and not leftovers.get(model):
+            continue
+        folder = display_location(storage.location(model.settings.model_folder))
+        lines.append(escape_unprintable(f"{folder} holds other values than this run gives:"))
+        for group in groups[:MAX_LISTED_REASONS]:
+            reasons.append(_describe_reason(group[0]))
+            lines.append(_format_item([one.output.name for one in group], reasons[-1].cause))
+        if len(groups) > MAX_LISTED_REASONS:
+            lines.append(f"  - {pluralize(sum(map(len, groups[MAX_LISTED_REASONS:])), 'more output')}")
+        if leftovers.get(model):
+            lines.append(_format_item(sorted(leftovers[model]), "a run with other settings has left unfinished"))
+    if outside:
+        verb = "video is" if len(outside) == 1 else "videos are"
+        lines.append(f"{len(outside)} of their {verb} not among the inputs, such as {outside[0].source}")
+        lines[-1] = escape_unprintable(lines[-1])
+    ways = _list_ways(storage.root, models, differing, reasons, outside)
+    groups_of_hints = dict.fromkeys(group for reason in reasons for group in reason.hints)
+    notes = [group for group in groups_of_hints if {OVERWRITE_HINT, RECOMPUTE_HINT}.isdisjoint(group)]
+    return FolderConflictError(join_messages("\n", lines), ways, hints=notes)
+
+
+def _group_by_reason(differing: Sequence[DifferingOutput]) -> list[list[DifferingOutput]]:
+    """Return the groups of outputs that differ in the same way, the largest first."""
+    groups = defaultdict[Hashable, list[DifferingOutput]](list)
+    for one in differing:
+        if isinstance(one.reason, Conflict):
+            groups[repr(one.reason), one.output.provenance.predates_corrections].append(one)
+        else:
+            groups[str(one.reason)].append(one)
+    return sorted(groups.values(), key=len, reverse=True)
+
+
+def _describe_reason(differing: DifferingOutput) -> Message:
+    model, output, reason = differing
+    if not isinstance(reason, Conflict):
+        return reason
+    message = model.settings.explain(reason, output.metadata)
+    return Message("is from an older release, and {}", message) if output.provenance.predates_corrections else message
+
+
+def _format_item(names: Sequence[str], cause: str) -> Message:
+    example = repr(names[0]) if len(names) == 1 else f"such as {names[0]!r}"
+    item = Message("  - {}, {}, which {}", pluralize(len(names), "output"), example, cause)
+    return item.map_text(escape_unprintable)
+
+
+def _list_ways(
+    root: Location,
+    models: Sequence[ModelFolder],
+    differing: Sequence[DifferingOutput],
+    reasons: Sequence[Message],
+    outside: Sequence[SavedOutput],
+) -> list[Way]:
+    ways = []
+    is_one_kind = not any(isinstance(model.saved_kind, Mixture) for model in models)
+    if is_one_kind:
+        resuming = _find_way_to_resume(models, differing)
+        if resuming is not None:
+            ways.append(resuming)
+        alternatives = (
+            hint for reason in reasons for group in reason.hints if OVERWRITE_HINT in group for hint in group
+        )
+        for hint in dict.fromkeys(alternatives):
+            if hint not in (OTHER_FOLDER_HINT, OVERWRITE_HINT):
+                ways.append(Way(hint, _list_complete_settings(hint)))
+    ways.append(Way(OTHER_FOLDER_HINT, (Setting("output_path", _choose_new_folder(root)),)))
+    overwrite = (Setting("overwrite", True),)
+    if not outside:
+        return [*ways, Way(OVERWRITE_HINT, overwrite)]
+    paths = _list_inputs_for(outside)
+    return [*ways, Way(ALL_VIDEOS_HINT, overwrite, inputs=paths) if paths else Way(ALL_VIDEOS_HINT)]
+
+
+def _list_complete_settings(hint: Hint) -> tuple[Setting, ...]:
+    """Return the settings of a hint that only asks to turn a switch on. For any other hint, the user must decide."""
+    settings = tuple(part for part in hint.parts if isinstance(part, Setting))
+    return settings if all(setting.value is True for setting in settings) else ()
+
+
+def _find_way_to_resume(models: Sequence[ModelFolder], differing: Sequence[DifferingOutput]) -> Way | None:
+    """Return the options with which every model of the run continues its folder, if there are any."""
+    conflicts = [(one.model, one.reason) for one in differing if one.output.entry.kind_text]
+    if not all(isinstance(reason, Conflict) for _, reason in conflicts):  # no options mend a defect
+        return None
+    all_options, unchanged = [], []
+    for model in models:
+        assert not isinstance(model.saved_kind, Mixture)
+        if model.saved_kind is None:
+            continue
+        if not any(one.model is model for one in differing):
+            unchanged.append(model.extractor.settings)
+            continue
+        options = model.settings.find_resume_options(model.saved_kind, keeps_decoding=is_decoded_alike(model))
+        if options is None:
+            return None
+        all_options.append(options)
+    return find_way_to_resume(all_options, unchanged)
+
+
+def _choose_new_folder(root: Location) -> str:
+    name = display_location(root.resolve() if isinstance(root, Path) and root.name in ("", "..") else root).rstrip("/")
+    if name.endswith("://" + name.rpartition("/")[2]):  # a bucket
+        name += "/features"
+    candidates = (f"{name}-{number}" for number in count(2))
+    return next(candidate for candidate in candidates if not open_storage(parse_location(candidate)).list_folder(""))
+
+
+def _list_inputs_for(outputs: Sequence[SavedOutput]) -> tuple[str, ...]:
+    """Return a few files that add the videos of these outputs to a run, or nothing if that takes a list or a table."""
+    if not all(output.entry.names_video and not output.entry.segment_key for output in outputs):
+        return ()
+    sources = [output.metadata.source for output in outputs]
+    if not all(source.is_local and source.default_name != "" for source in sources):
+        return ()
+    paths = dict.fromkeys(source.path for source in sources)
+    if len(paths) > MAX_ADDED_INPUTS:
+        paths = dict.fromkeys(str(Path(path).parent) for path in paths)
+    return tuple(paths) if len(paths) <= MAX_ADDED_INPUTS else ()

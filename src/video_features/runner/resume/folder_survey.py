@@ -1,0 +1,257 @@
+"""Finds the outputs in a model's folder that have other values than a run would give."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from functools import cached_property
+from typing import NamedTuple
+
+from ..._utils.logs import log_and_ignore
+from ...errors import VideoFeaturesError, pluralize
+from ...extraction import ExtractorCore
+from ...messages import AnyHint, Message, to_message
+from ...outputs.comparison.comparer import Conflict
+from ...outputs.comparison.differences import diff
+from ...outputs.comparison.explain import CONFLICT_HINTS
+from ...outputs.comparison.one_kind import Example, ExampleComparer, Mixture, find_kind
+from ...outputs.datasets.dataset_sink import DatasetSink
+from ...outputs.provenance import Provenance
+from ...outputs.readers.base import CatalogedFeatures, SavedOutput
+from ...outputs.readers.layouts.dataset_outputs import DatasetOutput
+from ...outputs.readers.layouts.reference_outputs import ReferenceOutput
+from ...outputs.readers.layouts.sidecar_outputs import SidecarOutput
+from ...settings.reference_config import IGNORE_CLONE_HINT, MODEL_DEFAULTS
+from ..corrections import SharedSource
+from .bare_arrays import describe_other_inputs, find_foreign_setting, find_mismatch, infer_reference_provenance
+from .run_inputs import RunInputs, iter_saved_videos
+from .settings_check import SettingsCheck
+from .update_decision import UpdateDecider
+
+log = logging.getLogger(__name__)
+
+# The reference tool's arrays have other settings if the shapes or rates of this many of them do not fit the run.
+NUM_COMPARED_ARRAYS = 3
+MIN_ANNOUNCED_OUTPUTS = 20  # checking fewer takes no noticeable time
+PROGRESS_SECONDS = 5
+MAX_QUICKLY_CHECKED = 100  # videos that are opened only to shorten a hint
+
+
+@dataclass(eq=False)
+class ModelFolder:
+    """An extractor with everything that its folder holds.
+
+    Attributes:
+        settings: Compares an output with the run as one of another video.
+    """
+
+    extractor: ExtractorCore
+    settings: SettingsCheck
+    listed: Sequence[SavedOutput]
+
+    @property
+    def provenance(self) -> Provenance:
+        return self.settings.provenance
+
+    @cached_property
+    def with_metadata(self) -> list[SavedOutput]:
+        """The model's outputs that have settings, including those that have lost some of their files."""
+        label = self.provenance.model_label
+        return [one for one in self.listed if one.entry.names_video and one.entry.kind.provenance.model_label == label]
+
+    @cached_property
+    def reference_arrays(self) -> list[SavedOutput]:
+        if self.provenance.feature not in MODEL_DEFAULTS:
+            return []
+        folder = self.settings.model_folder
+        return [one for one in self.listed if isinstance(one, ReferenceOutput) and one.folder.name == folder]
+
+    @cached_property
+    def saved_kind(self) -> Provenance | Mixture | None:
+        """The settings that give all outputs, or None if there are no outputs."""
+        finished = list(filter(is_finished, self.with_metadata))
+        if finished:
+            return find_kind(finished, self.settings.policy)
+        return infer_reference_provenance(self.settings, self.extractor) if self.reference_arrays else None
+
+
+class DifferingOutput(NamedTuple):
+    """An output that must not stay beside the run's outputs.
+
+    Attributes:
+        reason: How its settings differ, or else a description of its defect or of arrays without metadata.
+    """
+
+    model: ModelFolder
+    output: SavedOutput
+    reason: Conflict | Message
+
+
+def is_finished(output: SavedOutput) -> bool:
+    return not isinstance(output, SidecarOutput) or output.is_finished
+
+
+class FolderSurvey:
+    """Compares saved outputs with a run. A video is opened only if nothing else can tell, and then once.
+
+    Args:
+        inputs: None if the list of videos is streamed.
+    """
+
+    def __init__(self, decider: UpdateDecider, inputs: RunInputs | None) -> None:
+        self._decider = decider
+        self._run = decider.context.run
+        self._inputs = inputs
+
+    def is_settled(self, output: SavedOutput, model: ModelFolder) -> bool:
+        """Return whether an output is known to match the run, without opening any file."""
+        if not self._choose_check(output, model).accepts(output.entry):
+            return False
+        return self._decider.defects.is_known_correct(output.entry, model.extractor)
+
+    def find_differing(self, models: Sequence[ModelFolder]) -> list[DifferingOutput]:
+        differing = []
+        doubtful: dict[SavedOutput, ModelFolder] = {}
+        for model in models:
+            for output in model.with_metadata:
+                if self.is_settled(output, model):
+                    continue
+                conflict = self._choose_check(output, model).comparer.find_conflict(output.entry)
+                if conflict is not None and (conflict.is_proven or not is_finished(output)):
+                    differing.append(DifferingOutput(model, output, conflict))
+                elif is_finished(output):
+                    doubtful[output] = model
+            differing += self._find_differing_arrays(model)
+        return [*differing, *self._ask_videos(doubtful)]
+
+    def _choose_check(self, output: SavedOutput, model: ModelFolder) -> SettingsCheck:
+        """Return the strict check for an input's own output, unless the decision about that video will apply it."""
+        strict = self._decider.settings_checks[model.extractor.name]
+        is_left_to_decision = not self._run.overwrite and self._is_in_own_format(output)
+        if self._inputs is None or is_left_to_decision or strict.accepts(output.entry):
+            return model.settings
+        return model.settings if self._inputs.get_by_name(output.name) is None else strict
+
+    def _is_in_own_format(self, output: SavedOutput) -> bool:
+        """Return whether the run's sink finds an output. All formats with files per video share the sidecar."""
+        sink = self._decider.context.sink
+        if isinstance(sink, DatasetSink):
+            return isinstance(output, DatasetOutput) and output.dataset.format.name == sink.format.name
+        return not output.is_in_dataset
+
+    def _ask_videos(self, doubtful: dict[SavedOutput, ModelFolder]) -> Iterator[DifferingOutput]:
+        progress = _Progress(len(doubtful))
+        for task, outputs in iter_saved_videos(doubtful, self._inputs):
+            if task is None:
+                found = [self._judge(output, doubtful[output], None) for output in outputs]
+            else:
+                # Images have no frame rate, and a run on other videos need not give one.
+                is_stills = task.fingerprint.identity.is_stills
+                source_fps = outputs[0].entry.get_source_field("fps") if is_stills else self._run.source_fps
+                with closing(SharedSource(task, source_fps)) as video:
+                    found = [self._judge(output, doubtful[output], video) for output in outputs]
+            yield from filter(None, found)
+            progress.add(len(outputs))
+
+    def _judge(self, output: SavedOutput, model: ModelFolder, video: SharedSource | None) -> DifferingOutput | None:
+        open_video = None if video is None else video.open
+        conflict = self._choose_check(output, model).comparer.find_conflict(output.entry, open_video)
+        if conflict is not None:
+            return DifferingOutput(model, output, conflict)
+        defect = self._find_defect(output, video, model.extractor)
+        if defect is None:
+            return None
+        return DifferingOutput(model, output, Message("has a defect: {}", defect, hints=[CONFLICT_HINTS]))
+
+    def _find_defect(self, output: SavedOutput, video: SharedSource | None, extractor: ExtractorCore) -> str | None:
+        checker = self._decider.defects
+        if checker.is_known_correct(output.entry, extractor):
+            return None
+        if video is None:
+            return checker.find_without_video(output.entry, extractor)
+        segment = output.entry.to_metadata().source.segment
+        start, end = (None, None) if segment is None else (segment.start, segment.end)
+        in_range = replace(video.task.video, start_seconds=_to_seconds(start), end_seconds=_to_seconds(end))
+        probe = checker.create_probe(replace(video.task, video=in_range), extractor, video)
+        return checker.find(probe, CatalogedFeatures(output.load, output.entry))
+
+    def _find_differing_arrays(self, model: ModelFolder) -> list[DifferingOutput]:
+        """Check the reference tool's arrays. They name no video, so only a run's inputs can show their effects."""
+        if not model.reference_arrays:
+            return []
+        question = f"arrays {model.provenance.get_fingerprint()}"
+        matching = self._decider.verdicts.get_answers(question)
+        arrays = [output for output in model.reference_arrays if output.version not in matching]
+        foreign = find_foreign_setting(model.extractor)
+        if foreign is not None:
+            reason = Message("has no metadata, so {}", foreign, hints=[CONFLICT_HINTS])
+            return [DifferingOutput(model, output, reason) for output in arrays]
+        mismatch = self._find_mismatch(model, arrays)
+        differing = []
+        for output in arrays:
+            task = None if self._inputs is None else self._inputs.get_by_name(output.name)
+            with log_and_ignore(VideoFeaturesError, log, "Cannot check %s", output.name):  # fails only this video
+                other_inputs = describe_other_inputs(model.settings, model.extractor, task, self._run.source_fps)
+                if other_inputs is not None:
+                    hints = [] if task else ["arrays without metadata are checked only if their video is an input"]
+                    differing.append(DifferingOutput(model, output, to_message(other_inputs, hints=hints)))
+                elif mismatch is not None:
+                    differing.append(DifferingOutput(model, output, mismatch))
+                elif task is not None:
+                    self._decider.verdicts.add(question, output.version, True)
+        return differing
+
+    def _find_mismatch(self, model: ModelFolder, arrays: Sequence[SavedOutput]) -> Message | None:
+        """Return a reason if the first arrays all have other shapes or rates than the run would give."""
+        if self._inputs is None:
+            return None
+        tasks = {output: self._inputs.get_by_name(output.name) for output in arrays}
+        with_video = [(output, task) for output, task in tasks.items() if task is not None]
+        mismatches = []
+        for output, task in with_video[:NUM_COMPARED_ARRAYS]:
+            with log_and_ignore(VideoFeaturesError, log, "Cannot check %s", output.name):  # fails only this video
+                mismatches.append(
+                    find_mismatch(output.load(), self._decider.defects.create_probe(task, model.extractor))
+                )
+        if not mismatches or None in mismatches:
+            return None
+        hints: list[AnyHint] = [CONFLICT_HINTS]
+        if model.settings.requested is not None and model.settings.requested.from_clone:
+            hints.append(IGNORE_CLONE_HINT)
+        return Message("has no metadata, and does not match ({})", mismatches[0], hints=hints)
+
+
+def is_decoded_alike(model: ModelFolder) -> bool:
+    """Return whether a quick check shows that resuming needs no option that turns the corrections off."""
+    saved = model.saved_kind
+    if len(model.with_metadata) > MAX_QUICKLY_CHECKED or model.reference_arrays or not isinstance(saved, Provenance):
+        return False
+    corrections = {one.name: one.other for one in diff(saved, model.provenance) if one.is_correction}
+    comparer = ExampleComparer(replace(saved, settings=saved.settings | corrections), model.settings.policy)
+    return comparer.find_first(map(Example.from_output, filter(is_finished, model.with_metadata))) is None
+
+
+class _Progress:
+    """Logs how many outputs have been compared with their videos."""
+
+    def __init__(self, total: int) -> None:
+        self._total = total
+        self._count = 0
+        self._logged_at = time.monotonic()
+        if total >= MIN_ANNOUNCED_OUTPUTS:
+            log.info("Comparing %s with their videos, once", pluralize(total, "saved output"))
+
+    def add(self, count: int) -> None:
+        self._count += count
+        is_announced_end = self._count == self._total >= MIN_ANNOUNCED_OUTPUTS
+        if is_announced_end or time.monotonic() - self._logged_at >= PROGRESS_SECONDS:
+            self._logged_at = time.monotonic()
+            log.info("Compared %d of %s", self._count, pluralize(self._total, "saved output"))
+
+
+def _to_seconds(time: Fraction | None) -> float | None:
+    return None if time is None else float(time)
