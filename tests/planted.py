@@ -425,9 +425,9 @@ FAULTS = [
     ),
     Fault(
         "outputs with other settings count as done",
-        "runner/resume/conflicts.py",
-        "if old == new:  # a user's model",
-        "if True:  # a user's model",
+        "outputs/comparison/differences.py",
+        "    if one == two:",
+        "    if True:",
         "outputs/test_file_sink.py",
     ),
     Fault(
@@ -581,9 +581,9 @@ FAULTS = [
     ),
     Fault(
         "embeddings of different model_kwargs are mixed",
-        "outputs/comparability.py",
-        '_NEUTRAL_SETTINGS = ("segments",',
-        '_NEUTRAL_SETTINGS = ("model_kwargs", "segments",',
+        "settings/shared.py",
+        'if name == "pred_texts":',
+        'if name in ("pred_texts", "model_kwargs"):',
         "analysis/test_incomplete_folders.py",
     ),
     Fault(

@@ -36,6 +36,7 @@ from video_features import (
 )
 from video_features.extraction import ImageTransform
 from video_features.models.custom.object_digest import hash_object
+from video_features.outputs.comparison.differences import get_kind
 from video_features.outputs.provenance import Provenance, get_library_versions
 
 TOY = """
@@ -111,7 +112,7 @@ def load_provenance(video):
 def count_models(videos):
     """Count the models that readers of the folder see."""
     provenances = map(load_provenance, videos)
-    return len({(one.get_fingerprint(), json.dumps(one.get_compared_settings())) for one in provenances})
+    return len({(one.get_fingerprint(), get_kind(one)) for one in provenances})
 
 
 @pytest.mark.sample(quick=1, ci=1)

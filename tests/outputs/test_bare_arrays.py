@@ -11,6 +11,7 @@ import pytest
 from support.media.media_files import gray_frames, write_video
 from support.running import extract_colour
 from video_features import status
+from video_features.errors import OutputError
 from video_features.results import Outcome
 
 pytestmark = pytest.mark.usefixtures("installed_families")
@@ -78,7 +79,8 @@ def test_unverifiable_settings_conflict(video: Path, tmp_path: Path) -> None:
 def test_leftovers_of_an_interruption_are_recomputed(video: Path, tmp_path: Path) -> None:
     assert extract_one(video, tmp_path / "out").status == "done"
     (tmp_path / "out" / "colour" / "v_colour.json").unlink()
-    assert extract_one(video, tmp_path / "out", fps=1).status == "failed"  # they may be a copy without sidecars
+    with pytest.raises(OutputError, match="left unfinished"):  # they may be a copy without sidecars
+        extract_one(video, tmp_path / "out", fps=1)
     assert extract_one(video, tmp_path / "out").status == "done"
     # The reference tool's start times of a video `v_end` have the same name as our end times of `v`.
     for path in (tmp_path / "out" / "colour").iterdir():

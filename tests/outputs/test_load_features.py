@@ -265,10 +265,7 @@ def test_mixed_settings_warn_once(tmp_path: Path, caplog: pytest.LogCaptureFixtu
     save(tmp_path, "save_numpy", make_features("resnet", "/videos/a.mp4"), "a")
     assert len(list(iter_features(tmp_path))) == 4
     (warning_text,) = caplog.messages
-    assert (
-        "a_clip.json and " in warning_text
-        and "b_clip.json have clip features with different settings (extraction_fps)" in warning_text
-    )
+    assert "a and b differ in their extraction_fps (1.0 and 2.0)" in warning_text
     assert load_features(tmp_path, video="b.mp4").source == "/videos/b.mp4"
 
 

@@ -20,6 +20,7 @@ from support.warning_lists import get_warnings
 from video_features import OutputError, iter_features, load_features, stack_features, status
 from video_features.models import registry
 from video_features.outputs import former_defaults
+from video_features.outputs.comparison.differences import diff
 from video_features.outputs.former_defaults import AddedSetting
 from video_features.outputs.metadata_format import get_former_defaults, upgrade_metadata
 from video_features.outputs.provenance import Provenance
@@ -152,7 +153,7 @@ def test_plugin_with_the_name_of_a_built_in_feature_stays_done(feature: str) -> 
     recorded = {"precision": "fp32", "video_stream": None}
     old = Provenance.from_json({"feature": feature, "settings": recorded, "weights": {}})
     new = Provenance(feature, recorded | {"colours": "bt601", "dtype": "float32", "keyframes": False}, {}, {})
-    assert old.get_compared_settings() == new.get_compared_settings() == {"precision": "fp32"}
+    assert diff(old, new) == []
 
 
 @pytest.mark.parametrize("format", FORMATS)

@@ -130,11 +130,10 @@ def test_after_an_interrupted_overwrite_the_new_version_is_read(format: str, tmp
 
 def test_one_folder_has_one_dtype(tmp_path: Path) -> None:
     extracted(videos(2), tmp_path, "parquet")
-    for overwrite in (False, True):
-        with pytest.raises(
-            SettingsError, match=r'dtype="int8": the features in .*colour are float32.*another output folder'
-        ):
-            extracted(videos(2), tmp_path, "parquet", dtype="int8", overwrite=overwrite)
+    with pytest.raises(
+        SettingsError, match=r'dtype="int8": the features in .*colour are float32.*another output folder'
+    ):
+        extracted(videos(2), tmp_path, "parquet", dtype="int8")
 
 
 @pytest.mark.sample(quick=1)

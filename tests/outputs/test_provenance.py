@@ -8,8 +8,9 @@ import pytest
 
 from support.outputs import legacy_outputs
 from video_features.media.timeline.segments import make_segment
+from video_features.outputs.comparison.differences import diff
 from video_features.outputs.provenance import OutputMetadata, Provenance, SourceMetadata, WeightsMetadata
-from video_features.runner.resume.conflicts import SourceMatch, compare_sources, describe_settings_conflict
+from video_features.runner.resume.conflicts import SourceMatch, compare_sources
 
 
 @pytest.mark.parametrize("path", sorted(legacy_outputs.FOLDER.glob("saved/**/*_*.json")), ids=lambda path: path.stem)
@@ -42,9 +43,9 @@ def test_weights_are_compared_only_by_hash() -> None:
     source = SourceMetadata("/a.mp4", 3)
     stored = OutputMetadata(make_provenance("ab", licence="unknown"), source, {"f": [2, 3]})
     same = make_provenance("ab", licence="mit", paper="https://arxiv.org/abs/1")
-    assert describe_settings_conflict(stored, same, source) is None
+    assert diff(stored.provenance, same) == []
     other = make_provenance("cd", licence="unknown")
-    assert "(other weights)" in str(describe_settings_conflict(stored, other, source))
+    assert [(one.first, one.other) for one in diff(stored.provenance, other)] == [("ab", "cd")]
 
 
 @pytest.mark.parametrize("start", [0.1, 28316.620966965, 71999.123456789])

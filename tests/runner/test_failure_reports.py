@@ -94,7 +94,7 @@ def test_status_names_time_ranges_and_changed_videos():
 def test_conflict_first_offers_the_settings_that_resume(first, second, advice):
     Path("mine.py").write_text(MODEL)
     check_line(f"extract {first} v -o out")
-    assert f"); {advice} to resume, or " in check_line(f"extract {second} v -o out", 1)
+    assert f"To go on:\n  - {advice} to resume:\n" in check_line(f"extract {second} v -o out", 1)
     for step in advice.split(" and "):
         verb, option = step.split(" ", 1)
         second = f"{second} {option}" if verb == "set" else re.sub(rf"{option}( \d+)?", "", second)
@@ -105,17 +105,17 @@ def test_conflict_first_offers_the_settings_that_resume(first, second, advice):
 def test_conflict_names_only_given_options_in_dry_runs_and_workers(option):
     check_line("extract colour v -o out")
     text = check_line(f"extract channel,colour v -o out --colour.keyframes {option}", 1)
-    assert "); remove --colour.keyframes to resume, or " in text
+    assert "- remove --colour.keyframes to resume:" in text
 
 
 def test_conflict_does_not_ask_to_remove_a_setting_of_the_recipe():
     Path("mine.yaml").write_text("feature: [colour, channel]\nabout: mine\ncolour.extraction_fps: 2\n")
     command = "extract colour,channel v --recipe mine.yaml"
     check_line("extract colour v -o plain")
-    assert "is 2); choose another output folder" in check_line(f"{command} -o plain", 1)
+    assert "is 2)\nTo go on:\n  - choose another output folder" in check_line(f"{command} -o plain", 1)
     check_line(f"{command} -o out")
-    assert "); remove --normalize to resume" in check_line(f"{command} -o out --normalize", 1)
-    assert "); remove --channel.fps to resume" in check_line(f"{command} -o out --channel.fps 1", 1)
+    assert "- remove --normalize to resume" in check_line(f"{command} -o out --normalize", 1)
+    assert "- remove --channel.fps to resume" in check_line(f"{command} -o out --channel.fps 1", 1)
 
 
 def test_conflict_offers_no_value_that_was_saved_as_a_digest():

@@ -19,7 +19,8 @@ from video_features.cli.main import cli
 from video_features.model_info import model_catalog
 from video_features.models import registry
 from video_features.models.loading import add_segmenting_features
-from video_features.outputs.comparability import find_conflicts
+from video_features.outputs.comparison.comparer import find_conflicts
+from video_features.outputs.comparison.policies import ADD_TO_FOLDER
 from video_features.outputs.provenance import Provenance
 from video_features.runner import progress
 from video_features.runtimes import devices, model_runner
@@ -95,7 +96,7 @@ def test_pytorchs_filter_replaces_pillows_unless_a_filter_is_given(videos, tmp_p
     assert fast.record["settings"]["interpolation"] == "torchvision-bicubic"
     named = run(videos[1], "named", interpolation="torchvision-bicubic")
     np.testing.assert_array_equal(fast.embeddings, named.embeddings)
-    assert not find_conflicts(*(Provenance.from_json(one.record) for one in (exact, fast)))
+    assert not find_conflicts(*(Provenance.from_json(one.record) for one in (exact, fast)), ADD_TO_FOLDER)
     given = run(videos[0], "given", fast=True, interpolation="bicubic")
     np.testing.assert_array_equal(given.embeddings, exact.embeddings)
 

@@ -228,11 +228,11 @@ def test_status_and_dry_run_agree_on_deleted_predictions():
 
 def test_order_of_runs_survives_a_copy():
     write("v/a.avi", "v/b.avi")
-    extract_colour(extraction_total=1)
+    extract_colour("v/a.avi")
     (first,) = Path("out/.video_features/runs").glob("*.json")
-    extract_colour(extraction_total=2, overwrite=True, shard="1/2")
+    extract_colour("v/b.avi", video_stream="0")
     os.utime(first, (2e9, 2e9))
-    assert [report.settings["extraction_total"] for report in status("out")] == [2, 1]
+    assert [report.settings["video_stream"] for report in status("out")] == ["0", None]
 
 
 def test_stray_array_is_left_out(caplog):

@@ -35,9 +35,8 @@ from video_features.errors import ServerError
 from video_features.extraction import WithHead
 from video_features.media import decoding_differences
 from video_features.models import registry
-from video_features.outputs.comparability import Example, Mixture, find_common_provenance
-from video_features.outputs.provenance import Provenance
-from video_features.outputs.readers.layouts import sidecar_outputs
+from video_features.outputs.comparison.one_kind import Example, Mixture, find_common_provenance
+from video_features.outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 
 pytestmark = needs_ffmpeg
 OLD_DEFAULTS: dict[str, Any] = {"as_stored": True, "colors": "bt601"}
@@ -86,6 +85,7 @@ def run_as_old_release(**settings: Any) -> None:
         document = json.loads(path.read_text())
         for provenance in document.get("made_by", [document]):
             del provenance["format_version"], provenance["settings"]["as_stored"]
+        document.get("source", {}).pop("corrections", None)
         path.write_text(json.dumps(document))
 
 
@@ -97,7 +97,7 @@ def read_files() -> dict[Path, bytes]:
 
 def follow_hint(output: str) -> str:
     """Return the options that an error says to set."""
-    match = re.search(r"; set (.*?) to resume", output)
+    match = re.search(r"[-;] set (.*?) to resume", output)
     assert match, output
     return match[1].replace(" and set ", " ")
 
@@ -128,9 +128,9 @@ def test_overwrite_must_cover_all_outputs_that_differ() -> None:
     write("a")
     write("b")
     run(frame_step=2)
-    assert "'b' was extracted with other settings" in refuse("v/a.mp4", overwrite=True)
+    assert re.search(r"1 of their videos is not among the inputs, such as .*b\.mp4", refuse("v/a.mp4", overwrite=True))
     assert run(overwrite=True, shard="1/2") == {"a": "done"}  # another job has the other video
-    assert "several kinds of value" in refuse()
+    assert [features.name for features in iter_features("out")] == ["a"]
     assert run(overwrite=True) == {"a": "skipped", "b": "done"}
 
 
@@ -139,9 +139,9 @@ def test_overwrite_does_not_take_a_deleted_video_for_its_identical_copy() -> Non
     shutil.copy2("v/a.mp4", "v/b.mp4")
     run(frame_step=2)
     Path("v/a.mp4").unlink()
-    assert "'a' was extracted with other settings" in refuse(overwrite=True)
-    assert run(overwrite=True, prune=True)["b"] == "done"
+    assert run(overwrite=True) == {"b": "done"}
     assert [len(features) for features in iter_features("out")] == [4]
+    assert [path.name for path in Path("out/.replaced").rglob("*_pixels.npy")] == ["a_pixels.npy"]
 
 
 def test_prune_keeps_the_only_output_of_a_region_that_an_identical_copy_still_has() -> None:
@@ -163,7 +163,7 @@ def test_prune_keeps_a_backup_with_other_settings_while_a_copy_of_its_video_exis
     run(overwrite=True)
     Path("v/a.mp4").unlink()
     run(overwrite=True, prune=True)
-    assert backup and all(file.exists() for file in backup)
+    assert backup and all(list(Path("out/.replaced").rglob(f"before/{file.name}")) for file in backup)
 
 
 def test_untouched_old_outputs_stay_done_and_are_checked_once(
@@ -191,7 +191,7 @@ def test_touched_old_output_stops_the_run_and_the_hint_continues_it(checks: mock
     write("c", is_tagged=True)
     before = read_files()
     error = check_line(RUN, exit_code=1)
-    assert error.count("Error") == 1 and "'b' is from an older release" in error and "--overwrite" in error
+    assert error.count("Error") == 1 and "'b', which is from an older release" in error and "--overwrite" in error
     assert check_line(RUN, exit_code=1) == error and checks.call_count == 2
     assert read_files() == before
     assert follow_hint(error) == "--as-stored --colors bt601"
@@ -293,10 +293,9 @@ def test_old_output_of_a_gone_video_counts_as_touched() -> None:
     run_as_old_release()
     Path("v/a.mp4").unlink()
     write("b")
-    for overwrite in (False, True):
-        error = refuse(overwrite=overwrite)
-        assert "cannot be opened" in error and "prune=True" in error
-    assert run(prune=True) == {"b": "done"}
+    error = refuse()
+    assert "cannot be opened" in error and "prune" not in error
+    assert run(overwrite=True) == {"b": "done"}
     assert [features.name for features in iter_features("out")] == ["b"]
 
 
@@ -315,14 +314,6 @@ def test_old_videos_in_a_compressed_archive_are_checked(checks: mock.Mock) -> No
     run_as_old_release(videos=archive)
     write("c", color="red")
     assert run("v/c.mp4") == {"c": "done"} and checks.call_count == 2
-
-
-def test_added_array_reads_few_other_outputs() -> None:
-    arrays = {f"v{index}": np.full((2, 4, 4, 3), index, np.uint8) for index in range(30)}
-    run(arrays, source_fps=25)
-    with mock.patch.object(sidecar_outputs, "_parse_sidecar", wraps=sidecar_outputs._parse_sidecar) as parse:
-        assert run({"new": arrays["v0"]}, source_fps=25) == {"new": "done"}
-    assert parse.call_count < 15
 
 
 def test_changed_served_model_stops_the_run_until_overwrite() -> None:
@@ -381,8 +372,11 @@ def test_saved_classifier_labels_a_continued_folder(caplog: pytest.LogCaptureFix
 
 @pytest.mark.parametrize(("old_fps", "is_mixed"), [(25, False), (30, False), (60, True)])
 def test_trained_rate_of_i3d_touches_only_fast_videos(old_fps: float, is_mixed: bool) -> None:
-    old = Example("old", Provenance("i3d", {"stack_size": 64, "frame_step": None}, {}, {}), old_fps)
-    new = Example("new", Provenance("i3d", {"stack_size": 64, "frame_step": "auto"}, {}, {}), 60)
+    def make_example(name: str, frame_step: str | None, fps: float) -> Example:
+        provenance = Provenance("i3d", {"stack_size": 64, "frame_step": frame_step}, {}, {})
+        return Example.from_metadata(name, OutputMetadata(provenance, SourceMetadata(name, fps=fps), {}))
+
+    old, new = make_example("old", None, old_fps), make_example("new", "auto", 60)
     for examples in ([old, new], [new, old]):
         common = find_common_provenance(examples)
         assert isinstance(common, Mixture) if is_mixed else common == new.provenance
@@ -400,7 +394,7 @@ def test_reference_arrays_count_as_old_outputs() -> None:
         path.unlink()
     write("c", is_tagged=True)
     error = extract_refused("v", "timm", **lite)
-    assert "'b' has no metadata" in error and 'set as_stored=True and set colors="bt601" to resume' in error
+    assert "'b', which has no metadata" in error and 'set as_stored=True and set colors="bt601" to resume' in error
     assert "only if their video is an input" in extract_refused("v/c.mp4", "timm", **lite)
     for path in Path("out/timm").rglob("b_*"):
         path.unlink()

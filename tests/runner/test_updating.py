@@ -469,7 +469,7 @@ def test_unreadable_outputs_are_not_replaced(file: str, number: int, embedded: l
     embedded.clear()
     with pytest.MonkeyPatch.context() as patch:
         fail_to_read(patch, file, number)
-        if format == "parquet":  # a shard may hold any video, so the whole run stops
+        if format == "parquet" or (file, number) == ("a_colour.json", errno.EIO):  # the folder's kind is unknown
             with pytest.raises(OutputError, match=re.escape(os.strerror(number))):
                 extract_colour(format=format, overwrite=True)
         else:
@@ -1049,7 +1049,7 @@ def test_refused_run_leaves_status_and_the_viewer_as_they_were() -> None:
     extract_colour(fps=25)
     before = look()
     refused = command("extract colour v -o out --fps 12.5 --device cpu")
-    assert "'a' was extracted with other settings (--fps was 25 and is 12.5); " in refused.output
+    assert "'a', which was extracted with other settings (--fps was 25 and is 12.5)" in refused.output
     assert look() == before and before[0][0][:2] == (2, 1)
 
 
@@ -1073,26 +1073,11 @@ def test_overwrite_replaces_the_outputs_under_a_former_name(
         extract_colour(**destination)
     folder, format = destination["output"], destination["format"]
     dry_run = command(f"extract colour v -o {folder} --format {format} --frame-step 2 --overwrite --dry-run")
-    assert "would remove a (colour)" in dry_run.output
+    assert f"would set aside {1 + is_move_recorded} output" in dry_run.output
     extract_colour(**destination, frame_step=2, overwrite=True)
     assert [video.name for video in open_index(folder).videos] == ["b"]
     assert [len(features) for features in iter_features(folder)] == [1]  # one of two frames
     assert [len(load_features(folder, video=name)) for name in ("v/a.avi", "a", "b")] == [1, 1, 1]
-
-
-def test_interrupted_overwrite_hides_outdated_outputs_and_resumes() -> None:
-    write(v__a=1)
-    extract_colour()
-    Path("v/a.avi").rename("v/b.avi")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("video_features.runner.job.remove_outdated_outputs", lambda prepared: None)
-        extract_colour(frame_step=2, overwrite=True)
-    assert len(open_index("out").load("v/a.avi")) == 1
-    write(w__unrelated=2)
-    extract_colour("w", frame_step=2, overwrite=True)
-    assert Path("out/colour/a_colour.npy").exists()
-    extract_colour(frame_step=2, overwrite=True)
-    assert not list(Path("out/colour").glob("a_*"))
 
 
 def test_overwrite_of_a_renamed_video_keeps_its_other_ids() -> None:
@@ -1100,11 +1085,8 @@ def test_overwrite_of_a_renamed_video_keeps_its_other_ids() -> None:
     extract_colour([Video("v/a.avi"), Video("v/a.avi", id="a_dense")])
     Path("v/a.avi").rename("v/b.avi")
     extract_colour("v/b.avi", frame_step=2, overwrite=True)
-    assert sorted(path.name for path in Path("out/colour").glob("*_colour.npy")) == [
-        "a_dense_colour.npy",
-        "b_colour.npy",
-    ]
-    assert sorted(map(len, iter_features("out"))) == [1, 2]
+    assert [path.name for path in Path("out/.replaced").rglob("*_colour.npy")] == ["a_dense_colour.npy"]
+    assert list(map(len, iter_features("out"))) == [1]
 
 
 @pytest.mark.sample(quick=2, ci=6)
@@ -1140,7 +1122,8 @@ def test_overwrite_spares_outputs_that_were_moved_aside(is_legacy) -> None:
         make_names_legacy()
     os.renames(Path("out/colour").rename("aside"), "out/colour/before")
     extract_colour(frame_step=2, overwrite=True, recursive=True)
-    assert [len(np.load(f"out/colour/{name}_colour.npy")) for name in ("before/a", "a")] == [2, 1]
+    (backup,) = Path("out/.replaced").rglob("before/a_colour.npy")
+    assert [len(np.load(file)) for file in (backup, "out/colour/a_colour.npy")] == [2, 1]
 
 
 @pytest.mark.parametrize("is_legacy", [False, True])
@@ -1154,8 +1137,9 @@ def test_overwrite_removes_only_the_output_that_a_run_named(copies: str, id: str
     shutil.copytree(shutil.copytree("out/colour", "backup"), f"out/colour/{copies}")
     video.rename("v/walk.avi")
     extract_colour(frame_step=2, overwrite=True)
-    left = {path.relative_to("out/colour").as_posix() for path in Path("out").rglob("*_colour.npy")}
-    assert left == {f"{name}_colour.npy" for name in ("walk", id, f"{copies}/{id}", f"{copies}/s1.cam2")}
+    (kept,) = Path("out/.replaced").glob("*/colour")
+    left = {path.relative_to(kept).as_posix() for path in kept.rglob("*_colour.npy")}
+    assert left == {f"{name}_colour.npy" for name in (id, f"{copies}/{id}", f"{copies}/s1.cam2")}
     assert len(load_features("out", video="v/walk.avi")) == 1
 
 
@@ -1165,7 +1149,7 @@ def test_overwrite_of_a_copy_keeps_the_outputs_of_an_unmounted_original() -> Non
     Path("v").rename(".unmounted")
     Path("v").mkdir()
     extract_colour("w", frame_step=2, overwrite=True)
-    assert Path("out/colour/a_colour.npy").exists()
+    assert list(Path("out/.replaced").rglob("a_colour.npy"))
 
 
 def test_segments_of_a_renamed_video_hide_no_output() -> None:

@@ -390,7 +390,9 @@ class OutputSettings(FeatureSettings):
         metavar="N",
         bounds=Bounds(1, 256, "few feature maps are finer"),
     )
-    normalize: bool = processing_setting(False, "L2-normalize the embeddings.", group=Group.STORAGE)
+    normalize: bool = processing_setting(
+        False, "L2-normalize the embeddings.", group=Group.STORAGE, effect=Effect.SCALE
+    )
 
 
 @shared_settings

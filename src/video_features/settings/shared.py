@@ -51,6 +51,7 @@ class Effect(Enum):
     ROUNDING = auto()
     STEPS = auto()  # other time steps exist, but each embedding keeps its meaning
     SAMPLING = auto()  # other frames or windows, for the same model
+    SCALE = auto()  # the embeddings have another length, but the same direction
     DECODING = auto()  # a decoding correction, which leaves most videos untouched
     VALUES = auto()  # any other change of the model's input or output
     SPACE = auto()  # another model, checkpoint or layer

@@ -531,9 +531,10 @@ def check_users_outputs(folder: Path, seed: int) -> None:
             list(extract(archive.videos, "colour", device="cpu", output=archive.outputs, recursive=True, **settings))
         except OutputError as error:
             assert "frame_step was" in str(error) and not settings["overwrite"], (seed, archive.history)
-        assert read_files(archive.outputs / copies) == read_files(backup) != {}, (seed, archive.history)
-        index = open_index(archive.outputs)
-        names = {output.name for output in (*index.outputs, *index.former_outputs)}
+        folders = [archive.outputs, *archive.outputs.glob(".replaced/*")]
+        kept = {name: content for root in folders for name, content in read_files(root / copies).items()}
+        assert kept == read_files(backup) != {}, (seed, archive.history)
+        names = {output.name for root in folders for output in open_index(root).listing.outputs}
         assert names >= set(ids), (seed, archive.history)
 
 

@@ -72,19 +72,20 @@ class Example(NamedTuple):
 
 
 class Mixture(NamedTuple):
-    """Two videos whose features are different kinds of value."""
+    """Two videos whose features are different kinds of value. `conflict` compares `other` with `first`."""
 
     first: Example
     other: Example
     conflict: Conflict
 
     def describe(self) -> str:
-        names = [self.other.name, self.first.name]
+        names = [self.first.name, self.other.name]
         if self.first.root and self.other.root and self.first.root != self.other.root:
-            names = [_locate_model(self.other), _locate_model(self.first)]
-        differences = sorted(self.conflict.differences, key=lambda difference: difference.is_correction)
-        if not differences[0].is_correction:
-            return f"{' and '.join(names)} differ in their {describe_difference(differences[0])}"
+            names = [_locate_model(self.first), _locate_model(self.other)]
+        difference = min(self.conflict.differences, key=lambda one: one.is_correction)
+        if not difference.is_correction:
+            in_order = difference._replace(first=difference.other, other=difference.first)
+            return f"{' and '.join(names)} differ in their {describe_difference(in_order)}"
         text = f"{' and '.join(names)} were decoded with different corrections"
         return text if self.conflict.is_proven else f"{text}, whose effect cannot be checked without the videos"
 
@@ -147,15 +148,21 @@ def find_common_provenance(examples: Sequence[Example], policy: Policy = COMBINE
 
 
 def _fill_in_unknown(examples: Sequence[Example]) -> Sequence[Example]:
-    """Give arrays without metadata the settings of the other outputs, but the reference tool's range."""
+    """Give arrays without metadata the settings of their folder's other outputs, but the reference tool's range."""
     known = [example for example in examples if example.provenance.is_known]
-    if len(known) in (0, len(examples)):
+    if len(known) in (0, len(examples)) or known[0].root is None:
         return examples
-    provenance = known[0].provenance
+    provenance, folder = known[0].provenance, _locate_model(known[0])
     inputs = {name: value for name, value in MODEL_INPUTS.get(provenance.feature, {}).items() if name != "frame_step"}
     assumed = replace(provenance, settings=provenance.settings | inputs) if provenance.code is None else provenance
-    unknown = next(example for example in examples if not example.provenance.is_known)
-    return [*known, Example.from_provenance(unknown.name, assumed)]
+    entry = Example.from_provenance("", assumed).entry
+    return [
+        one._replace(entry=entry) if not one.provenance.is_known and _is_in(one, folder) else one for one in examples
+    ]
+
+
+def _is_in(example: Example, folder: str) -> bool:
+    return example.output is not None and display_location(example.output.files[0]).startswith(folder)
 
 
 def _warn_about_other_scheme(examples: Sequence[Example]) -> None:

@@ -20,6 +20,6 @@ MEASURE: Policy = ADD_TO_FOLDER | {Effect.ASSUMED, Effect.ROUNDING}
 # A command combines the embeddings of several videos, also from several folders.
 COMBINE: Policy = MEASURE | {Effect.STEPS}
 # A model embeds a query for saved features.
-EMBED_QUERY: Policy = COMBINE | {Effect.SAMPLING}
+EMBED_QUERY: Policy = COMBINE | {Effect.SAMPLING, Effect.SCALE}
 # Embeddings come from the same layer of the same weights.
 SAME_SPACE: Policy = frozenset(Effect) - {Effect.SPACE}

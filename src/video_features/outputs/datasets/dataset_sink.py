@@ -23,6 +23,7 @@ from ..base import BareArrays, ExistingOutput, SinkResult, write_copy
 from ..buffers import Staging
 from ..checksums import checksum_features, checksum_texts
 from ..comparison.differences import diff
+from ..comparison.explain import CONFLICT_HINTS
 from ..file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, get_model_folder
 from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
@@ -103,7 +104,7 @@ class DatasetSink:
                     saved_video.entry.dtype,
                     dtype=dtype,
                 ),
-                hints=["choose another output folder"],
+                hints=[CONFLICT_HINTS],
             )
         if self.format.commit is None:  # only a format with a manifest, such as Lance, needs one schema for all shards
             return

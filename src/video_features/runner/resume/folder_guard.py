@@ -94,10 +94,10 @@ class FolderGuard:
         markers = self._read_markers()
         if self._has_all_remote_sidecars() and self._is_sample_settled():
             return
-        findings = self._survey(is_first=True)
-        if findings.is_mixing and self._run.overwrite and self._read_ahead is not None:
-            self._inputs = self._read_ahead()
         try:
+            findings = self._survey(is_first=True)
+            if findings.is_mixing and self._run.overwrite and self._read_ahead is not None:
+                self._inputs = self._read_ahead()
             self._refuse_unless_replaceable(findings)
         except OutputError:
             if self._only_skips():
@@ -106,6 +106,9 @@ class FolderGuard:
         self._seen_markers = markers
         if self._run.overwrite and (findings.differing or findings.is_mixing):
             self._pending = findings
+            for model, output, _ in findings.differing:
+                if output.entry.names_video:
+                    self._decider.set_aside[model.extractor.name, output.name] = output.entry
 
     def list_pending(self) -> list[SavedOutput]:
         """Return the outputs that `overwrite` will set aside."""
@@ -174,7 +177,7 @@ class FolderGuard:
             outside = [output for output in outputs if self._inputs.leaves_out(output)]
         if outside or not self._run.overwrite or self._inputs is None:
             differing = [one for one in findings.differing if is_finished(one.output)]
-            raise explain_refusal(self._storage, findings.models, differing, findings.leftovers, outside)
+            raise explain_refusal(self._storage, findings.models, differing, findings.leftovers, outside, self._inputs)
 
     def _survey(self, *, is_first: bool = False) -> _Findings:
         survey = FolderSurvey(self._decider, self._inputs)

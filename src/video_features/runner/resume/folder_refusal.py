@@ -10,7 +10,7 @@ from pathlib import Path
 from ...errors import FolderConflictError, escape_unprintable, pluralize
 from ...messages import Hint, Message, Setting, Way, join_messages
 from ...outputs.comparison.comparer import Conflict
-from ...outputs.comparison.explain import OTHER_FOLDER_HINT, OVERWRITE_HINT, RECOMPUTE_HINT
+from ...outputs.comparison.explain import CONFLICT_HINTS, OTHER_FOLDER_HINT, OVERWRITE_HINT, RECOMPUTE_HINT
 from ...outputs.comparison.one_kind import Mixture
 from ...outputs.readers.base import SavedOutput
 from ...outputs.set_aside import Leftovers
@@ -18,6 +18,7 @@ from ...storage import Storage, open_storage
 from ...storage.paths.locations import Location, display_location, parse_location
 from .folder_survey import DifferingOutput, ModelFolder, is_decoded_alike
 from .resume_options import find_way_to_resume
+from .run_inputs import RunInputs
 
 MAX_LISTED_REASONS = 5
 MAX_ADDED_INPUTS = 5  # in a suggested command
@@ -30,6 +31,7 @@ def explain_refusal(
     differing: Sequence[DifferingOutput],
     leftovers: Mapping[ModelFolder, Leftovers],
     outside: Sequence[SavedOutput],
+    inputs: RunInputs | None,
 ) -> FolderConflictError:
     """List what differs, and how many outputs it affects.
 
@@ -53,10 +55,14 @@ def explain_refusal(
         if leftovers.get(model):
             lines.append(_format_item(sorted(leftovers[model]), "a run with other settings has left unfinished"))
     if outside:
-        verb = "video is" if len(outside) == 1 else "videos are"
-        lines.append(f"{len(outside)} of their {verb} not among the inputs, such as {outside[0].source}")
+        verb = "is" if len(outside) == 1 else "are"
+        lines.append(f"{len(outside)} of their videos {verb} not among the inputs, such as {outside[0].source}")
         lines[-1] = escape_unprintable(lines[-1])
-    ways = _list_ways(storage.root, models, differing, reasons, outside)
+    ways: list[Way] = []
+    if not any(isinstance(model.saved_kind, Mixture) for model in models):  # otherwise, no options suit all outputs
+        ways += filter(None, [_find_way_to_resume(models, differing, inputs), *_list_special_ways(reasons)])
+    ways.append(Way(OTHER_FOLDER_HINT, (Setting("output_path", _choose_new_folder(storage.root)),)))
+    ways.append(_find_way_to_overwrite(outside))
     groups_of_hints = dict.fromkeys(group for reason in reasons for group in reason.hints)
     notes = [group for group in groups_of_hints if {OVERWRITE_HINT, RECOMPUTE_HINT}.isdisjoint(group)]
     return FolderConflictError(join_messages("\n", lines), ways, hints=notes)
@@ -87,31 +93,18 @@ def _format_item(names: Sequence[str], cause: str) -> Message:
     return item.map_text(escape_unprintable)
 
 
-def _list_ways(
-    root: Location,
-    models: Sequence[ModelFolder],
-    differing: Sequence[DifferingOutput],
-    reasons: Sequence[Message],
-    outside: Sequence[SavedOutput],
-) -> list[Way]:
-    ways = []
-    is_one_kind = not any(isinstance(model.saved_kind, Mixture) for model in models)
-    if is_one_kind:
-        resuming = _find_way_to_resume(models, differing)
-        if resuming is not None:
-            ways.append(resuming)
-        alternatives = (
-            hint for reason in reasons for group in reason.hints if OVERWRITE_HINT in group for hint in group
-        )
-        for hint in dict.fromkeys(alternatives):
-            if hint not in (OTHER_FOLDER_HINT, OVERWRITE_HINT):
-                ways.append(Way(hint, _list_complete_settings(hint)))
-    ways.append(Way(OTHER_FOLDER_HINT, (Setting("output_path", _choose_new_folder(root)),)))
+def _list_special_ways(reasons: Sequence[Message]) -> list[Way]:
+    """Return what the reasons offer besides another folder and `overwrite`, such as `assume_unchanged`."""
+    hints = (hint for reason in reasons for group in reason.hints if OVERWRITE_HINT in group for hint in group)
+    return [Way(hint, _list_complete_settings(hint)) for hint in dict.fromkeys(hints) if hint not in CONFLICT_HINTS]
+
+
+def _find_way_to_overwrite(outside: Sequence[SavedOutput]) -> Way:
     overwrite = (Setting("overwrite", True),)
     if not outside:
-        return [*ways, Way(OVERWRITE_HINT, overwrite)]
+        return Way(OVERWRITE_HINT, overwrite)
     paths = _list_inputs_for(outside)
-    return [*ways, Way(ALL_VIDEOS_HINT, overwrite, inputs=paths) if paths else Way(ALL_VIDEOS_HINT)]
+    return Way(ALL_VIDEOS_HINT, overwrite, inputs=paths) if paths else Way(ALL_VIDEOS_HINT)
 
 
 def _list_complete_settings(hint: Hint) -> tuple[Setting, ...]:
@@ -120,7 +113,9 @@ def _list_complete_settings(hint: Hint) -> tuple[Setting, ...]:
     return settings if all(setting.value is True for setting in settings) else ()
 
 
-def _find_way_to_resume(models: Sequence[ModelFolder], differing: Sequence[DifferingOutput]) -> Way | None:
+def _find_way_to_resume(
+    models: Sequence[ModelFolder], differing: Sequence[DifferingOutput], inputs: RunInputs | None
+) -> Way | None:
     """Return the options with which every model of the run continues its folder, if there are any."""
     conflicts = [(one.model, one.reason) for one in differing if one.output.entry.kind_text]
     if not all(isinstance(reason, Conflict) for _, reason in conflicts):  # no options mend a defect
@@ -133,7 +128,7 @@ def _find_way_to_resume(models: Sequence[ModelFolder], differing: Sequence[Diffe
         if not any(one.model is model for one in differing):
             unchanged.append(model.extractor.settings)
             continue
-        options = model.settings.find_resume_options(model.saved_kind, keeps_decoding=is_decoded_alike(model))
+        options = model.settings.find_resume_options(model.saved_kind, keeps_decoding=is_decoded_alike(model, inputs))
         if options is None:
             return None
         all_options.append(options)

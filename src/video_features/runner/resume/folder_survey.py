@@ -8,17 +8,17 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import cached_property
+from functools import cached_property, partial
 from typing import NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ...errors import VideoFeaturesError, pluralize
 from ...extraction import ExtractorCore
 from ...messages import AnyHint, Message, to_message
-from ...outputs.comparison.comparer import Conflict
+from ...outputs.comparison.comparer import Comparer, Conflict
 from ...outputs.comparison.differences import diff
 from ...outputs.comparison.explain import CONFLICT_HINTS
-from ...outputs.comparison.one_kind import Example, ExampleComparer, Mixture, find_kind
+from ...outputs.comparison.one_kind import Mixture, find_kind
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.provenance import Provenance
 from ...outputs.readers.base import CatalogedFeatures, SavedOutput
@@ -225,14 +225,19 @@ class FolderSurvey:
         return Message("has no metadata, and does not match ({})", mismatches[0], hints=hints)
 
 
-def is_decoded_alike(model: ModelFolder) -> bool:
+def is_decoded_alike(model: ModelFolder, inputs: RunInputs | None) -> bool:
     """Return whether a quick check shows that resuming needs no option that turns the corrections off."""
     saved = model.saved_kind
     if len(model.with_metadata) > MAX_QUICKLY_CHECKED or model.reference_arrays or not isinstance(saved, Provenance):
         return False
     corrections = {one.name: one.other for one in diff(saved, model.provenance) if one.is_correction}
-    comparer = ExampleComparer(replace(saved, settings=saved.settings | corrections), model.settings.policy)
-    return comparer.find_first(map(Example.from_output, filter(is_finished, model.with_metadata))) is None
+    resumed = replace(saved, settings=saved.settings | corrections)
+    comparer = Comparer(resumed, model.settings.policy, model.settings.verdicts)
+    for task, outputs in iter_saved_videos(filter(is_finished, model.with_metadata), inputs):
+        open_video = None if task is None else partial(task.open_file, outputs[0].entry.get_source_field("fps"))
+        if any(comparer.find_conflict(output.entry, open_video) for output in outputs):
+            return False
+    return True
 
 
 class _Progress:

@@ -35,6 +35,7 @@ class SettingsCheck:
         self.provenance = provenance
         self.requested = requested
         self.policy = policy
+        self.verdicts = verdicts
         self._own_names = set[str]()
         if requested is not None:
             self._own_names = {name for name in provenance.settings if is_shadowed(requested.settings, name)}

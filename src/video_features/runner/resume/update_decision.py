@@ -72,6 +72,7 @@ from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
 from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import may_have_default_name
 from ...outputs.readers.videos.saved_videos import (
@@ -213,6 +214,8 @@ class UpdateDecider:
             for extractor in context.extractors
         }
         self.unchanged = UnchangedOutputs(context, self.settings_checks, self.defects)
+        # The outputs that `overwrite` has moved away, by extractor name and output name.
+        self.set_aside: dict[tuple[str, str], CatalogEntry] = {}
 
     @property
     def reuses_copies(self) -> bool:
@@ -253,7 +256,19 @@ class UpdateDecider:
                 cells=add_file_cells(task.video.columns, task.fingerprint.identity),
                 has_id=task.video.id is not None and not task.video.is_in_memory,
             )
+            old = self.set_aside.get((extractor.name, task.name))
+            if old is not None and actions[extractor.name].reason == NO_OUTPUTS:
+                actions[extractor.name] = self._continue_set_aside(actions[extractor.name], old, task, source)
         return actions
+
+    def _continue_set_aside(self, action: Action, old: CatalogEntry, task: Task, source: SourceMetadata) -> Action:
+        """Give an EXTRACT the history of the video's output that was set aside."""
+        saved = self.fingerprints.complete(old.to_metadata().source)
+        match = compare_sources(saved, source, task.fingerprint)
+        if match not in (*SAME_CONTENT, SourceMatch.CHANGED):
+            return action
+        action = replace(action, reason="overwriting: its output has other values", match=match)
+        return _with_known_paths(action, saved, source.path, task.fingerprint, task.name)
 
     def _get_requested(self, extractor: ExtractorCore) -> RequestedSettings:
         prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
