@@ -94,7 +94,7 @@ def test_status_names_time_ranges_and_changed_videos():
 def test_conflict_first_offers_the_settings_that_resume(first, second, advice):
     Path("mine.py").write_text(MODEL)
     check_line(f"extract {first} v -o out")
-    assert f"To go on:\n  - {advice} to resume:\n" in check_line(f"extract {second} v -o out", 1)
+    assert re.search(rf"[-;] {re.escape(advice)} to resume", check_line(f"extract {second} v -o out", 1))
     for step in advice.split(" and "):
         verb, option = step.split(" ", 1)
         second = f"{second} {option}" if verb == "set" else re.sub(rf"{option}( \d+)?", "", second)

@@ -12,9 +12,11 @@ import pytest
 
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.models import transparent_models
+from support.platforms import SYMLINKS_NEED_PRIVILEGE, skip_on_windows
 from support.running import check_line, extract_all, run_cli
 from support.stress.changing_settings import check_sequence
 from video_features import (
+    Video,
     classify,
     compare,
     convert,
@@ -31,6 +33,8 @@ from video_features import (
 from video_features.cli import reference
 from video_features.errors import OutputError
 from video_features.outputs.file_sink import FileSink
+from video_features.runner.job import Job
+from video_features.runner.request import Request
 
 AS_STORED = {"as_stored": True, "colors": "bt601"}
 RUN = "extract pixels v -o out --runtime torch"
@@ -85,6 +89,7 @@ def test_only_outputs_without_a_video_stay_aside(old, new, caplog):
     assert f"{folder} keeps 1 old output" in caplog.text
     assert [features.name for features in iter_features(folder)] == ["a"]
     assert np.array_equal(load_features(folder, video="a").embeddings, saved)
+    assert "would remove a (pixels)" in check_line(f"{RUN} --fps 4 --format {new} --dtype float16 --prune --dry-run")
     run(fps=4, format=new, dtype="float16", prune=True)
     assert not list(iter_features(folder))
 
@@ -110,6 +115,90 @@ def test_namesake_does_not_delete_the_output_of_a_missing_video():
     run("w", fps=4, overwrite=True)
     (folder,) = Path("out/.replaced").iterdir()
     assert load_features(folder).source == str(Path("v/a.mp4").resolve())
+
+
+@needs_ffmpeg
+def test_later_video_at_the_same_path_does_not_delete_an_old_output():
+    write("ab")
+    run(fps=2)
+    Path("v/a.mp4").unlink()
+    run(fps=4, overwrite=True)
+    write("c")
+    Path("v/c.mp4").rename("v/a.mp4")
+    assert run(fps=4)["a"] == "done"
+    assert [path.name for path in Path("out/.replaced").rglob("*_pixels.npy")] == ["a_pixels.npy"]
+
+
+@needs_ffmpeg
+def test_users_own_arrays_stay_beside_an_interrupted_write():
+    write("ab")
+    run(fps=2)
+    Path("out/pixels/b_pixels.json").unlink()
+    own = [Path("out/pixels/b_labels.npy"), Path("out/pixels/b_pixels_pca.npy")]
+    for path in own:
+        np.save(path, [1, 2])
+    run(fps=4, overwrite=True)
+    assert all(path.exists() for path in own) and not Path("out/.replaced").exists()
+
+
+@needs_ffmpeg
+@skip_on_windows(SYMLINKS_NEED_PRIVILEGE)
+def test_unfetched_arrays_stay_with_their_sidecar():
+    write("ab")
+    run(fps=2)
+    Path("v/a.mp4").unlink()
+    Path("out/pixels/a_pixels.npy").rename("elsewhere")
+    Path("out/pixels/a_pixels.npy").symlink_to("../../object")
+    run(fps=4, overwrite=True)
+    Path("elsewhere").rename("object")
+    (folder,) = Path("out/.replaced").iterdir()
+    assert len(load_features(folder)) == 2 and list(stack_features("out").names) == [*"bbbb"]
+
+
+@needs_ffmpeg
+def test_two_tracks_under_two_ids_are_two_videos():
+    write("ab")
+    ffmpeg("-i", "v/a.mp4", "-i", "v/b.mp4", "-map", "0", "-map", "1", "-c", "copy", "both.mkv")
+    run()
+    for stream in "01":
+        run([Video("both.mkv", id=f"cam{stream}")], video_stream=stream)
+    index = open_index("out")
+    for name, camera in (("a", "cam0"), ("b", "cam1")):
+        assert np.array_equal(index.load(camera).embeddings, index.load(name).embeddings)
+
+
+@needs_ffmpeg
+def test_job_that_is_refused_does_not_stop_the_other():
+    write("abc")
+    save = FileSink.write
+    prepared = []
+
+    def prepare_the_other_job(sink, *arguments):
+        if not prepared:
+            prepared.append(
+                Job(Request.from_settings("pixels", {"output_path": "out", "runtime": "torch", "fps": 4}, ["v/c.mp4"]))
+            )
+        return save(sink, *arguments)
+
+    first = iter(extract(["v/a.mp4", "v/b.mp4"], "pixels", output="out", runtime="torch", fps=2))
+    with mock.patch.object(FileSink, "write", prepare_the_other_job):
+        next(first)
+    with pytest.raises(OutputError, match="fps was 2 and is 4"):
+        list(prepared[0].outcomes())
+    assert [outcome.status for outcome in first] == ["done"]
+
+
+@needs_ffmpeg
+def test_advice_adds_the_folder_of_an_earlier_run():
+    write("ab", folder="v/x")
+    write("ac", folder="v/y")
+    run(recursive=True, fps=2)
+    write("d", folder="w")
+    refusal = check_line("extract pixels w -o out --runtime torch --fps 4 --overwrite", exit_code=1)
+    assert run_cli(*shlex.split(refusal.splitlines()[-1])[1:]).exit_code == 0
+    stacked = stack_features("out")
+    assert len(stacked.embeddings) == 20 and not Path("out/.replaced").exists()
+    assert {"x/a", "x/b", "y/a", "y/c"} < {name.removeprefix("v/") for name in stacked.names}
 
 
 @needs_ffmpeg

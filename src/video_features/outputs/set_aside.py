@@ -17,12 +17,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import cached_property, partial
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from .._utils.logs import log_and_ignore
 from ..errors import OutputError, WriteError
 from ..media.identification.fingerprint import is_same_content
 from ..storage import Storage
+from ..storage.file_versions import is_unchanged
 from ..storage.locks.folder_lock import folder_lock
 from ..storage.owned_files import EDITED_SUFFIX, choose_free_suffix, warn_about_set_aside
 from ..storage.paths.locations import Location, display_location
@@ -36,7 +37,7 @@ from .readers.base import SavedOutput
 from .readers.caching.cached_folder import CachedFolder
 from .readers.layouts.dataset_outputs import DatasetOutput
 from .readers.layouts.discovery import list_subfolder_outputs
-from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS
+from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS, ReferenceOutput
 from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
 from .readers.videos.name_origins import may_have_default_name
 
@@ -86,18 +87,31 @@ def list_leftovers(storage: Storage, model_folder: str, feature: str, outputs: I
     return leftovers
 
 
-def set_aside(storage: Storage, model_folder: str, outputs: Sequence[SavedOutput], leftovers: Leftovers) -> Location:
+def select_arrays(leftovers: Leftovers, keys: Collection[str]) -> Leftovers:
+    """Keep the files of a model's own arrays. Others are the user's, such as `a_labels.npy`."""
+    selected = {}
+    for name, files in leftovers.items():
+        stems = {f"{posixpath.basename(name)}_{key}" for key in keys}
+        selected[name] = [file for file in files if PurePosixPath(file).stem in stems]
+    return selected
+
+
+def set_aside(storage: Storage, model_folder: str, outputs: Sequence[SavedOutput], leftovers: Leftovers) -> str:
     """Move outputs into a new dated folder, and return it. Hold `lock_model_folder`. Raises OutputError.
 
     An output that another job has moved or rewritten since it was listed stays where it is.
     """
     target = _choose_target(storage, model_folder)
+    if any(isinstance(output, ReferenceOutput) for output in outputs):  # they have no sidecar to check
+        now = list_subfolder_outputs(storage.root, model_folder)
+        names = {(output.name, output.feature) for output in now if isinstance(output, ReferenceOutput)}
+        outputs = [one for one in outputs if not isinstance(one, ReferenceOutput) or (one.name, one.feature) in names]
     with_files = [output for output in outputs if not isinstance(output, DatasetOutput)]
     list(storage.map(partial(_move_output, storage, target), with_files))
     list(storage.map(partial(_move_files, storage, target), leftovers.values()))
     for (folder, format), in_dataset in _group_by_dataset(storage, outputs).items():
         _move_from_dataset(ShardedDataset(storage, folder, format), folder, target, in_dataset)
-    return storage.location(target)
+    return target
 
 
 def _choose_target(storage: Storage, model_folder: str) -> str:
@@ -135,6 +149,7 @@ def _list_files(storage: Storage, output: SavedOutput) -> list[str]:
     files = [_to_name(storage, file) for file in output.files]
     if isinstance(output, SidecarOutput):
         sidecar, *others = files
+        others += map(output.folder.path, output.broken_links)
         return [*(file for file in others if not is_foreign_bundle(storage, file)), sidecar]
     return files
 
@@ -175,9 +190,15 @@ def list_replaced_folders(storage: Storage) -> list[str]:
 
 
 class ReplacedOutputs:
-    """The outputs of one model that are in one dated folder. They are listed on first use."""
+    """The outputs of one model that are in one dated folder. They are listed on first use.
 
-    def __init__(self, storage: Storage, dated_folder: str, model_folder: str) -> None:
+    Args:
+        is_own: Whether this run has set them aside. Only then does a video with new content supersede the old one.
+    """
+
+    def __init__(self, storage: Storage, dated_folder: str, model_folder: str, *, is_own: bool = False) -> None:
+        self._is_own = is_own
+        self._has_removed = False
         self.location = storage.location(dated_folder)
         self._storage = storage
         self._dated_folder = dated_folder
@@ -186,11 +207,16 @@ class ReplacedOutputs:
         self._due_in_datasets: list[SavedOutput] = []
 
     def count_finished(self) -> int:
-        return len(list_subfolder_outputs(self._storage.root, self._folder))
+        return len(self._list(with_unfinished=False))
 
     @cached_property
     def _outputs(self) -> list[SavedOutput]:
-        return list_subfolder_outputs(self._storage.root, self._folder, with_unfinished=True)
+        return self._list(with_unfinished=True)
+
+    def _list(self, *, with_unfinished: bool) -> list[SavedOutput]:
+        with log_and_ignore(OutputError, log, "Cannot list %s", self._folder):  # it may be another user's
+            return list_subfolder_outputs(self._storage.root, self._folder, with_unfinished=with_unfinished)
+        return []
 
     @cached_property
     def _by_name_or_path(self) -> dict[str, list[SavedOutput]]:
@@ -211,13 +237,28 @@ class ReplacedOutputs:
         candidates = dict.fromkeys(output for key in keys for output in self._by_name_or_path.get(key, ()))
         with log_and_ignore(OutputError, log, "Keeping the old output of %s", name):
             for output in candidates:
-                if not _is_superseded(output, name, source):
+                if not self._is_superseded(output, name, source):
                     continue
+                self._has_removed = True
                 if isinstance(output, DatasetOutput):
                     self._due_in_datasets.append(output)
                 else:
                     self._remove_files(output)
-            self._storage.remove(self._leftovers.get(name, ()))
+            if name in self._leftovers:
+                self._storage.remove(self._leftovers[name])
+                self._has_removed = True
+
+    def _is_superseded(self, old: SavedOutput, name: str, new: SourceMetadata) -> bool:
+        """Return whether an old output is of the video that now has the output `name`. In doubt, it is not."""
+        if not old.entry.names_video:  # the reference tool's arrays
+            return old.name == name
+        source = old.metadata.source
+        has_same_path = not set(source.known_paths).isdisjoint(new.known_paths)
+        has_same_content = is_same_content(source, new) or (source.path == new.path and is_unchanged(source, new))
+        if old.name == name:
+            return has_same_content or (has_same_path and self._is_own)
+        # Another name may be the user's backup, or the ID of another region.
+        return has_same_path and has_same_content and source.has_segment(new.segment) and may_have_default_name(old)
 
     def _remove_files(self, output: SavedOutput) -> None:
         """Remove an output. Its edited files return to the model's folder, as `NAME.edited`."""
@@ -236,7 +277,7 @@ class ReplacedOutputs:
 
     def finish(self, lease_seconds: float) -> None:
         """Delete the superseded outputs in datasets, and then the folders that are empty."""
-        if not self._outputs and not self._leftovers and not isinstance(self.location, Path):
+        if not self._has_removed and not self._is_own:
             return
         with lock_model_folder(self._storage, self._model_folder, lease_seconds):
             for (folder, format), outputs in _group_by_dataset(self._storage, self._due_in_datasets).items():
@@ -244,19 +285,6 @@ class ReplacedOutputs:
             self._due_in_datasets = []
             if isinstance(self.location, Path):
                 _remove_empty_folders(self.location / self._model_folder, until=self.location.parent.parent)
-
-
-def _is_superseded(old: SavedOutput, name: str, new: SourceMetadata) -> bool:
-    """Return whether an old output is of the video that now has the output `name`. In doubt, it is not."""
-    if not old.entry.names_video:  # the reference tool's arrays
-        return old.name == name
-    source = old.metadata.source
-    has_same_path = not set(source.known_paths).isdisjoint(new.known_paths)
-    if old.name == name:
-        return has_same_path or is_same_content(source, new)
-    # Another name may be the user's backup, or the ID of another region.
-    is_renamed = has_same_path and source.has_segment(new.segment) and is_same_content(source, new)
-    return is_renamed and may_have_default_name(old)
 
 
 def _remove_from_dataset(dataset: ShardedDataset, outputs: Collection[DatasetOutput]) -> None:

@@ -171,13 +171,17 @@ def _replace_all(
     """Set the `differing` outputs aside, convert, and delete each old output that has got a new one."""
     storage = sink.storage
     assert storage is not None
+    own_folders = set[str]()
     for of_model in _group_by_label(differing).values():
         model_folder = get_model_folder(of_model[0].provenance)
         with lock_model_folder(storage, model_folder, run.claim_seconds):
-            set_aside(storage, model_folder, of_model, {})
+            own_folders.add(set_aside(storage, model_folder, of_model, {}))
     dated_folders = list_replaced_folders(storage)
     replaced = {
-        label: [ReplacedOutputs(storage, dated, get_model_folder(first.provenance)) for dated in dated_folders]
+        label: [
+            ReplacedOutputs(storage, dated, get_model_folder(first.provenance), is_own=dated in own_folders)
+            for dated in dated_folders
+        ]
         for label, (first, *_) in _group_by_label(outputs).items()
     }
     with closing(_convert_all(outputs, sink, run)) as outcomes:

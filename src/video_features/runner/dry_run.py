@@ -49,6 +49,7 @@ from .resume.folder_guard import FolderGuard
 from .resume.known_videos import count_missing
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
+from .resume.replaced_removals import decide_replaced_removals
 from .resume.saved_episodes import SurplusOutputs, keep_saved_ranges, list_datasets
 from .resume.unverified_outputs import UnverifiedOutputsNotice
 from .resume.update_decision import (
@@ -317,13 +318,14 @@ class DryRun:
         """
         if not self.has_outputs:
             return [], 0, 0
-        self._folder.set_aside(self._set_aside)
         index = self._folder.open_index()
         pruned = []
         if self._run.prune:
             pruned = decide_removals(index, PruneScope(index, self._folders, self._run))
             pruned += decide_duplicate_removals(index, self._folder.context, self._videos, self._folders)
             index = self._simulate_removals(pruned, index)
+            for _, _, old in decide_replaced_removals(self._run, list_model_folders(self._extractors), self._folders):
+                pruned += old
             index.warn_about_deleted_from_copy()
         if datasets := list_datasets(self._videos):
             surplus = SurplusOutputs(datasets, index, self._run)
@@ -331,6 +333,9 @@ class DryRun:
             surplus.warn(episodes)
             index = self._simulate_removals(episodes, index)
             pruned += episodes
+        if self._set_aside:
+            self._folder.set_aside(self._set_aside)
+            index = self._folder.open_index()
         num_pruned = count_removed_videos(pruned)
         return [removal.reason for removal in pruned], count_missing(index, self._features), num_pruned
 

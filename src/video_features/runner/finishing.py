@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 from ..errors import VideoFeaturesError, pluralize
 from ..outputs.readers.videos.saved_videos import SavedSource
-from ..outputs.set_aside import list_replaced_folders
 from .benchmark_files import remove_benchmark_files, write_benchmark_files
 from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
 from .resume.known_videos import count_missing, open_run_index
 from .resume.prune_scope import PruneScope
+from .resume.replaced_removals import decide_replaced_removals
 from .resume.saved_episodes import SurplusOutputs
 from .resume.update_decision import (
     Removal,
@@ -32,7 +31,11 @@ def prune_outputs(prepared: PreparedRun) -> int:
     scope = PruneScope(index, prepared.inputs.folders, prepared.run)
     removals = decide_removals(index, scope)
     removals += decide_duplicate_removals(index, prepared.context, prepared.inputs.listed, prepared.inputs.folders)
-    removed = _remove(prepared, removals, scope.is_gone) + _prune_replaced(prepared)
+    removed = _remove(prepared, removals, scope.is_gone)
+    for dated_run, dated_scope, old in decide_replaced_removals(
+        prepared.run, prepared.model_folders, prepared.inputs.folders
+    ):
+        removed += remove_outputs(old, dated_scope.is_gone, dated_run)
     index.warn_about_deleted_from_copy()
     return count_removed_videos(removed)
 
@@ -46,19 +49,6 @@ def prune_or_report_episodes(prepared: PreparedRun) -> int:
         removed = _remove(prepared, surplus.decide_removals(), lambda source: True)  # the tables were just read
     surplus.warn(removed)
     return count_removed_videos(removed)
-
-
-def _prune_replaced(prepared: PreparedRun) -> list[Removal]:
-    """Remove the outputs of deleted videos that `overwrite` has set aside."""
-    storage = prepared.context.sink.storage
-    assert storage is not None
-    removed = []
-    for folder in list_replaced_folders(storage):
-        run = replace(prepared.run, output_path=storage.location(folder))
-        index = open_run_index(run, prepared.model_folders, with_unfinished=True)
-        scope = PruneScope(index, prepared.inputs.folders, run)
-        removed += remove_outputs(decide_removals(index, scope), scope.is_gone, run)
-    return removed
 
 
 def _remove(prepared: PreparedRun, removals: list[Removal], is_gone: Callable[[SavedSource], bool]) -> list[Removal]:

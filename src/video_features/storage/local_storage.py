@@ -180,9 +180,13 @@ class LocalStorage(Storage):
 
     def copy(self, name: str, target: str) -> None:
         source, copy = self._root / name, self._root / target
-        real_source = source.resolve(strict=True)  # a relative link would break in another folder
+        is_broken_link = self.is_broken_link(name)
+        real_source = source.resolve(strict=not is_broken_link)  # a relative link would break in another folder
         with translate_write_errors(copy.parent):
             copy.parent.mkdir(parents=True, exist_ok=True)
+            if is_broken_link:
+                copy.symlink_to(real_source)
+                return
         try:
             copy.hardlink_to(real_source)
         except OSError as error:  # exFAT and most FUSE mounts have no hard links

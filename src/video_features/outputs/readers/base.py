@@ -289,6 +289,10 @@ class CatalogedOutput(SavedOutput):
         return self.entry.kind.provenance.feature
 
     @property
+    def provenance(self) -> Provenance:
+        return self.entry.kind.provenance
+
+    @property
     def model_name(self) -> str:
         return self.entry.kind.provenance.model_name
 

@@ -271,7 +271,13 @@ def _get_sort_key(video: StackedVideo) -> tuple[str, float, list[tuple[int, str]
 
 
 def _describe_region(provenance: Provenance) -> str:
-    return str([value for name, value in provenance.concise_settings.items() if get_effect(name) is Effect.REGION])
+    return str(
+        [
+            value
+            for name, value in provenance.concise_settings.items()
+            if get_effect(name) in (Effect.REGION, Effect.SOURCE)
+        ]
+    )
 
 
 def _get_label(features: Features[Any]) -> str:

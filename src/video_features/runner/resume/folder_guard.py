@@ -12,10 +12,12 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import product
 
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, escape_unprintable, pluralize
 from ...extraction import ExtractorCore
+from ...extraction.stream import list_outputs
 from ...inputs.tasks import ArchiveTasks
 from ...messages import Message
 from ...outputs.comparison.policies import ADD_TO_FOLDER
@@ -25,12 +27,14 @@ from ...outputs.kind_marker import KindMarker
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.layouts.discovery import list_first_outputs, list_subfolder_outputs
+from ...outputs.readers.layouts.reference_outputs import NATIVE_ONLY_KEYS
 from ...outputs.set_aside import (
     Leftovers,
     ReplacedOutputs,
     list_leftovers,
     list_replaced_folders,
     lock_model_folder,
+    select_arrays,
     set_aside,
 )
 from ...results import Outcome
@@ -46,6 +50,7 @@ log = logging.getLogger(__name__)
 
 # A rerun that adds nothing to a folder in object storage reads only this many sidecars in advance.
 MAX_SAMPLED_OUTPUTS = 8
+TIME_KEYS = ("timestamps_ms", "fps", *NATIVE_ONLY_KEYS)
 
 
 @dataclass(frozen=True)
@@ -83,8 +88,8 @@ class FolderGuard:
         self._seen_markers: dict[KindMarker, bytes | None] | None = None  # as they were when the folder was compared
         self._pending: _Findings | None = None  # what `overwrite` sets aside
         self._has_entered = False
-        self.has_set_aside = False
-        self._created_markers: list[KindMarker] = []
+        self._replaced_markers: dict[KindMarker, bytes | None] = {}
+        self._own_folders = set[tuple[str, str]]()  # the dated folder and the model's folder of what was set aside
 
     def check(self) -> None:
         """Raise OutputError if the run would mix two kinds of value. Nothing is written but the `VerdictLog`."""
@@ -110,6 +115,10 @@ class FolderGuard:
                 if output.entry.names_video:
                     self._decider.set_aside[model.extractor.name, output.name] = output.entry
 
+    @property
+    def has_set_aside(self) -> bool:
+        return bool(self._own_folders)
+
     def list_pending(self) -> list[SavedOutput]:
         """Return the outputs that `overwrite` will set aside."""
         return [] if self._pending is None else [one.output for one in self._pending.differing]
@@ -124,22 +133,33 @@ class FolderGuard:
         if self._has_entered:
             return
         markers = self._read_markers()
-        if markers != self._seen_markers:  # another job has begun, or the folder has not been compared yet
-            self._clear(self._survey())
-        elif self._pending is not None:
+        others = {marker: kind for marker, kind in markers.items() if kind != marker.kind}
+        if self._pending is not None and markers == self._seen_markers:
             self._clear(self._pending)
-        others = [marker for marker, kind in markers.items() if kind != marker.kind]
+        elif markers != self._seen_markers or any(others.values()):  # another job may have saved outputs meanwhile
+            self._clear(self._survey())
+        self._replaced_markers = others
         for marker in others:
             self._storage.write(marker.name, marker.kind)
-        self._created_markers = [marker for marker in others if markers[marker] is None]
         if others:  # a job with another kind may have saved an output before it saw the marker
-            self._clear(self._survey())
+            try:
+                self._clear(self._survey())
+            except OutputError:
+                self.leave()
+                raise
         self._has_entered, self._pending = True, None
 
     def leave(self) -> None:
-        """Remove the markers that this run has created, after it has failed without any outcome."""
-        with log_and_ignore(OutputError, log, "Cannot remove the markers"):
-            self._storage.remove(marker.name for marker in self._created_markers if not marker.is_taken(self._storage))
+        """Put the markers back as they were, after this run has failed without saving anything."""
+        markers, self._replaced_markers = self._replaced_markers, {}
+        with log_and_ignore(OutputError, log, "Cannot restore the markers"):
+            for marker, previous in markers.items():
+                if marker.is_taken(self._storage):
+                    continue
+                if previous is None:
+                    self._storage.remove([marker.name])
+                else:
+                    self._storage.write(marker.name, previous)
 
     def _read_markers(self) -> dict[KindMarker, bytes | None]:
         return {marker: marker.read(self._storage) for marker in self._context.markers.values()}
@@ -161,11 +181,13 @@ class FolderGuard:
             folder = set_aside(self._storage, marker.model_folder, outputs, leftovers)
         if isinstance(sink, DatasetSink):
             sink.get_dataset(model.provenance).refresh()
-        self.has_set_aside = True
+        self._own_folders.add((folder, marker.model_folder))
         vars(self).pop("_replaced", None)
         count = pluralize(len(outputs) + len(leftovers), "old output")
         log.info(
-            "Moved %s to %s, until their videos have new ones", count, escape_unprintable(display_location(folder))
+            "Moved %s to %s, until their videos have new ones",
+            count,
+            escape_unprintable(display_location(self._storage.location(folder))),
         )
 
     def _refuse_unless_replaceable(self, findings: _Findings) -> None:
@@ -177,7 +199,9 @@ class FolderGuard:
             outside = [output for output in outputs if self._inputs.leaves_out(output)]
         if outside or not self._run.overwrite or self._inputs is None:
             differing = [one for one in findings.differing if is_finished(one.output)]
-            raise explain_refusal(self._storage, findings.models, differing, findings.leftovers, outside, self._inputs)
+            raise explain_refusal(
+                self._storage, findings.models, differing, findings.leftovers, outside, self._inputs, self._run
+            )
 
     def _survey(self, *, is_first: bool = False) -> _Findings:
         survey = FolderSurvey(self._decider, self._inputs)
@@ -226,7 +250,11 @@ class FolderGuard:
             return {}
         outputs = list_subfolder_outputs(self._storage.root, marker.model_folder, with_unfinished=True)
         leftovers = list_leftovers(self._storage, marker.model_folder, model.provenance.feature, outputs)
-        return {} if marker.read(self._storage) == marker.kind else leftovers
+        if marker.read(self._storage) == marker.kind:  # another job of this kind has begun to write
+            return {}
+        keys = {*TIME_KEYS, model.provenance.feature, *(stream.key for stream in list_outputs(model.extractor.streams))}
+        keys.update(key for output in model.with_metadata for key in output.entry.kind.arrays)
+        return select_arrays(leftovers, keys)
 
     @cached_property
     def _has_local_videos(self) -> bool:
@@ -279,10 +307,11 @@ class FolderGuard:
         folders = []
         with log_and_ignore(OutputError, log, "Cannot look for old outputs"):
             folders = list_replaced_folders(self._storage)
-        return {
-            name: [ReplacedOutputs(self._storage, folder, marker.model_folder) for folder in folders]
-            for name, marker in self._context.markers.items()
-        }
+        replaced: dict[str, list[ReplacedOutputs]] = {name: [] for name in self._context.markers}
+        for (name, marker), folder in product(self._context.markers.items(), folders):
+            is_own = (folder, marker.model_folder) in self._own_folders
+            replaced[name].append(ReplacedOutputs(self._storage, folder, marker.model_folder, is_own=is_own))
+        return replaced
 
     def note_outcome(self, outcome: Outcome) -> None:
         """Delete the old outputs of a video that is finished."""

@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
+import logging
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
 from itertools import count
 from pathlib import Path
 
-from ...errors import FolderConflictError, escape_unprintable, pluralize
+from ..._utils.logs import log_and_ignore
+from ...errors import FolderConflictError, OutputError, escape_unprintable, pluralize
+from ...media.video_spec import Video
 from ...messages import Hint, Message, Setting, Way, join_messages
 from ...outputs.comparison.comparer import Conflict
 from ...outputs.comparison.explain import CONFLICT_HINTS, OTHER_FOLDER_HINT, OVERWRITE_HINT, RECOMPUTE_HINT
 from ...outputs.comparison.one_kind import Mixture
 from ...outputs.readers.base import SavedOutput
+from ...outputs.readers.videos.expected_videos import has_scanned
+from ...outputs.run_log import RunLog
 from ...outputs.set_aside import Leftovers
+from ...settings import RunSettings
 from ...storage import Storage, open_storage
 from ...storage.paths.locations import Location, display_location, parse_location
 from .folder_survey import DifferingOutput, ModelFolder, is_decoded_alike
 from .resume_options import find_way_to_resume
 from .run_inputs import RunInputs
+
+log = logging.getLogger(__name__)
 
 MAX_LISTED_REASONS = 5
 MAX_ADDED_INPUTS = 5  # in a suggested command
@@ -32,6 +40,7 @@ def explain_refusal(
     leftovers: Mapping[ModelFolder, Leftovers],
     outside: Sequence[SavedOutput],
     inputs: RunInputs | None,
+    run: RunSettings,
 ) -> FolderConflictError:
     """List what differs, and how many outputs it affects.
 
@@ -61,8 +70,11 @@ def explain_refusal(
     ways: list[Way] = []
     if not any(isinstance(model.saved_kind, Mixture) for model in models):  # otherwise, no options suit all outputs
         ways += filter(None, [_find_way_to_resume(models, differing, inputs), *_list_special_ways(reasons)])
-    ways.append(Way(OTHER_FOLDER_HINT, (Setting("output_path", _choose_new_folder(storage.root)),)))
-    ways.append(_find_way_to_overwrite(outside))
+    if run.retry_failed:  # the command does not name all videos
+        ways += [Way(OTHER_FOLDER_HINT), Way(ALL_VIDEOS_HINT)]
+    else:
+        ways.append(Way(OTHER_FOLDER_HINT, (Setting("output_path", _choose_new_folder(storage.root)),)))
+        ways.append(_find_way_to_overwrite(storage.root, outside))
     groups_of_hints = dict.fromkeys(group for reason in reasons for group in reason.hints)
     notes = [group for group in groups_of_hints if {OVERWRITE_HINT, RECOMPUTE_HINT}.isdisjoint(group)]
     return FolderConflictError(join_messages("\n", lines), ways, hints=notes)
@@ -99,12 +111,24 @@ def _list_special_ways(reasons: Sequence[Message]) -> list[Way]:
     return [Way(hint, _list_complete_settings(hint)) for hint in dict.fromkeys(hints) if hint not in CONFLICT_HINTS]
 
 
-def _find_way_to_overwrite(outside: Sequence[SavedOutput]) -> Way:
-    overwrite = (Setting("overwrite", True),)
+def _find_way_to_overwrite(root: Location, outside: Sequence[SavedOutput]) -> Way:
+    """Add the videos that the run lacks as an earlier run was given them, so that they keep their names."""
+    overwrite = Setting("overwrite", True)
     if not outside:
-        return Way(OVERWRITE_HINT, overwrite)
-    paths = _list_inputs_for(outside)
-    return Way(ALL_VIDEOS_HINT, overwrite, inputs=paths) if paths else Way(ALL_VIDEOS_HINT)
+        return Way(OVERWRITE_HINT, (overwrite,))
+    sources = [output.metadata.source for output in outside if output.entry.names_video]
+    if len(sources) < len(outside) or not all(
+        one.is_local and not one.segment and one.default_name != "" for one in sources
+    ):
+        return Way(ALL_VIDEOS_HINT)  # they came from a table, or are unknown
+    with log_and_ignore(OutputError, log, "No earlier run is logged"):
+        for run in RunLog(root).list_runs():
+            if all(has_scanned(run, Video(source.path)) for source in sources):
+                recursive = [Setting("recursive", True)] if run.settings.recursive else []
+                return Way(ALL_VIDEOS_HINT, (overwrite, *recursive), inputs=tuple(map(str, run.folders)))
+    if len(outside) <= MAX_ADDED_INPUTS and all(output.name == Path(output.source).stem for output in outside):
+        return Way(ALL_VIDEOS_HINT, (overwrite,), inputs=tuple(dict.fromkeys(source.path for source in sources)))
+    return Way(ALL_VIDEOS_HINT)
 
 
 def _list_complete_settings(hint: Hint) -> tuple[Setting, ...]:
@@ -141,16 +165,3 @@ def _choose_new_folder(root: Location) -> str:
         name += "/features"
     candidates = (f"{name}-{number}" for number in count(2))
     return next(candidate for candidate in candidates if not open_storage(parse_location(candidate)).list_folder(""))
-
-
-def _list_inputs_for(outputs: Sequence[SavedOutput]) -> tuple[str, ...]:
-    """Return a few files that add the videos of these outputs to a run, or nothing if that takes a list or a table."""
-    if not all(output.entry.names_video and not output.entry.segment_key for output in outputs):
-        return ()
-    sources = [output.metadata.source for output in outputs]
-    if not all(source.is_local and source.default_name != "" for source in sources):
-        return ()
-    paths = dict.fromkeys(source.path for source in sources)
-    if len(paths) > MAX_ADDED_INPUTS:
-        paths = dict.fromkeys(str(Path(path).parent) for path in paths)
-    return tuple(paths) if len(paths) <= MAX_ADDED_INPUTS else ()

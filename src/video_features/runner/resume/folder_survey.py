@@ -68,7 +68,8 @@ class ModelFolder:
         if self.provenance.feature not in MODEL_DEFAULTS:
             return []
         folder = self.settings.model_folder
-        return [one for one in self.listed if isinstance(one, ReferenceOutput) and one.folder.name == folder]
+        in_folder = (one for one in self.listed if isinstance(one, ReferenceOutput) and one.folder.name == folder)
+        return [one for one in in_folder if one.feature == self.provenance.feature]  # not the user's `a_labels.npy`
 
     @cached_property
     def saved_kind(self) -> Provenance | Mixture | None:
@@ -92,7 +93,8 @@ class DifferingOutput(NamedTuple):
 
 
 def is_finished(output: SavedOutput) -> bool:
-    return not isinstance(output, SidecarOutput) or output.is_finished
+    """Return whether an output has all its arrays, if only as links whose content has not been fetched."""
+    return not isinstance(output, SidecarOutput) or output.is_finished or bool(output.broken_links)
 
 
 class FolderSurvey:

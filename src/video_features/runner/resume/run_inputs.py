@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from pathlib import Path
 
+from ..._utils.logs import log_and_ignore
+from ...errors import MediaError
 from ...inputs.tasks import ArchiveTasks, Task, iter_tasks
+from ...media import identify
+from ...media.file_kinds import VIDEO_SUFFIXES
 from ...media.identification.fingerprint import may_be_same_content
 from ...media.video_spec import Video
 from ...outputs.provenance import SourceMetadata
@@ -17,6 +23,8 @@ from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.locations import Location, is_redacted, is_remote
 from ...storage.paths.member_paths import get_holding_file
+
+log = logging.getLogger(__name__)
 
 
 @dataclass
@@ -34,6 +42,7 @@ class RunInputs:
     videos: Sequence[Video]
     folders: Sequence[Location]
     iter_groups: Callable[[], Iterable[Task | ArchiveTasks]]
+    _has_found_url: bool = False
 
     @cached_property
     def _tables(self) -> _TaskTables:
@@ -58,12 +67,12 @@ class RunInputs:
     def leaves_out(self, output: SavedOutput) -> bool:
         """Return whether an output's video may still exist, but would get no new output.
 
-        A local file that is deleted, unreadable or on an unmounted disk does not count.
+        A video that is deleted, unreadable or on an unmounted disk does not count.
         """
         if output.name in self._tables.by_name or output.name in self._tables.failing:
             return False
-        if not output.entry.names_video:
-            return True
+        if not output.entry.names_video:  # the reference tool's arrays have only the video's stem
+            return output.name in self._stems_beside_inputs
         source = output.metadata.source
         if source.path in self._tables.failing or get_holding_file(source.path) in self._tables.archives:
             return False
@@ -73,8 +82,26 @@ class RunInputs:
             if task.fingerprint.identity.address == path and source.has_segment(task.video.segment):
                 return False
         if not source.is_local:
-            return True
+            return is_remote(source.path) and self._may_be_online(source.path)  # an array is gone with its process
         return location.unchanged_path is not None or location.state is FileState.REPLACED
+
+    @cached_property
+    def _stems_beside_inputs(self) -> set[str]:
+        stems = set[str]()
+        for folder in {Path(task.video.path).parent for task in self._tables.by_name.values() if task.is_local}:
+            with log_and_ignore(OSError, log, "Cannot list %s", folder):
+                stems.update(path.stem for path in folder.iterdir() if path.suffix.lower() in VIDEO_SUFFIXES)
+        return stems
+
+    def _may_be_online(self, url: str) -> bool:
+        """One URL that answers stops the run, so the others need no request."""
+        if not self._has_found_url and not is_redacted(url):
+            try:
+                identify(url)
+            except MediaError:
+                return False
+        self._has_found_url = True
+        return True
 
 
 def iter_saved_videos(

@@ -51,6 +51,11 @@ class SidecarOutput(CatalogedOutput):
         return [join_location(self.folder.location, name) for name in (self.sidecar_name, *others)]
 
     @property
+    def broken_links(self) -> list[str]:
+        """The names of its files whose content has not been fetched, as with git-annex."""
+        return sorted(self.folder.broken_links & list_possible_files(self.entry))
+
+    @property
     def version(self) -> str:
         endings = list_array_endings(self.entry.kind.step_shapes, self.feature, self.format)
         names = [self.entry.stem + ending for ending in endings]

@@ -160,7 +160,7 @@ class RunGroup:
             lists_members = archive.path in containing_files
             if lists_members and (is_later or not has_outcome):
                 return True
-            if is_later and not has_outcome and _has_scanned(other_run, archive):  # the archive has no videos
+            if is_later and not has_outcome and has_scanned(other_run, archive):  # the archive has no videos
                 return True
         return False
 
@@ -262,7 +262,7 @@ class RunGroup:
             return True
         # Also ignore it if it was deleted after its extraction, or if a later run has scanned its folder.
         later_runs = takewhile(lambda other: other is not run, self.runs)
-        return _is_finished(self.get_latest_outcome(video)) or any(_has_scanned(later, video) for later in later_runs)
+        return _is_finished(self.get_latest_outcome(video)) or any(has_scanned(later, video) for later in later_runs)
 
     def _is_continued_in_copy(self, video: Video, run: RunMetadata) -> bool:
         """Return whether a later run had the input that corresponds to `video` in a copy of the project.
@@ -343,7 +343,7 @@ def _find_finished_in_place(
     return None
 
 
-def _has_scanned(run: RunMetadata, video: Video) -> bool:
+def has_scanned(run: RunMetadata, video: Video) -> bool:
     """Return whether a run has listed the folder that a video would be in."""
     subfolders = [relative_parent(folder, video.path) for folder in run.folders]
     if run.settings.recursive:

@@ -118,7 +118,9 @@ class OutputListing:
     def iter_repeated_outputs(self, label: str) -> Iterator[list[SavedOutput]]:
         """Yield the outputs of a model for each video that has several, as in two formats or two folders."""
         for position, groups in self._iter_grouped(self.lookup.list_contested()):
-            outputs = [output for output in groups.videos[position].all_outputs if output.model_label == label]
+            video = groups.videos[position]
+            outputs = [output for output in video.all_outputs if output.model_label == label]
+            outputs = [output for output in outputs if output.name not in video.former_names] or outputs
             if len(outputs) > 1 and groups.positions[outputs[0]] == position:
                 yield outputs
 

@@ -46,6 +46,8 @@ from .name_origins import (
 
 log = logging.getLogger(__name__)
 
+_SELECTING_EFFECTS = (Effect.REGION, Effect.SOURCE)  # under two IDs, they make two items of one video
+
 
 class FileState(Enum):
     """What is at a path now, compared with the file that an output has recorded."""
@@ -271,11 +273,9 @@ def get_file_key(output: SavedOutput) -> Hashable:
 
 
 def _is_region(output: SavedOutput) -> bool:
-    """Return whether an output holds a region of a video's frames, under an ID."""
-    return (
-        Effect.REGION in map(get_effect, output.metadata.provenance.concise_settings)
-        and find_given_id(output) is not None
-    )
+    """Return whether an output holds a region or a track of a video, under an ID."""
+    chosen = (name for name, value in output.metadata.provenance.concise_settings.items() if value is not None)
+    return any(get_effect(name) in _SELECTING_EFFECTS for name in chosen) and find_given_id(output) is not None
 
 
 def get_fingerprint(path: str) -> Fingerprint | None:
@@ -402,7 +402,7 @@ def _find_videos_with_several_rows(outputs: Iterable[SavedOutput]) -> set[tuple[
 
 
 def _find_videos_with_several_regions(outputs: Iterable[SavedOutput]) -> set[tuple[str, Segment | None]]:
-    """Return the (path, time range) of each video of which a model has seen different regions under different IDs."""
+    """Return the (path, time range) of each video of which a model has seen different regions or tracks under IDs."""
     first_outputs: dict[Hashable, SavedOutput] = {}
     found = set()
     for output in outputs:
@@ -412,7 +412,7 @@ def _find_videos_with_several_regions(outputs: Iterable[SavedOutput]) -> set[tup
             first = first_outputs.setdefault((video, output.model_label), output)
             if first.entry.stem != output.entry.stem:
                 differences = diff(first.metadata.provenance, metadata.provenance)
-                if any(difference.effect is Effect.REGION for difference in differences):
+                if any(difference.effect in _SELECTING_EFFECTS for difference in differences):
                     found.add(video)
     return found
 
