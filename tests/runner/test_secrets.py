@@ -7,6 +7,7 @@ import logging
 import re
 import shutil
 import socket
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -114,6 +115,19 @@ def test_tracebacks_expose_no_secret(server: str, tmp_path: Path, caplog: pytest
         result = CliRunner().invoke(cli, ["extract", "colour", *urls, "-o", str(tmp_path), "--device", "cpu", "-v"])
     assert "1 done, 0 skipped, 3 failed" in result.stderr and caplog.text.count("colour failed:\nTraceback") == 3
     assert not SECRET.search(result.output + caplog.text)
+
+
+def test_busy_server_behind_a_chained_url_exposes_no_secret(server: str, caplog: pytest.LogCaptureFixture) -> None:
+    with pytest.raises(MediaError) as raised:
+        remote_files.open_remote(f"zip://a.mp4::{server}/busy.zip?{QUERY}")
+    assert not SECRET.search(str(raised.value) + caplog.text)
+
+
+def test_signed_archive_opens_through_a_chained_url(tmp_path: Path) -> None:
+    with zipfile.ZipFile(tmp_path / "b.zip", "w") as archive:
+        archive.writestr("a.mp4", b"content")
+    with serving(lambda request: request.send_part((tmp_path / "b.zip").read_bytes())) as (url, _):
+        assert remote_files.read_remote(f"zip://a.mp4::{url}/b.zip?{QUERY}") == b"content"
 
 
 SESSION_PATHS = {  # {path: (output name, output name in 0.15)}

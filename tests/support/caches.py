@@ -14,6 +14,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from video_features.storage.http.hub_timeouts import cap_hub_timeouts
+
 # The processes of pytest-xdist inherit these two, since their environment is already that of the tests.
 FOLDER_VARIABLE = "TEST_CACHES"
 MACHINE_VARIABLE = "TEST_MACHINE_CACHES"
@@ -35,6 +37,7 @@ class Caches:
     """The caches of one pytest process. All start empty, and the Hub's is emptied again after each test."""
 
     def __init__(self) -> None:
+        cap_hub_timeouts()  # tests also call `huggingface_hub` and `transformers` directly
         self._owns_folder = FOLDER_VARIABLE not in os.environ
         if self._owns_folder:
             variables = {name: os.environ[name] for name in HUB_VARIABLES if name in os.environ}

@@ -10,6 +10,7 @@ from typing import Any
 from .._installation import suggest_extra
 from .._utils.logs import log_and_ignore
 from ..errors import VideoFeaturesError, format_exception, missing_extra_message, one_line_message
+from .http.hub_timeouts import cap_hub_timeouts
 from .paths.locations import display_location, is_http_url, is_remote
 
 log = logging.getLogger(__name__)
@@ -33,11 +34,14 @@ def open_filesystem(url: str, *, error: type[VideoFeaturesError]) -> tuple[Any, 
         raise error(missing_extra_message(f"{display_location(url)}: a URL", "remote")) from None
     # Schemes are case-insensitive, but fsspec rejects `HTTP://`.
     url = re.sub(r"^\w+:", lambda scheme: scheme[0].lower(), url)
+    cap_hub_timeouts()  # for hf://
     try:
         options = {}
         if is_http_url(url):
             options = _http_options()
             url = re.sub(r"\s", "%20", url)
+        elif inner_http := re.search(r"::(https?)://", url):
+            options = {inner_http[1]: _http_options()}
         is_chained = "://" in url.partition("::")[2]  # as in `zip://a.mp4::s3://bucket/b.zip`
         if is_chained or "::" not in url:
             opened: tuple[Any, str] = fsspec.url_to_fs(url, **options)
@@ -78,8 +82,9 @@ def _explain_socks_proxy(url: str) -> str:
 
 
 def _http_options() -> dict[str, Any]:
-    """Return the options for fsspec's HTTP file system: timeouts, proxies and certificates."""
+    """Return the options for fsspec's HTTP file system: timeouts, proxies, certificates and retries."""
     import aiohttp
+    from fsspec.implementations.http import HTTPFileSystem
     from yarl import URL as ParsedURL
 
     from .http.connection import get_proxy, ssl_context  # imports `ssl`, which local runs do not need
@@ -100,7 +105,11 @@ def _http_options() -> dict[str, Any]:
 
     limits = {"sock_connect": CONNECT_TIMEOUT_SECONDS, "sock_read": READ_TIMEOUT_SECONDS}
     # The default total timeout would abort long downloads after 5 minutes.
-    return {"timeout": aiohttp.ClientTimeout(total=None, **limits), "client_kwargs": {"request_class": Request}}
+    timeout = aiohttp.ClientTimeout(total=None, **limits)
+    options: dict[str, Any] = {"timeout": timeout, "client_kwargs": {"request_class": Request}}
+    if "retries" in inspect.signature(HTTPFileSystem.__init__).parameters:  # older versions never retry
+        options["retries"] = 0  # fsspec's retries would multiply ours, and log the URL with its secrets
+    return options
 
 
 def find_files(

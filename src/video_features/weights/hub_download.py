@@ -23,6 +23,7 @@ from ..errors import WeightsError, one_line_message
 from ..storage.atomic_write import short_hash
 from ..storage.caches.disk_cache import cache_folder, read_cache_entry, write_cache_entry
 from ..storage.http.connection import HubProxyError, check_hub_proxies
+from ..storage.http.hub_timeouts import cap_hub_timeouts
 from ..storage.http.retries import (
     call_hub_with_retries,
     is_retryable_status,
@@ -61,7 +62,8 @@ def download_first_available(repository: str, filenames: Sequence[str], revision
     missing: Exception | None = None
     for filename in filenames:
         try:
-            size = _get_remote_size(repository, filename, revision)
+            with _explaining_gate(repository):
+                size = call_hub_with_retries(partial(request_file_size, repository, filename, revision))
             is_small = size is not None and size < SMALL_FILE_BYTES
             if not is_small:
                 megabytes = "" if size is None else f" ({size / 1e6:.1f} MB)"
@@ -241,12 +243,13 @@ def _locking_download(repository: str, filename: str) -> Iterator[None]:
         yield
 
 
-def _get_remote_size(repository: str, filename: str, revision: str) -> int | None:
-    from huggingface_hub import get_hf_file_metadata, hf_hub_url
+def request_file_size(repository: str, filename: str, revision: str) -> int | None:
+    """Request a file's size in bytes from the Hub, without retries."""
+    from huggingface_hub import constants, get_hf_file_metadata, hf_hub_url
 
+    cap_hub_timeouts()
     url = hf_hub_url(repository, filename, revision=revision or None)
-    with _explaining_gate(repository):
-        return call_hub_with_retries(lambda: get_hf_file_metadata(url).size)
+    return get_hf_file_metadata(url, timeout=constants.HF_HUB_ETAG_TIMEOUT).size
 
 
 @contextmanager

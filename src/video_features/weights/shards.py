@@ -19,7 +19,7 @@ from ..errors import WeightsError, describe_os_error, is_access_error, one_line_
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import glob_user_files, why_not_a_file
 from .hub_cache import delete_with_links, find_in_hub_cache, join_revision, repository_folder
-from .hub_download import download_first_available, download_hub_file
+from .hub_download import download_first_available, download_hub_file, request_file_size
 
 log = logging.getLogger(__name__)
 
@@ -159,7 +159,6 @@ def _is_readable(index: Path) -> bool:
 
 def _download_shards(repository: str, index: Path) -> None:
     """Download the missing shards from the same commit as their index."""
-    from huggingface_hub import get_hf_file_metadata, hf_hub_url
     from huggingface_hub.errors import EntryNotFoundError, HfHubHTTPError
 
     commit, *folders = index.parent.relative_to(repository_folder(repository) / "snapshots").parts
@@ -168,8 +167,8 @@ def _download_shards(repository: str, index: Path) -> None:
         return
     size_note = ""
     try:  # check that all shards exist before starting a download that may take an hour
-        urls = [hf_hub_url(repository, name, revision=commit) for name in missing_names]
-        size_note = f" ({sum(get_hf_file_metadata(url).size or 0 for url in urls) / 1e6:.1f} MB)"
+        total_bytes = sum(request_file_size(repository, name, commit) or 0 for name in missing_names)
+        size_note = f" ({total_bytes / 1e6:.1f} MB)"
     except EntryNotFoundError as error:
         raise WeightsError(
             f"{repository} lacks a shard that its {index.name} names ({one_line_message(error)})"

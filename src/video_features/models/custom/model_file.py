@@ -23,6 +23,7 @@ from ...errors import SettingsError, describe_os_error, format_exception
 from ...messages import shell_quote, to_message
 from ...results.selectors import FILE_ARGUMENT
 from ...storage.atomic_write import short_hash
+from ...storage.http.hub_timeouts import cap_hub_timeouts
 from .base import CustomFeature, ModelIdentity
 from .library_paths import is_library_path
 from .stale_imports import runs_older_code
@@ -148,6 +149,7 @@ def _run_file(path: Path, source: bytes) -> tuple[ModuleType, list[Path]]:
     elif str(path.parent) not in sys.path:
         # pickle and importlib may still need the folder. Search it last, or a user's `timm.py` would hide timm.
         sys.path.append(str(path.parent))
+    cap_hub_timeouts()  # the model may download its weights by itself
     module = ModuleType(f"_model_file_{short_hash(repr((str(path), source)))}")
     module.__file__ = str(path)
     sys.modules[module.__name__] = module  # dataclasses look their module up

@@ -66,7 +66,7 @@ class HubDataset:
 
     def read_card(self) -> str:
         """Return the card with its original line endings, or "" if there is none."""
-        if not _with_retries(partial(self._hub.file_exists, self._repo_id, CARD_NAME, repo_type="dataset")):
+        if not _with_retries(partial(self._hub.get_paths_info, self._repo_id, [CARD_NAME], repo_type="dataset")):
             return ""
         with TemporaryDirectory() as cache:  # with the shared cache, a network error would return a stale card
             download = partial(

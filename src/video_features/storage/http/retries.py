@@ -18,6 +18,7 @@ from typing import NamedTuple
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped
 from ...errors import iter_causes, one_line_message
 from ..paths.locations import display_location
+from .hub_timeouts import cap_hub_timeouts
 
 log = logging.getLogger(__name__)
 
@@ -216,6 +217,7 @@ def with_pip_certificates[T](request: Callable[[], T]) -> T:
 
     from .connection import check_hub_proxies, is_certificate_error, ssl_context
 
+    cap_hub_timeouts()
     check_hub_proxies()
     try:
         return request()
