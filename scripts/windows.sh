@@ -29,7 +29,6 @@ export WINEPATH="Z:$here/conda;Z:$here/conda/Library/bin"
 # Use Microsoft's C runtime, which NumPy needs, and do not offer to download Mono and Gecko.
 export WINEDLLOVERRIDES='ucrtbase,vcruntime140,vcruntime140_1,msvcp140,vcomp140,concrt140=n,b;mscoree,mshtml='
 export KMP_AFFINITY=disabled  # Wine does not report the NUMA layout to Intel's OpenMP
-export HF_HUB_ETAG_TIMEOUT=600  # whatever the host has set must fit Windows' 32 bits of milliseconds
 # Linux puts the heap at a random address. If it covers 0x7ffe0000, which Wine needs, a process fails to start with
 # WinError 1359. The Makefile's huge pages make that far more likely, and a fixed layout rules it out.
 unset GLIBC_TUNABLES

@@ -1,8 +1,9 @@
-"""Makes three functions behave under Wine 8 as they do on Windows. windows.sh has Python import this at startup."""
+"""Works around what Wine 8 lacks, or does differently from Windows. windows.sh has Python import this at startup."""
 
 import _winapi
 import ntpath
 import os
+import sys
 
 MORE_DATA_ERROR = 234
 PRIVILEGE_NOT_HELD_ERROR = 1314
@@ -25,5 +26,6 @@ def get_final_path_of_any_length(path):
 
 
 del _winapi.CopyFile2  # Wine lacks it. `shutil.copy2` then copies the bytes itself.
+sys.modules["_wmi"] = None  # its queries crash Wine. `platform` then reads the registry.
 os.symlink = refuse_symlink
 ntpath._getfinalpathname = get_final_path_of_any_length
