@@ -1,4 +1,4 @@
-"""EDL and OpenTimelineIO files, checked against OpenTimelineIO's own require("opentimelineio").adapters."""
+"""EDL and OpenTimelineIO files, checked against OpenTimelineIO's own adapters."""
 
 from __future__ import annotations
 

@@ -18,6 +18,7 @@ from types import ModuleType
 import pytest
 from packaging.version import Version
 
+from support.programs import SKIP_PREFIX
 from video_features.errors import NEWEST_PYTHONS
 
 IS_WINDOWS = sys.platform == "win32"
@@ -28,6 +29,7 @@ RGB_ROUNDING = 0 if IS_X86 else 3
 FORBIDDEN_ON_WINDOWS = set('<>:"|?*')
 # A file `._NAME`, in which macOS keeps the attributes of NAME
 APPLE_DOUBLE = b"\0\5\x16\7\0\2\0\0Mac OS X        \0\2".ljust(4096, b"\0")
+COMPILED_LIBRARIES = ("opentimelineio",)  # they have no wheels, so only `make test-tools` installs them
 SYMLINKS_NEED_PRIVILEGE = "Windows allows symlinks only in Developer Mode, and Wine 8 has none"
 
 
@@ -72,12 +74,13 @@ def is_older(package: str, first: str) -> bool:
 
 
 def lags_behind(library: str) -> bool:
-    newest = NEWEST_PYTHONS.get(library, (3, 13))  # OpenTimelineIO is compiled, by `make test-tools`
-    return sys.version_info[:2] > newest and importlib.util.find_spec(library) is None
+    return sys.version_info[:2] > NEWEST_PYTHONS[library] and importlib.util.find_spec(library) is None
 
 
 def require(library: str) -> ModuleType:
     """Import a library, or skip if it has no wheel for this Python. Elsewhere, its absence is a failure."""
+    if library in COMPILED_LIBRARIES:
+        return pytest.importorskip(library, reason=SKIP_PREFIX + library)  # `make test-skipped` runs the test later
     if lags_behind(library):
         pytest.skip(f"{library} has no wheel for Python {platform.python_version()}", allow_module_level=True)
     return importlib.import_module(library)
