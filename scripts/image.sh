@@ -20,15 +20,17 @@ buildah() {
     command buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs "$@"
 }
 
-# Debian with Python stands in for python:3.14-slim. It trusts the same certificates as this machine.
+# Debian with conda-forge's Python stands in for python:3.14-slim. It trusts the same certificates as this machine.
 container=$(buildah from scratch)
 root=$(buildah mount "$container")
-debootstrap --variant=minbase --include=python3-venv bookworm "$root" >/dev/null
+debootstrap --variant=minbase bookworm "$root" >/dev/null
+micromamba create --yes --quiet --no-pyc --channel conda-forge --prefix "$root/opt/python" --relocate-prefix /opt/python \
+    python=3.14
 rm -r "$root/var/cache/apt"
 certificates=/etc/ssl/certs/ca-certificates.crt
-cp "$certificates" "$root$certificates"
+install -D --mode 644 "$certificates" "$root$certificates"
 buildah config --env SSL_CERT_FILE=$certificates --env PIP_CERT=$certificates \
-    --env PATH=/usr/local/bin:/usr/sbin:/usr/bin "$container"
+    --env PATH=/opt/python/bin:/usr/sbin:/usr/bin "$container"
 buildah commit --quiet --rm "$container" base
 
 # buildah walks even the ignored folders of its context, and fails if an environment is being installed into one.
