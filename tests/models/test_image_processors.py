@@ -9,7 +9,6 @@ import numpy as np
 import PIL.Image
 import pytest
 
-from support.platforms import is_older
 from video_features.models._transformers.processors import build_processor_transform, describe_image_processor
 
 transformers = pytest.importorskip("transformers")
@@ -43,8 +42,6 @@ def convert(processor: Any) -> Any:
 @pytest.mark.sample(quick=3, ci=3)
 @pytest.mark.parametrize("name", PROCESSORS)
 def test_processor_is_reproduced_bit_for_bit(name: str) -> None:
-    if name in ("deit", "mobilevit") and is_older("torch", "2.7"):
-        pytest.skip("with PyTorch 2.6, this processor itself resizes to other values")
     class_name, options = PROCESSORS[name]
     processor = getattr(transformers, class_name)(**options)
     transform = convert(processor)

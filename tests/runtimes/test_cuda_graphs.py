@@ -13,7 +13,6 @@ import pytest
 import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from support.platforms import is_older
 from video_features._utils import capture_lock
 from video_features.runtimes.cuda_graphs import MAX_GRAPHS, CudaGraphRunner, capture_cuda_graph
 
@@ -192,7 +191,6 @@ class Recording(TorchDispatchMode):
             result.copy_(operation())
 
 
-@pytest.mark.skipif(is_older("torch", "2.8"), reason="CUDA graphs are used from PyTorch 2.8 on")
 def test_replay_takes_new_inputs(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("Stream", "current_stream", "stream", "graph_pool_handle"):
         monkeypatch.setattr(torch.cuda, name, mock.MagicMock())

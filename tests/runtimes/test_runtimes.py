@@ -24,7 +24,6 @@ from torch import Tensor, nn
 
 from support.media.media_files import write_video
 from support.models.cores import get_runner
-from support.platforms import is_older
 from video_features import OutputError, SettingsError, WeightsError, extract, load
 from video_features.extraction import WithHead
 from video_features.runtimes import openvino, openvino_export
@@ -272,10 +271,7 @@ def test_unsupported_model_falls_back_to_torch_with_one_warning(
     batch = np.arange(6, dtype=np.float32).reshape(2, 3)
     for _ in range(2):
         assert run(batch)[0].tolist() == batch[:, ::-1].tolist()
-    records = caplog.records
-    if is_older("torch", "2.7"):  # its exporter logs the failure too
-        records = [record for record in records if record.name.startswith("video_features")]
-    (warning,) = (record.getMessage() for record in records)
+    (warning,) = (record.getMessage() for record in caplog.records)
     assert warning.startswith(f"sides: {who} cannot run the model (") and "torch" in run.runtime.name
 
 
@@ -554,7 +550,7 @@ def test_modifying_a_copy_in_place_leaves_the_original_unchanged(
 
     inputs, run = np.arange(6, dtype=np.float32).reshape(2, 3), ModelRunner(spec(Changing, f"{copy_of}"), CPU)
     assert run(list(inputs))[0].tolist() == (30 + inputs).tolist()
-    assert run.runtime.name.startswith("openvino") or is_older("torch", "2.7")  # which falls back for some
+    assert run.runtime.name.startswith("openvino")
 
 
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
