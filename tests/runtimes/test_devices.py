@@ -187,7 +187,6 @@ def test_device_failure_is_detected_from_the_error(error: Exception, expected: b
     assert is_device_failure(error) is expected
 
 
-@pytest.mark.skipif(not hasattr(torch, "AcceleratorError"), reason="PyTorch before 2.8")
 def test_accelerator_error_is_a_device_failure() -> None:
     assert is_device_failure(torch.AcceleratorError("CUDA error: unspecified launch failure"))
 

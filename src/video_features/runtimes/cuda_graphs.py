@@ -178,8 +178,7 @@ def capture_cuda_graph(function: ForwardFunction, batch: Any) -> ForwardFunction
     See https://docs.pytorch.org/docs/stable/notes/cuda.html#cuda-graphs.
     """
     # Before PyTorch 2.13, a failed capture stays active in the allocator, which then never frees the memory of frames:
-    # https://github.com/pytorch/pytorch/pull/180395. This private function ends the capture. It is missing before 2.8,
-    # where the AttributeError makes the caller run without graphs.
+    # https://github.com/pytorch/pytorch/pull/180395. This private function ends the capture.
     end_capture = torch._C._cuda_endAllocateToPool
     # Capture with zeros, so that the check with the real batch detects a graph that ignores its inputs.
     inputs = map_leaves(batch, torch.zeros_like)

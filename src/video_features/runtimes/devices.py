@@ -304,7 +304,7 @@ on_fork(in_child=_note_inherited_compiler)
 
 def is_device_failure(error: BaseException | None) -> bool:
     """Whether an error or one of its causes is a GPU failure, after which the process cannot use the GPU again."""
-    accelerator_error: Any = getattr(sys.modules.get("torch"), "AcceleratorError", ())  # since PyTorch 2.8
+    accelerator_error: Any = getattr(sys.modules.get("torch"), "AcceleratorError", ())
     return any(
         isinstance(cause, accelerator_error) or (isinstance(cause, RuntimeError) and "CUDA error" in str(cause))
         for cause in iter_causes(error)
