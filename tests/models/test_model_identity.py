@@ -495,7 +495,7 @@ def test_analysis_refuses_a_module_whose_other_path_gives_other_results():
         run(Shifted(f"{name}.txt"), "ab", name="toy", transform=lambda image: torch.ones(3, 2, 2))
         Path("out").rename(name)
     compare("first", "moved")
-    with pytest.raises(SettingsError, match="configuration"):
+    with pytest.raises(SettingsError, match="results on test inputs"):
         compare("first", "other")
 
 

@@ -131,7 +131,7 @@ def test_tencrop_without_its_last_clip(tmp_path: Path, monkeypatch: pytest.Monke
     settings = {"recipe": "ucfcrime-i3d-tencrop", "weights": __file__}
     extract_beside(videos, "i3d_resnet50", tail="drop", **settings)
     backdate(tmp_path / "out", computed_by=3)
-    assert "'17' has a defect: outdated" in extract_refused(videos, "i3d_resnet50", tmp_path / "out", **settings)
+    assert "'17', which has a defect: outdated" in extract_refused(videos, "i3d_resnet50", tmp_path / "out", **settings)
     assert [
         len(outcome.features) for outcome in extract_beside(videos, "i3d_resnet50", overwrite=True, **settings)
     ] == [1, 2]

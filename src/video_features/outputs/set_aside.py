@@ -20,9 +20,10 @@ from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
 
 from .._utils.logs import log_and_ignore
-from ..errors import OutputError, WriteError
+from ..errors import OutputError
 from ..media.identification.fingerprint import is_same_content
 from ..storage import Storage
+from ..storage.atomic_write import remove_file, translate_write_errors
 from ..storage.file_versions import is_unchanged
 from ..storage.locks.folder_lock import folder_lock
 from ..storage.owned_files import EDITED_SUFFIX, choose_free_suffix, warn_about_set_aside
@@ -39,7 +40,7 @@ from .readers.layouts.dataset_outputs import DatasetOutput
 from .readers.layouts.discovery import list_subfolder_outputs
 from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS, ReferenceOutput
 from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
-from .readers.videos.name_origins import may_have_default_name
+from .readers.videos.name_origins import has_default_name
 
 log = logging.getLogger(__name__)
 
@@ -135,13 +136,12 @@ def _move_files(storage: Storage, target: str, files: Sequence[str]) -> None:
     for file in files:
         with suppress(FileNotFoundError):
             storage.copy(file, f"{target}/{file}")
-    storage.remove(files)
-    remaining = [file for file in files if storage.has_fast_size and storage.size(file) is not None]
-    if remaining:
-        location = display_location(storage.location(remaining[0]))
-        raise WriteError(
-            f"{location}: cannot be removed", hints=["check its permissions, and close programs that use it"]
-        )
+    if not isinstance(storage.root, Path):
+        storage.remove(files)
+        return
+    for file in files:  # unlike `storage.remove`, this waits for a file that is in use, and reports a failure
+        with translate_write_errors(storage.root / file):
+            remove_file(storage.root / file)
 
 
 def _list_files(storage: Storage, output: SavedOutput) -> list[str]:
@@ -185,6 +185,8 @@ def _to_name(storage: Storage, location: Location) -> str:
 
 def list_replaced_folders(storage: Storage) -> list[str]:
     """Return the dated folders in an output folder, oldest first."""
+    if storage.local_path("") is None:  # for a missing folder, s3fs's `ls` would list the parent too
+        return sorted({"/".join(file.split("/")[:2]) for file in storage.stat_files(REPLACED_FOLDER)})
     entries = storage.list_folder(REPLACED_FOLDER)
     return [f"{REPLACED_FOLDER}/{name}" for name in sorted(entries) if entries[name]]
 
@@ -252,13 +254,22 @@ class ReplacedOutputs:
         """Return whether an old output is of the video that now has the output `name`. In doubt, it is not."""
         if not old.entry.names_video:  # the reference tool's arrays
             return old.name == name
+        if isinstance(old, DatasetOutput) and not self._is_in_model_dataset(old):
+            return False
         source = old.metadata.source
         has_same_path = not set(source.known_paths).isdisjoint(new.known_paths)
         has_same_content = is_same_content(source, new) or (source.path == new.path and is_unchanged(source, new))
         if old.name == name:
             return has_same_content or (has_same_path and self._is_own)
         # Another name may be the user's backup, or the ID of another region.
-        return has_same_path and has_same_content and source.has_segment(new.segment) and may_have_default_name(old)
+        is_renamed = has_same_path and has_same_content and source.has_segment(new.segment)
+        return is_renamed and has_default_name(old) and not _may_be_unmounted(source)
+
+    def _is_in_model_dataset(self, output: DatasetOutput) -> bool:
+        """Return False for the user's copy of a dataset in a subfolder, whose videos keep their names."""
+        format = output.dataset.format
+        folder = f"{self._folder}/{output.feature}{format.suffix}/{format.data}" if format.data else self._folder
+        return _to_name(self._storage, output.dataset.shards.location) == folder
 
     def _remove_files(self, output: SavedOutput) -> None:
         """Remove an output. Its edited files return to the model's folder, as `NAME.edited`."""
@@ -285,6 +296,14 @@ class ReplacedOutputs:
             self._due_in_datasets = []
             if isinstance(self.location, Path):
                 _remove_empty_folders(self.location / self._model_folder, until=self.location.parent.parent)
+
+
+def _may_be_unmounted(source: SourceMetadata) -> bool:
+    """Return whether a video's folder is empty or gone. What looks like a move may then be a copy."""
+    try:
+        return not any(Path(source.path).parent.iterdir())
+    except OSError:
+        return True
 
 
 def _remove_from_dataset(dataset: ShardedDataset, outputs: Collection[DatasetOutput]) -> None:

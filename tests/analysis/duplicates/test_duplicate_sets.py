@@ -62,7 +62,7 @@ def test_copies_within_a_set_do_not_hide_a_leak() -> None:
         ({"model": "large"}, r"their model_name \(the default and large\)"),
         ({"weights": {"net": {"sha256": "b" * 64}}}, "weights of net"),
         ({"settings": PER_SHOT}, r"their per \(the default and shot\)"),
-        ({"settings": {"extraction_fps": 1}}, "test and train differ in their extraction_fps"),
+        ({"settings": {"extraction_fps": 1}}, "test/net and train/net differ in their extraction_fps"),
         ({"dim": 200}, "dimension: 128 in test, 200 in train"),
     ],
 )

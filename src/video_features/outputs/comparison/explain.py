@@ -37,6 +37,8 @@ RECOMPUTE_HINT = Hint("in any case, recompute once, in another output folder or 
 
 def format_values(difference: Difference) -> tuple[str, str]:
     """Return both values of a difference as short texts."""
+    if difference.name == RESULTS:
+        return "one", "another"
     length = SHOWN_HASH_DIGITS if WEIGHTS_PREFIX in difference.name else None
     first, other = ("the default" if value is None else str(value)[:length] for value in difference[1:3])
     return first, other

@@ -96,9 +96,9 @@ class FolderGuard:
         is_single_video = self._has_local_videos and self._inputs is not None and len(self._inputs.videos) == 1
         if is_single_video and not self._run.overwrite and self._only_skips():
             return  # without listing the folder
-        markers = self._read_markers()
         if self._has_all_remote_sidecars() and self._is_sample_settled():
             return
+        markers = self._read_markers()
         try:
             findings = self._survey(is_first=True)
             if findings.is_mixing and self._run.overwrite and self._read_ahead is not None:

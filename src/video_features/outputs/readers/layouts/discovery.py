@@ -106,14 +106,18 @@ def iter_outputs(
 
 def list_first_outputs(root: Location, subfolder: str, count: int) -> list[SavedOutput]:
     """Return up to `count` outputs in a subfolder, without reading the sidecars of the others."""
-    folder = CachedFolder(open_storage(root), subfolder, open_catalog(root), batch_size=count)
-    return list(islice(_walk_outputs(folder), count))
+    catalog = open_catalog(root)
+    outputs = list(islice(_walk_outputs(CachedFolder(open_storage(root), subfolder, catalog, batch_size=count)), count))
+    catalog.save()
+    return outputs
 
 
 def list_subfolder_outputs(root: Location, subfolder: str, *, with_unfinished: bool = False) -> list[SavedOutput]:
     """Return the outputs that a subfolder has now. Sidecars that may not be read are left out, with a warning."""
-    folder = CachedFolder(open_storage(root), subfolder, open_catalog(root), with_unfinished=with_unfinished)
-    return list(_walk_outputs(folder))
+    catalog = open_catalog(root)
+    outputs = list(_walk_outputs(CachedFolder(open_storage(root), subfolder, catalog, with_unfinished=with_unfinished)))
+    catalog.save()
+    return outputs
 
 
 def iter_named_outputs(location: Location, names: Sequence[str], feature: str | None) -> Iterator[list[SavedOutput]]:
