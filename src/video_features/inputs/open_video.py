@@ -12,6 +12,7 @@ from typing import Any, Literal, TypeGuard
 from .._utils.hints import is_command_running, names_keywords_as_written, names_unsupported_libraries
 from ..errors import MediaError, SettingsError
 from ..media import MediaSource, ReadOptions, Source, open_source
+from ..media.containers.media_file import MediaFile
 from ..media.file_kinds import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ..media.identification.identity import Frames
 from ..media.sources.memory_frames import FrameIterator, as_source
@@ -23,6 +24,8 @@ from ..runtimes.memory_budget import default_memory_limit
 from ..settings import RunSettings, VideoModelSettings
 from ..settings.parsing import parse_settings
 from ..storage.paths.locations import is_system_file
+
+MAX_KEPT_BYTES = 32 * 10**6  # 10 s of 320 × 240 at 25 fps
 
 
 @names_keywords_as_written
@@ -64,6 +67,7 @@ def open_video(
     )
     run = parse_settings(RunSettings, {"memory_limit": memory_limit}, owner="open_video")
     video, opened = open_single_video(source, source_fps, start_seconds, end_seconds, caller="open_video")
+    _allow_kept_frames(opened)
     return VideoReader(
         opened,
         ReadOptions.from_settings(decoding, salvage=decoding.salvage),
@@ -73,6 +77,12 @@ def open_video(
         box=decoding.box,
         opened_from=video.source,
     )
+
+
+def _allow_kept_frames(source: MediaSource) -> None:
+    """Let a short clip that must be decoded to count its frames keep them for the first read."""
+    if isinstance(source, MediaFile) and source.segment is None:
+        source.container.max_kept_bytes = MAX_KEPT_BYTES
 
 
 def open_single_video(

@@ -372,7 +372,9 @@ def _create_task(
         cause = f"{video.shown}: the time range is empty, because its start {relation} its end"
         return Task(video, index, "", error=MediaError(cause, hints=["correct or remove this row"]))
     try:
-        identity = identify(video.source, array_name=video.id or "array", get_address=addresses.get)
+        identity = identify(
+            video.source, array_name=video.id or "array", get_address=addresses.get, hashes_memory=run.writes_files
+        )
         if folders and identity.is_stills and identity.modified_ns is not None:  # perhaps a folder of frames
             identity = replace(identity, address=local_address(to_local_path(video.path), folders))
         name = get_output_name(video, identity, run.input_root)

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from io import BytesIO
 from pathlib import Path
-from typing import IO, cast
+from typing import IO
 
 import numpy as np
 
@@ -27,9 +27,9 @@ from .identification.sample_digest import PLAYLIST_TAG
 from .parsers.tiff_pages import is_tiff
 from .source import MediaSource, SourceWarnings
 from .sources.lerobot_info import get_fps, guess_dataset, read_info
-from .sources.memory_frames import FrameIterator, as_source, check_frame_array
+from .sources.memory_frames import FrameIterator, FrameList, as_source, check_frame_array
 from .sources.memory_sources import DecoderVideo, EncodedVideo, MemoryVideo
-from .sources.remote_files import InterruptibleFile, open_remote
+from .sources.remote_files import open_remote
 from .sources.source_paths import ArchiveMember, FrameFolder, RemoteFile, ResolvedPath, resolve_unpacked_path
 from .timeline.segments import Segment
 
@@ -64,10 +64,10 @@ def open_source(
     """
     warn_if_unsupported("av")
     source = as_source(source)
-    identity = identity or identify(source, array_name=array_name)
+    identity = identity or identify(source, array_name=array_name, hashes_memory=False)
     if isinstance(source, FrameIterator):
         source = source.array
-    if isinstance(source, np.ndarray):
+    if isinstance(source, np.ndarray | FrameList):
         from .formats.stills import FrameArray
 
         return FrameArray(source, identity, fps=fps, segment=segment)
@@ -77,7 +77,7 @@ def open_source(
         return DecoderFrames(source, identity, segment)
     if isinstance(source, MemoryVideo):
         assert isinstance(source, EncodedVideo)
-        return _open_file(cast(IO[bytes], InterruptibleFile(BytesIO(source.content))), "", identity, fps, segment)
+        return _open_file(BytesIO(source.content), "", identity, fps, segment)
     return _open_path(os.fspath(source), identity, fps, segment)
 
 

@@ -464,6 +464,16 @@ class ExactPredicate:
 
 
 @dataclass(frozen=True)
+class IndexPredicate(ExactPredicate):
+    """An `ExactPredicate` that also lists its frames, so that a source need not search for them.
+
+    The indices are ascending, and refer to the source's `read_frame_times`.
+    """
+
+    indices: Sequence[int]
+
+
+@dataclass(frozen=True)
 class FramesFrom:
     """A `FramePredicate` that selects all frames from a time on. It allows a seek, but no skipping after that."""
 

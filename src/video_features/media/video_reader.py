@@ -16,6 +16,7 @@ from collections import defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from copy import deepcopy
+from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property, partial
 from typing import Any, SupportsFloat, SupportsIndex
@@ -28,11 +29,13 @@ from ..errors import MediaError, NotApplicableError, pluralize
 from ..messages import Hint, either
 from .audio.audio_track import AudioFileTrack
 from .audio.downmix import Downmixer
+from .containers.media_file import MediaFile
 from .identification.identity import Source
 from .rendering.box import Box, crop_rgb
 from .seeking.audio_ranges import read_audio_range
+from .seeking.frame_cursor import FrameCursor
 from .seeking.frame_locator import FrameLocator, FrameMismatchError
-from .source import RGB, MediaSource, ReadOptions, Track
+from .source import RGB, Frame, MediaSource, ReadOptions, Track
 from .sources.source_handle import SourceHandle
 from .timeline.segments import Segment, format_seconds
 
@@ -78,7 +81,10 @@ class VideoReader:
         self._max_bytes = max_bytes
         self._box = None if box is None else Box(*box)
         self._on_sample = on_sample
-        self._file_properties = {"path": source.identity.address, "name": source.identity.name}
+        self._identity = replace(source.identity, resolved=None)  # `resolved` may hold an open archive
+        # The passes over a remote file have one file position, so only one of them may be paused at a time.
+        self._shares_position = isinstance(source, MediaFile) and not source.container.is_cheap_to_scan
+        self._cursor = FrameCursor()
         self._on_file_property = on_file_property
         self._iteration: Generator[RGB] | None = None
         self._iteration_pid = 0  # the process that began the iteration
@@ -101,18 +107,21 @@ class VideoReader:
 
     def close(self) -> None:
         """Close the video. The frames that it has returned remain valid."""
+        self._cursor.close()
         self._end_iteration()
         self._handle.close()
 
     @property
     def path(self) -> str:
         """The absolute path, or the URL without credentials. For a video in memory, a hash of its content."""
-        return self._read_file_property("path")
+        self._note_file_property("path")
+        return self._identity.content_address
 
     @property
     def name(self) -> str:
         """The file name without its suffix: `a` for `videos/a.mp4`."""
-        return self._read_file_property("name")
+        self._note_file_property("name")
+        return self._identity.name
 
     @property
     def num_frames(self) -> int:
@@ -153,6 +162,7 @@ class VideoReader:
         return self.num_frames
 
     def __iter__(self) -> Iterator[RGB]:
+        self._cursor.close()
         self._end_iteration()  # two iterations would share one file position in a remote file
         self._iteration = iteration = self._decode_all()
         self._iteration_pid = pid = os.getpid()
@@ -164,9 +174,10 @@ class VideoReader:
             self._handle.check_open()
             if self._iteration is not iteration:
                 raise RuntimeError("another iteration over this video has begun; use itertools.tee or pairwise")
+        self._end_iteration()
 
     def get_frames_at(self, indices: Iterable[SupportsIndex]) -> RGB:
-        """Decode frames by index. One call for many frames is much faster than many calls.
+        """Decode frames by index. Calls with ascending indices continue where the previous call has ended.
 
         Args:
             indices: Frame indices in any order, which may repeat. Negative indices count from the end.
@@ -286,6 +297,7 @@ class VideoReader:
 
     def _read_frames(self, indices: Iterable[SupportsIndex]) -> RGB:
         """Return the frames at `indices` as (N, H, W, 3). Each distinct frame is decoded once, in file order."""
+        self._handle.check_open()
         requested = [self._to_file_index(index) for index in indices]
         if not requested:
             return self.get_frames_at([0])[:0]  # an empty array with the right height and width
@@ -294,8 +306,10 @@ class VideoReader:
             rows_by_index[index].append(row)
         wanted = sorted(rows_by_index)
         frames = None
-        with closing(self._decode(wanted)) as decoded:
-            for index, rgb in zip(wanted, decoded, strict=True):
+        if self._shares_position and self._iteration is not None and self._iteration_pid == os.getpid():
+            self._cursor.close()
+        with closing(self._cursor.read(self._locator, wanted, self._on_sample)) as decoded:
+            for index, rgb in zip(wanted, map(self._to_rgb, decoded), strict=True):
                 if frames is None:  # the first frame gives the real size, which may differ from the header's
                     self._check_memory(pluralize(len(requested), "frame"), len(requested) * rgb.nbytes)
                     frames = np.empty((len(requested), *rgb.shape), np.uint8)
@@ -334,10 +348,13 @@ class VideoReader:
     def _decode(self, wanted: Sequence[int]) -> Generator[RGB]:
         """Yield the frames of the file with these ascending indices."""
         with closing(self._locator.decode(wanted, self._on_sample)) as frames:
-            for frame in frames:
-                yield frame.rgb if self._box is None else crop_rgb(frame, self._box)
+            yield from map(self._to_rgb, frames)
+
+    def _to_rgb(self, frame: Frame) -> RGB:
+        return frame.rgb if self._box is None else crop_rgb(frame, self._box)
 
     def _renumber_frames(self, mismatch: FrameMismatchError) -> None:
+        self._cursor.close()
         self._locator.fall_back_to_sequential(mismatch)
         for cached in ("fps", "_extent"):
             self.__dict__.pop(cached, None)
@@ -357,11 +374,10 @@ class VideoReader:
         start, end = segment.overlap(Fraction(0), track.start_seconds + track.duration())
         self._check_memory(f"{format_seconds(end - start)} of audio", int((end - start) * bytes_per_second))
 
-    def _read_file_property(self, name: str) -> str:
-        """Return the video's path or name, and report the access, since the model's outputs depend on the value."""
+    def _note_file_property(self, name: str) -> None:
+        """Report an access to the video's path or name, since the model's outputs depend on the value."""
         if self._on_file_property is not None:
             self._on_file_property(name)
-        return self._file_properties[name]
 
     def _end_iteration(self) -> None:
         if self._iteration is not None and self._iteration_pid == os.getpid():

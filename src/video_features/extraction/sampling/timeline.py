@@ -25,7 +25,7 @@ from ...media.audio.audio_track import AudioFileTrack
 from ...media.containers.container import get_time_base
 from ...media.containers.file_track import decode_track
 from ...media.containers.scan_cache import cached_scan, is_cacheable
-from ...media.seeking.packet_index import get_avi_index, predict_frame_times
+from ...media.seeking.regular_packets import get_regular_index, predict_frame_times
 from ...media.timeline.frame_ranges import FrameRange
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
@@ -153,8 +153,9 @@ def _predict_times(track: FrameTrack) -> FrameTimes | None:
     """Return the frame times of an AVI, TS or similar file without decoding all of it, if that is possible."""
     if not isinstance(track, VideoFileTrack):
         return None
-    packets = get_avi_index(track)
+    packets = get_regular_index(track)
     if packets is not None:
+        packets.check_header(track)
         return packets.frame_times(track)
     times = predict_frame_times(track)
     if times is None or times.starts[0] != get_first_frame_seconds(track):

@@ -13,6 +13,7 @@ from ...media import Frame, FramePredicate, FrameTrack
 from ...media.losses import Loss
 from ...media.rendering.box import Box, crop_to_box
 from ...media.seeking.frame_spacing import estimate_frame_start
+from ...media.seeking.seek import SEEKABLE_FORMATS
 from ...media.source import ExactPredicate
 from ...media.timeline.frame_ranges import FrameRange, RangePosition
 from ...media.timeline.frame_rates import as_fraction
@@ -125,12 +126,16 @@ class VisualSampler(Sampler):
 
     @property
     def is_worth_indexing(self) -> bool:
-        """False if an AVI file would be scanned only to skip frames, and too few frames would be skipped."""
-        is_avi = isinstance(self.track, VideoFileTrack) and self.track.container.format == "avi"
-        if not is_avi or self.choices.total is not None or self.choices.has_steps:
+        """False if a file other than MP4 or Matroska would be scanned only to skip frames, and too few of them."""
+        track = self.track
+        if not isinstance(track, VideoFileTrack) or track.container.format in SEEKABLE_FORMATS:
+            return True
+        if self.choices.total is not None or self.choices.has_steps:
             return True
         stops_after_first_clip = self._limit < sys.maxsize
-        return not stops_after_first_clip and self.fps * AVI_SPARSE_RATIO <= self.track.fps
+        if stops_after_first_clip:
+            return False
+        return track.container.format != "avi" or self.fps * AVI_SPARSE_RATIO <= track.fps
 
     def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
         """Whether any frame displayed in this time range may be selected. If not, the decoder can skip them all."""
@@ -297,7 +302,8 @@ class VisualSampler(Sampler):
         """
         if frame.loss is not None and frame.loss.is_gap and not self._holds_over_losses:
             return frame.loss.start if self._gaps == "skip" else frame.end_seconds
-        if self._gap_finder is None:
+        # A placeholder for many skipped frames would look like a gap.
+        if self._gap_finder is None or (isinstance(self.track, VideoFileTrack) and self.track.has_no_gaps):
             return frame.end_seconds
         end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)
         if end == frame.end_seconds:  # no gap follows

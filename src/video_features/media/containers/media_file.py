@@ -12,7 +12,7 @@ from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
 from ..checks.damage import DamagedFrameHandler
 from ..identification.identity import Identity
-from ..seeking.packet_index import read_frame_times
+from ..seeking.frame_times import read_frame_times
 from ..seeking.seek import FramesOrError, decode_from
 from ..seeking.seek_points import decode_from_seek_point
 from ..seeking.sparse_decoding import decode_sparsely

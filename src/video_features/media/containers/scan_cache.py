@@ -23,6 +23,7 @@ MAX_MINUTES = 60  # a longer track, or one of unknown length, counts for this mu
 class ScanCache[T]:
     """Holds one value for each of the most recently used tracks of local files. A changed file is another file.
 
+    The value of any other track, such as one in memory, lasts as long as its container.
     The values outlive their tracks, so they must not refer to a track or a container.
     Most values grow with their tracks, so `max_hours` limits the total duration of the tracks.
     """
@@ -34,6 +35,8 @@ class ScanCache[T]:
         on_fork(in_child=self._reset_lock)
 
     def get(self, track: AnyFileTrack) -> T | None:
+        if not is_cacheable(track):
+            return track.container.stream_facts.get((self, track.stream.index, track.options))
         entry = self._values.get(get_track_key(track))
         if entry is None:
             return None
@@ -43,6 +46,7 @@ class ScanCache[T]:
 
     def put(self, track: AnyFileTrack, value: T) -> None:
         if not is_cacheable(track):
+            track.container.stream_facts[self, track.stream.index, track.options] = value
             return
         key = get_track_key(track)
         seconds = track.container.end_seconds

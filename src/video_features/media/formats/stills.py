@@ -5,7 +5,8 @@ from __future__ import annotations
 import copy
 import re
 import sys
-from collections.abc import Callable, Collection, Iterator, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from fractions import Fraction
 from functools import partial
@@ -37,6 +38,7 @@ from ..source import (
     DEFAULT_READ_OPTIONS,
     RGB,
     AudioTrack,
+    ExactPredicate,
     Frame,
     FramePredicate,
     ReadOptions,
@@ -51,9 +53,11 @@ from ..sources.image_series import (
     find_restarting_series,
     find_samples,
 )
+from ..sources.memory_frames import FrameList, to_contiguous
 from ..timeline.frame_rates import as_fraction
 from ..timeline.segments import Segment
-from ..timeline.timestamps import FrameTimes
+from ..timeline.timestamps import FrameTimes, TickStarts
+from ..timeline.wanted_frames import find_wanted_frames
 
 TAGGED_SUFFIXES = (".avif", ".heic", ".heif", ".png")  # the formats that can declare HDR
 COLOR_TAG_SEARCH_BYTES = 1 << 14
@@ -89,6 +93,7 @@ class Stills:
     is_length_stated = True
     has_constant_rate = True
     is_picture = False
+    has_random_access = True  # whether a frame can be read without the frames before it
 
     def __init__(
         self,
@@ -105,6 +110,7 @@ class Stills:
         self.warnings = SourceWarnings(self.location)
         self._count = count
         self.fps = require_fps(fps, self.location, self.kind)
+        self._frame_times = FrameTimes(TickStarts(np.arange(count), 1 / self.fps), count / self.fps)
         self._ffmpeg_input = FfmpegInput(tuple(ffmpeg_arguments), float(self.fps)) if ffmpeg_arguments else None
         self._renderer = Renderer(DEFAULT_READ_OPTIONS, self.warnings, self._ffmpeg_input)
         self._other_tracks: dict[ReadOptions, Stills] = {}  # tracks with non-default rendering options
@@ -169,18 +175,45 @@ class Stills:
         return TrackMetadata(fps=float(self.fps))
 
     def read_frame_times(self, options: ReadOptions) -> FrameTimes:
-        return FrameTimes([k / self.fps for k in range(self._count)], self.end_seconds)
+        return self._frame_times
 
     def samples(
         self, tracks: Collection[Track], wants: FramePredicate | None = None, *, in_step: bool = False
     ) -> Iterator[tuple[Track, Frame | MediaError]]:
-        for k in range(self._count):
+        times = self._frame_times
+        for frames, is_wanted in self._group_frames(wants):
             active = self._active(tracks)
             if not active:
                 return
-            size = self._size(k)
+            start, end = times.start_of(frames.start), times.start_of(frames.stop)
             for track in active:
-                yield track, Frame(k / self.fps, (k + 1) / self.fps, partial(track._picture, k), size)
+                if is_wanted:
+                    yield track, track._build_frame(frames.start, start, end)
+                else:  # without a size, which would mean opening the image
+                    yield track, Frame(start, end, partial(track._picture, frames.start))
+
+    def _group_frames(self, wants: FramePredicate | None) -> Iterator[tuple[range, bool]]:
+        """Yield the frame numbers of each sample, and whether it is wanted. Only unwanted frames may be merged.
+
+        The first frame counts as wanted, because the metadata has its size.
+        """
+        times, count = self._frame_times, self._count
+        wanted: Collection[int]
+        if wants is None:
+            first_inside = bisect_left(times.starts, (self.segment or Segment()).start)
+            wanted = range(first_inside - 1, count)
+        else:
+            wanted = set(find_wanted_frames(times.starts, wants))
+            if wants(times.starts[-1], times.end):
+                wanted.add(count - 1)
+        edges: Iterable[int] = range(count + 1)
+        if isinstance(wants, ExactPredicate):
+            edges = sorted({0, 1, *wanted, *(k + 1 for k in wanted), count - 1, count})
+        for first, stop in pairwise(edges):
+            yield range(first, stop), first == 0 or first in wanted
+
+    def _build_frame(self, k: int, start: Fraction, end: Fraction) -> Frame:
+        return Frame(start, end, partial(self._picture, k), self._size(k))
 
     def may_have_alpha_or_hdr(self) -> bool:
         """Return False if the headers show that neither `background` nor `tone_map` can change a frame."""
@@ -334,7 +367,12 @@ class FrameArray(Stills):
     kind = "an array"
 
     def __init__(
-        self, rgb: npt.NDArray[np.uint8], identity: Identity, *, fps: float | None, segment: Segment | None = None
+        self,
+        rgb: npt.NDArray[np.uint8] | FrameList,
+        identity: Identity,
+        *,
+        fps: float | None,
+        segment: Segment | None = None,
     ) -> None:
         self._rgb = rgb
         super().__init__(len(rgb), identity, fps=fps, segment=segment)
@@ -343,7 +381,7 @@ class FrameArray(Stills):
         return False
 
     def _picture(self, k: int) -> RGB:
-        return cast(RGB, self._rgb[k])
+        return to_contiguous(self._rgb[k])
 
     def _size(self, k: int) -> tuple[int, int]:
         return self._rgb.shape[1], self._rgb.shape[2]

@@ -9,7 +9,7 @@ import urllib.parse
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from os import PathLike
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, Protocol, TypedDict
@@ -48,7 +48,7 @@ from ..archives.packed_video import PackedVideo
 from ..formats.npy import NPY_SUFFIX
 from ..parsers.tiff_pages import TIFF_SUFFIXES, is_multipage_tiff
 from ..sources.image_folders import is_series_path
-from ..sources.memory_frames import FrameIterator, check_frame_array, hash_frames
+from ..sources.memory_frames import FrameIterator, FrameList, check_frame_array, hash_frames
 from ..sources.memory_sources import PIPE_LOCATION, MemoryVideo
 from ..sources.pipe_formats import MJPEG_SUFFIXES, is_raw_mjpeg
 from ..sources.remote_files import get_remote_size, open_remote
@@ -66,6 +66,7 @@ from ..sources.source_paths import (
 
 log = logging.getLogger(__name__)
 
+MEMORY_ADDRESS = "array"  # of a video in memory. If it is hashed, its digest follows
 NAMED_PIPE_HINT = 'in Python, pass the open pipe: extractor.iter_extract(open(path, "rb"))'
 
 
@@ -110,8 +111,8 @@ class Identity:
     Attributes:
         name: Name for the outputs: the file name without its suffix, or the name of the folder or array.
         location: For messages: the path or array name as the user wrote it, or the URL without secrets.
-        address: For the saved metadata: an absolute path (see `local_address`), a URL without secrets, or the digest
-            of an array.
+        address: For the saved metadata: an absolute path (see `local_address`), a URL without secrets, or
+            `MEMORY_ADDRESS`.
         size_bytes: Size of the file, of all images together, or of the array. None if unknown.
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. A member of an archive
             has the archive's time. None unless the source is local.
@@ -119,6 +120,7 @@ class Identity:
         inode: The inode number. If it changes, another file of equal size and time may have replaced the file.
         changed_ns: The ctime in nanoseconds. If both the inode number and the ctime change, the file was replaced.
         resolved: What the source's path refers to. None for a source in memory.
+        unhashed: A video in memory whose address lacks its digest.
     """
 
     name: str
@@ -130,6 +132,16 @@ class Identity:
     inode: int | None = field(default=None, compare=False)
     changed_ns: int | None = field(default=None, compare=False)
     resolved: ResolvedPath | None = field(default=None, compare=False, repr=False)
+    unhashed: npt.NDArray[np.uint8] | MemoryVideo | None = field(default=None, compare=False, repr=False)
+
+    @cached_property
+    def content_address(self) -> str:
+        """The address, which for a video in memory always has its digest."""
+        video = self.unhashed
+        if video is None:
+            return self.address
+        digest = hash_frames(video) if isinstance(video, np.ndarray) else video.compute_sha256()
+        return f"{MEMORY_ADDRESS} sha256:{digest}"
 
     @property
     def packed(self) -> PackedVideo | None:
@@ -148,30 +160,27 @@ class Identity:
 
 
 def identify(
-    source: Source, *, array_name: str = "array", get_address: Callable[[str], str] = local_address
+    source: Source,
+    *,
+    array_name: str = "array",
+    get_address: Callable[[str], str] = local_address,
+    hashes_memory: bool = True,
 ) -> Identity:
     """Return the identity of anything that `open_source` accepts.
 
-    A video in memory is hashed. A file's content is not read, except for the headers of TIFF and MJPEG files. For a
-    member of an archive, the archive is listed.
+    A file's content is not read, except for the headers of TIFF and MJPEG files. For a member of an archive, the
+    archive is listed.
 
     Args:
         get_address: Returns the `address` of a local file.
+        hashes_memory: Whether the address of a video in memory is its digest, which saved outputs need.
 
     Raises:
         MediaError: The source does not exist or is of an unsupported type.
     """
-    if isinstance(source, FrameIterator):
-        source = source.array
-    if isinstance(source, np.ndarray):
-        check_frame_array(source, array_name)
-        digest = hash_frames(source)
-        return Identity(array_name, array_name, f"array sha256:{digest}", source.nbytes, is_stills=True)
-    if isinstance(source, MemoryVideo):
-        # "array" is the default, so it means that the caller gave no name.
-        name = source.name if source.name and array_name == "array" else array_name
-        label = PIPE_LOCATION if source.is_from_pipe and name == "array" else name
-        return Identity(name, label, f"array sha256:{source.compute_sha256()}", source.size_bytes)
+    if isinstance(source, np.ndarray | MemoryVideo):
+        identity = _identify_in_memory(source, array_name)
+        return replace(identity, address=identity.content_address, unhashed=None) if hashes_memory else identity
     if not isinstance(source, (str, os.PathLike)):
         raise MediaError(f"expected a path, a URL or frames as a NumPy array, found {type(source).__name__}")
     location = os.fspath(source)
@@ -183,6 +192,19 @@ def identify(
     if is_remote(location):
         return _identify_remote(location)
     return _identify_local(location, get_address)
+
+
+def _identify_in_memory(source: npt.NDArray[np.uint8] | MemoryVideo, array_name: str) -> Identity:
+    if isinstance(source, FrameIterator):
+        source = source.array
+    if isinstance(source, np.ndarray):
+        check_frame_array(source, array_name)
+        return Identity(array_name, array_name, MEMORY_ADDRESS, source.nbytes, is_stills=True, unhashed=source)
+    # "array" is the default, so it means that the caller gave no name.
+    name = source.name if source.name and array_name == "array" else array_name
+    label = PIPE_LOCATION if source.is_from_pipe and name == "array" else name
+    is_stills = isinstance(source, FrameList)
+    return Identity(name, label, MEMORY_ADDRESS, source.size_bytes, is_stills=is_stills, unhashed=source)
 
 
 def _identify_local(location: str, get_address: Callable[[str], str]) -> Identity:

@@ -23,20 +23,24 @@ from typing import Any
 import numpy as np
 
 from ...errors import MediaError, pluralize
-from ..source import Frame, FramePredicate, FramesFrom, FrameTrack, ReadOptions, Track
+from ..source import Frame, FramePredicate, FramesFrom, FrameTrack, IndexPredicate, ReadOptions, Track
 from ..sources.source_handle import SourceHandle
 from ..timeline.frame_ranges import FrameRange
 from ..timeline.segments import Segment, format_seconds
 from ..timeline.timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
-from .packet_index import ReadableFrames, collect_frame_times, get_exact_frame_times
+from .frame_times import ReadableFrames, collect_frame_times, get_exact_frame_times
+from .regular_packets import get_regular_index
 from .seek_points import decode_from_seek_point, has_uneven_packets_before
+from .sparse_decoding import get_skipping_index
 
 log = logging.getLogger(__name__)
 
 MIN_HOLE_RATIO = 1.5  # a frame that lasts this many times the median duration may precede a lost packet
 MAX_CHECKED_HOLES = 8  # more holes in the timestamps suggest a variable frame rate, and take too long to check
 FRAMES_CHECKED_PER_HOLE = 4
+NEW_PASS_FRAMES = 48  # opening the file and verifying its index costs about as much as decoding this many frames
+MIN_PLANNED_FRAMES = 1024
 
 
 class FrameMismatchError(MediaError):
@@ -96,7 +100,7 @@ class FrameLocator:
         wants_all = len(wanted) == len(self.times.starts)
         # The predicate lets the decoder skip unwanted frames. None decodes all frames.
         predicate: FramePredicate | None = None
-        if self._has_packet_times and not wants_all:
+        if (self._has_packet_times or not isinstance(self._track, VideoFileTrack)) and not wants_all:
             predicate = self._create_predicate(wanted)
         elif wanted and self._options.damaged == "keep":  # "drop" and "fail" must see every frame of the segment
             predicate = FramesFrom(self.times.starts[wanted[0]])
@@ -114,6 +118,34 @@ class FrameLocator:
                 yield frame
             if wants_all and self._segment.end is None:
                 next(numbered, None)  # read to the end, where the decoder checks for truncation and a wrong header
+
+    def decode_from(
+        self, first: int, on_sample: Callable[[Track, Any], object] | None = None
+    ) -> Generator[tuple[int, Frame]]:
+        """Yield the index and the frame for each of the segment's frames from `first` on. Raises as `decode` does."""
+        stop = self.indices.stop
+        while first < stop:
+            # Planning a pass takes time for each of its frames, so end it at a keyframe in the foreseeable future.
+            later = range(first + MIN_PLANNED_FRAMES, stop) if self._can_skip_frames else ()
+            planned = range(first, next(filter(self.times.is_keyframe, later), stop))
+            with closing(self.decode(planned, on_sample)) as frames:
+                yield from zip(planned, frames, strict=True)
+            first = planned.stop
+
+    def is_near(self, earlier: int, later: int) -> bool:
+        """Return whether decoding on from one frame to a later frame is cheaper than a new pass."""
+        if getattr(self._track, "has_random_access", False):  # see `Stills`
+            return False
+        if not self._can_skip_frames:
+            return True
+        return not any(map(self.times.is_keyframe, range(later, earlier + NEW_PASS_FRAMES, -1)))
+
+    @property
+    def _can_skip_frames(self) -> bool:
+        track = self._track
+        if not isinstance(track, VideoFileTrack) or not self._has_packet_times or self._options.damaged != "keep":
+            return False
+        return track.can_start_at_keyframes and get_skipping_index(track) is not None
 
     @property
     def _track(self) -> FrameTrack:
@@ -145,7 +177,7 @@ class FrameLocator:
         if self._is_sequential:  # use the same pass as `decode`, because its handling of damage can change the count
             with closing(self._iter_samples()) as samples:
                 return collect_frame_times(samples, self._segment.end)
-        if source.segment == self._segment:
+        if source.segment == self._segment and get_regular_index(track) is None:
             with closing(decode_from_seek_point(track, self._segment.start)) as samples:
                 readable = collect_frame_times(samples, self._segment.end)
             # Without any frame in the segment, count from the start, so that the error can name the video's extent.
@@ -201,7 +233,7 @@ class FrameLocator:
             position = bisect_left(wanted, start, key=get_start)
             return position < len(wanted) and get_start(wanted[position]) < end
 
-        return is_wanted
+        return IndexPredicate(is_wanted, wanted)
 
     def _iter_samples(
         self, wants: FramePredicate | None = None, on_sample: Callable[[Track, Any], object] | None = None

@@ -70,7 +70,7 @@ def report_full_decode(track: VideoFileTrack) -> None:
 
 def _find_unsupported_kind(track: VideoFileTrack) -> str | None:
     """Return why the track cannot skip to keyframes, as the end of a log message, or None if it can."""
-    if not track.container.is_local:
+    if not track.container.is_cheap_to_scan:
         return "for videos that are not local files"
     if track.container.format not in SEEKABLE_FORMATS | SCANNABLE_FORMATS:
         return f"for videos in the container format {track.container.format}"
@@ -106,7 +106,7 @@ def estimate_keyframe_times(track: FrameTrack, read_frame_times: Callable[[], Fr
     step = 1 / track.fps
     if end and end > start:
         step = (end - start) / count
-    keyframes = _scan_keyframes(track) if track.container.is_local else _read_declared_keyframes(track, step)
+    keyframes = _scan_keyframes(track) if track.container.is_cheap_to_scan else _read_declared_keyframes(track, step)
     return FrameTimes([start + index * step for index in range(count)], start + count * step, keyframes)
 
 

@@ -218,7 +218,7 @@ def _is_keyframe(track: VideoFileTrack, packets: Sequence[Packet[Stream]]) -> bo
 def _needs_earlier_parameter_sets(track: VideoFileTrack, keyframe: Packet[Stream]) -> bool:
     """Return whether this keyframe depends on parameter sets that came only with an earlier keyframe."""
     parser = NalParser.from_stream(track.stream)
-    if parser is None or parser.parameter_sets(keyframe) or not track.container.is_local:
+    if parser is None or parser.parameter_sets(keyframe) or not track.container.is_cheap_to_scan:
         return False
     return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_parameter_set_changes(track))
 
@@ -229,7 +229,7 @@ def _follows_encoder_change(track: VideoFileTrack, keyframe: Packet[Stream]) -> 
     if parser is None or not parser.is_444:
         return False
     names_its_encoder = parser.is_old_x264(keyframe) is not None
-    if names_its_encoder or not track.container.is_local:  # scanning a URL's keyframes would download them all
+    if names_its_encoder or not track.container.is_cheap_to_scan:  # scanning a URL's keyframes would download them all
         return False
     return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_encoder_changes(track))
 

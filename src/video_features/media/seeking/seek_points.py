@@ -29,14 +29,16 @@ from ...errors import MediaError
 from ..containers.container import get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS, decode_track
-from ..containers.scan_cache import ScanCache, is_cacheable
+from ..containers.scan_cache import ScanCache
 from ..parsers.h264 import NalParser
 from ..source import Frame
 from ..timeline.timestamps import CLOCK_RESET_SECONDS, FRAME_COUNT_TOLERANCE, LONG_HOLD_SECONDS
 from ..video.video_metadata import MAX_FRAME_COUNT_ERROR
 from ..video.video_track import VideoFileTrack, is_repeat_packet
-from .packet_index import MAX_PLACEHOLDER_BYTES, SCANNABLE_FORMATS, decode_frame_times
-from .seek import HIDDEN_FRAME_CODECS, SEEKABLE_CODECS, FramesOrError, find_first_exact_frame
+from .frame_times import decode_frame_times
+from .packet_index import MAX_PLACEHOLDER_BYTES, MPEG_CODECS, SCANNABLE_FORMATS, has_sequence_header
+from .regular_packets import has_independent_keyframes
+from .seek import FramesOrError, find_first_exact_frame
 from .stream_start import decode_alone, decode_first_keyframe
 
 if TYPE_CHECKING:
@@ -46,13 +48,10 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FORMATS = SCANNABLE_FORMATS | {"asf", "mpeg"}
-# Like those of intra-only codecs, these decoders can start at any keyframe, once they have seen the first.
-CODECS = (SEEKABLE_CODECS - HIDDEN_FRAME_CODECS) | {"flv1", "h263", "msmpeg4v2", "msmpeg4v3", "wmv1", "wmv2"}
 MIN_POINT_DISTANCE_SECONDS = Fraction(1, 2)  # keeps the list short if every frame is a keyframe
 MAX_DELAY_FRAMES = 18  # between decoding a frame and displaying it: 16 B-frames, and two levels of reordering
 MARGIN_FRAMES = 2  # in AVI, a keyframe may be displayed this much later than FFmpeg's guess of its PTS
 MAX_ATTEMPTS = 3  # how many seek points are tried before the video is decoded from its start
-MPEG_SEQUENCE_HEADER = b"\0\0\1\xb3"
 
 
 class _SeekPoint(NamedTuple):
@@ -147,14 +146,9 @@ def _to_ticks(track: VideoFileTrack, seconds: Fraction) -> int:
 
 
 def _is_supported(track: VideoFileTrack) -> bool:
-    if track.container.format not in FORMATS or not is_cacheable(track) or not track.stream.time_base:
+    if track.container.format not in FORMATS or not track.container.is_cheap_to_scan or not track.stream.time_base:
         return False
-    if not track.can_start_at_keyframes or track.fields is not None:
-        return False
-    context = track.stream.codec_context
-    if context.format is None or context.format.has_palette:  # any packet may change a palette
-        return False
-    return track.codec in CODECS or bool(context.codec.intra_only)
+    return has_independent_keyframes(track)
 
 
 def _scan_until(track: VideoFileTrack, ticks: int | None) -> _Scan:
@@ -255,8 +249,8 @@ class _Scanner:
         return True
 
     def _is_self_contained(self, keyframe: Packet[Stream]) -> bool:
-        if self._track.codec in ("mpeg1video", "mpeg2video"):  # quantization matrices apply until this header
-            return MPEG_SEQUENCE_HEADER in bytes(keyframe)
+        if self._track.codec in MPEG_CODECS:
+            return has_sequence_header(keyframe)
         if self._track.codec not in ("h264", "hevc") or self._scan.is_reordered:
             return True
         # `DecodingTimes` gives the first frame the time of its own packet, which is wrong in an open GOP.

@@ -19,7 +19,7 @@ import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeGuard
 
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
@@ -27,13 +27,17 @@ from ...errors import MediaError
 from ...messages import Message
 from ..containers.container import iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
+from ..containers.file_track import BROADCAST_FORMATS
 from ..rendering.frame_converter import Neighbors
 from ..source import ExactPredicate, Frame, FramePredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds
+from ..timeline.wanted_frames import find_wanted_frames
+from ..video.decoding_times import DecodingTimes
 from ..video.video_track import VideoFileTrack
+from .frame_times import get_index_of_frames
 from .keyframe_times import can_decode_only_keyframes, report_erased_keyframes
-from .packet_index import PacketIndex, get_avi_index, get_packet_index
-from .seek import CHECKED_PACKETS, HIDDEN_FRAME_CODECS, SEEKABLE_FORMATS, FramesOrError, decode_after, is_seekable
+from .packet_index import PacketIndex, get_packet_index, has_unknown_order, was_indexed
+from .seek import CHECKED_PACKETS, SEEKABLE_FORMATS, FramesOrError, decode_after, is_seekable
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -45,9 +49,11 @@ log = logging.getLogger(__name__)
 # If a segment covers less than this fraction of the file, decoding all its frames is faster than indexing the file.
 MIN_SEGMENT_SHARE = Fraction(1, 10)
 MIN_KEYFRAME_SEGMENT_SHARE = Fraction(1, 100)
-MIN_AVI_SEGMENT_SHARE = Fraction(1, 2)  # the second pass does not seek in AVI, whereas `decode_from_seek_point` does
-MAX_UNSPLIT_FRAMES = 8  # testing this many frames one by one is faster than bisecting them
 MAX_PACKETS_TO_SKIP = 50  # seek over longer runs of unneeded packets instead of reading them
+# Outside of MP4 and Matroska, FFmpeg derives some timestamps from earlier packets, so reading starts this much earlier.
+PREROLL_PACKETS = 32
+# These have no index. A search by time would read much of the file, and may miss the keyframe.
+BYTE_SEEK_FORMATS = {*BROADCAST_FORMATS, "flv"}
 # For an `ExactPredicate`, an unwanted frame is yielded only after this many others, so that the caller sees progress.
 MAX_WITHHELD_FRAMES = 32
 
@@ -84,6 +90,7 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
             reopened.decoded_until = end
             reopened.decodes_all_packets = False
             yield from reopened.finish(packets.file_end)
+            packets.check_header(track)
         except MediaError as error:
             yield error
         except _PacketMismatch:
@@ -122,34 +129,42 @@ def _read_frames(track: VideoFileTrack, packets: PacketIndex, wants: FramePredic
         yield from _SparseReader(reopened, packets, wants, decodes_neighbors=True).frames()
 
 
+def get_skipping_index(track: VideoFileTrack) -> PacketIndex | None:
+    """Return the index by which any of a track's frames can be skipped, or None if that would be inexact."""
+    has_unknown_codec = track.container.format in SEEKABLE_FORMATS and not is_seekable(track)
+    if has_unknown_codec or not track.container.is_cheap_to_scan:
+        return None
+    packets = get_index_of_frames(track)
+    # The first CHECKED_PACKETS are always decoded, to verify the index.
+    return packets if _allows_skipping(packets) and len(packets.display_order) > CHECKED_PACKETS else None
+
+
+def _allows_skipping(packets: PacketIndex | None) -> TypeGuard[PacketIndex]:
+    """If the demuxer has skipped bytes, only a full decode finds what is lost."""
+    return packets is not None and packets.can_skip_gops and not packets.has_skipped_bytes
+
+
 def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_keyframes: bool) -> PacketIndex | None:
     """Return the track's packet index, or None if sparse decoding would be inexact or would save no time."""
-    if track.container.format == "avi" and not wants_keyframes:
-        return None if _is_short(track, segment, MIN_AVI_SEGMENT_SHARE) else get_avi_index(track)
-    if wants_keyframes:
-        is_supported = can_decode_only_keyframes(track) and not track.needs_every_frame
-        min_share = MIN_KEYFRAME_SEGMENT_SHARE
-        min_frames = 1
-    else:
-        is_supported = track.container.is_local and is_seekable(track) and track.codec not in HIDDEN_FRAME_CODECS
-        min_share = MIN_SEGMENT_SHARE
-        min_frames = CHECKED_PACKETS + 1  # the first CHECKED_PACKETS are always decoded to verify the index
-    if not is_supported:
-        return None
-    if _is_short(track, segment, min_share) and is_seekable(track):
-        if wants_keyframes:
-            log_once("keyframes: all frames of a very short time range are decoded, which is faster than indexing")
-        return None
     try:
-        packets = get_packet_index(track)
+        if wants_keyframes:
+            return _get_index_of_keyframes(track, segment)
+        has_index = was_indexed(track) or track.has_no_gaps
+        return None if not has_index and _is_short(track, segment, MIN_SEGMENT_SHARE) else get_skipping_index(track)
     except MediaError:  # a full decode fails too, and reports the error to the other tracks
         return None
-    if packets is None or not packets.can_skip_gops or len(packets.display_order) < min_frames:
+
+
+def _get_index_of_keyframes(track: VideoFileTrack, segment: Segment | None) -> PacketIndex | None:
+    if not can_decode_only_keyframes(track) or track.needs_every_frame:
         return None
-    if packets.has_skipped_bytes:  # only a full decode finds what is lost
+    if _is_short(track, segment, MIN_KEYFRAME_SEGMENT_SHARE) and is_seekable(track):
+        log_once("keyframes: all frames of a very short time range are decoded, which is faster than indexing")
         return None
-    if wants_keyframes:
-        report_erased_keyframes(track, packets, segment or Segment())
+    packets = get_packet_index(track)
+    if not _allows_skipping(packets):
+        return None
+    report_erased_keyframes(track, packets, segment or Segment())
     return packets
 
 
@@ -170,17 +185,22 @@ def plan_packet_runs(packets: PacketIndex, is_needed: bytearray) -> list[PacketR
     """Return the runs of packets to decode, in order. `is_needed` has a 1 for each packet whose frame is needed."""
     runs: list[PacketRun] = []
     is_needed_by_next_gop = False
-    gops = list(itertools.pairwise([*packets.keyframes, len(packets.pts)]))
-    for first, stop in reversed(gops):
-        last_needed = is_needed.rfind(1, first, stop)  # -1 if no frame of this GOP is needed
+    stop = len(packets.pts)
+    while stop > 0:
+        # Go back to the previous GOP if the next one refers to it, or else to the last GOP that has a needed frame.
+        last = stop - 1 if is_needed_by_next_gop else is_needed.rfind(1, 0, stop)
+        if last < packets.keyframes[0]:
+            break
+        first = packets.keyframes[packets.find_gop(last)]
         if is_needed_by_next_gop:
             runs[-1].first = first  # extend the next GOP's run back over this entire GOP
-        elif last_needed >= 0:
-            runs.append(PacketRun(first, last_needed + 1))
+        else:
+            runs.append(PacketRun(first, last + 1))
         # In an open GOP, a frame that is decoded after the keyframe but displayed before it may need the previous GOP.
         is_needed_by_next_gop = any(
-            is_needed[k] and packets.pts[k] < packets.pts[first] for k in range(first, last_needed + 1)
+            is_needed[k] and packets.pts[k] < packets.pts[first] for k in range(first, last + 1)
         )
+        stop = first
     return runs[::-1]
 
 
@@ -213,8 +233,9 @@ class _SparseReader:
         self._handle = track.container.handle
         self._packets = packets
         self._times = packets.frame_times(track)
+        self._has_unknown_order = has_unknown_order(track)
         self._max_withheld = MAX_WITHHELD_FRAMES if isinstance(wants, ExactPredicate) else 0
-        self._wanted = set(self._wanted_frames(wants))
+        self._wanted = set(find_wanted_frames(self._times.starts, wants))
         needed_indices = self._list_needed_frames(wants)
         if decodes_neighbors:
             needed_indices = self._add_neighbors(needed_indices)
@@ -285,7 +306,9 @@ class _SparseReader:
             for decoded in self._decode(run):
                 index = self._packets.find_frame(decoded.pts)
                 # Frames must arrive in display order, and the decoder must not skip a needed frame.
-                if index is None or not last_decoded < index <= next_needed or decoded.is_corrupt:
+                if index is None or not last_decoded < index <= next_needed:
+                    raise _PacketMismatch
+                if decoded.is_corrupt and not self._may_be_cut_off(index):
                     raise _PacketMismatch
                 planner.note_frame(decoded)
                 if planner.needs_deinterlacing(decoded) and not self._decodes_neighbors:
@@ -296,6 +319,11 @@ class _SparseReader:
                 yield _IndexedFrame(index, decoded)
         if next_needed < count:  # a needed frame never arrived
             raise _PacketMismatch
+
+    def _may_be_cut_off(self, index: int) -> bool:
+        """Return whether a frame has the last packet of a broadcast, whose recording may stop at any byte."""
+        is_last = self._packets.display_order[index] == len(self._packets.pts) - 1
+        return is_last and self._track.container.format in BROADCAST_FORMATS
 
     def _decode_stream_start(self) -> None:
         """Decode the first keyframe even if no run has it. See `stream_start` for what the decoder keeps from it."""
@@ -309,7 +337,7 @@ class _SparseReader:
 
     def _decode(self, run: PacketRun) -> Iterator[VideoFrame]:
         """Yield the frames of a run in display order, from its keyframe on."""
-        decoded = self._decode_packets(run)
+        decoded = self._decode_without_pts(run) if self._has_unknown_order else self._decode_packets(run)
         if run.first > 0:  # in the middle of the file, drop leading frames that need the previous GOP
             keyframe = self._packets.pts[run.first]
             first = next((frame for frame in decoded if frame.pts is None or frame.pts >= keyframe), None)
@@ -327,14 +355,40 @@ class _SparseReader:
         yield from decoder.decode(None)
         decoder.flush_buffers()  # the next run starts at a keyframe
 
+    def _decode_without_pts(self, run: PacketRun) -> Iterator[VideoFrame]:
+        """Decode a closed GOP until it has yielded one frame per packet of the run. Frame n gets the PTS of packet n.
+
+        Any packet of the GOP may hold a needed frame, so none is skipped.
+        """
+        track, packets = self._track, self._packets
+        times = DecodingTimes(track.container.format, track.codec, has_b_frames=True)
+        gop = PacketRun(run.first, packets.get_gop_stop(run.first))
+        index = run.first
+        track.decoder.skip_frame = "DEFAULT"
+        for packet in itertools.chain(self._read_run(gop), [None]):
+            if packet is not None:
+                times.add_packet(packet.pts, packet.dts)
+            for frame in track.decoder.decode(packet)[: run.stop - index]:
+                if times.take_time(frame.pts, frame.dts) != packets.dts[index]:
+                    raise _PacketMismatch
+                frame.pts = packets.pts[index]
+                yield frame
+                index += 1
+            if index == run.stop:
+                break
+        track.decoder.flush_buffers()
+
     def _read_run(self, run: PacketRun) -> Iterator[Packet[Stream]]:
         """Yield the packets of a run. Seeks if the run is far ahead, else reads past the packets before it.
 
         A run is the range `first:stop` of packet indices. Raises _PacketMismatch if the file contradicts the index.
         """
         packets = self._packets
-        if run.first - self._packet_index > MAX_PACKETS_TO_SKIP and self._track.container.format in SEEKABLE_FORMATS:
-            self._seek(run.first)
+        if run.first - self._packet_index > MAX_PACKETS_TO_SKIP:
+            if self._track.container.format in SEEKABLE_FORMATS:
+                self._seek(run.first)
+            else:
+                self._seek_with_preroll(run.first)
         if self._packet_index > run.first:
             raise _PacketMismatch
         for packet in self._unread:
@@ -359,33 +413,36 @@ class _SparseReader:
                 return
         raise _PacketMismatch
 
+    def _seek_with_preroll(self, packet_index: int) -> None:
+        """Seek to an earlier keyframe, unless that is already near, and read up to a packet."""
+        packets = self._packets
+        gop = packets.find_gop(packet_index - PREROLL_PACKETS)
+        keyframe = packets.keyframes[gop]
+        if keyframe <= self._packet_index:
+            return
+        if self._track.container.format in BYTE_SEEK_FORMATS:
+            self._handle.seek(packets.keyframe_positions[gop], unsupported_byte_offset=True)
+        else:
+            self._handle.seek(packets.seek_ticks(keyframe), stream=self._track.stream)
+        self._unread = self._demux()
+        position = packets.keyframe_positions[packets.find_gop(packet_index)]
+        for packet in self._unread:
+            if packet.pts == packets.pts[packet_index] and packet.pos in (position, None) and packet.is_keyframe:
+                self._packet_index = packet_index
+                self._unread = itertools.chain([packet], self._unread)
+                return
+            if (packet.pos or 0) > position:
+                break
+        raise _PacketMismatch
+
     def _demux(self) -> Iterator[Packet[Stream]]:
         return (packet for packet in iter_packets(self._handle, self._track.stream) if packet.size)
-
-    def _wanted_frames(self, wants: FramePredicate) -> Iterator[int]:
-        """Yield the display indices of the wanted frames, except for the last frame, whose end is not known yet.
-
-        Bisects the frames, so that `wants` is called once for a long range without a wanted frame.
-        """
-        starts = self._times.starts
-        ranges = [(0, len(starts) - 1)]
-        while ranges:
-            start, stop = ranges.pop()
-            if start == stop or not wants(starts[start], starts[stop]):
-                continue
-            if stop - start <= MAX_UNSPLIT_FRAMES:
-                for index, (seconds, end_seconds) in enumerate(itertools.pairwise(starts[start : stop + 1]), start):
-                    if wants(seconds, end_seconds):
-                        yield index
-            else:
-                middle = (start + stop) // 2
-                ranges += [(start, middle), (middle, stop)]
 
     def _frames_to_check(self, wanted: list[int]) -> Iterator[int]:
         """Yield the display indices of the first frames to decode, which are verified against the index."""
         packets = self._packets
         first = packets.display_order[wanted[0]] if wanted else 0
-        keyframe = max(keyframe for keyframe in packets.keyframes if keyframe <= first)
+        keyframe = packets.keyframes[packets.find_gop(first)]
         for pts in packets.pts[keyframe : keyframe + CHECKED_PACKETS]:
             index = packets.find_frame(pts)
             if index is not None and (keyframe == 0 or pts >= packets.pts[keyframe]):

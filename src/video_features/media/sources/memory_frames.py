@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import hashlib
+import math
 import re
 import sys
-from collections.abc import Iterable, Iterator
+import threading
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain, islice
 from typing import Any
@@ -50,12 +52,12 @@ class FrameIterator(MemoryVideo):
                 raise MediaError(
                     f"frame {count}: expected an array, a tensor or a PIL image, found {type(value).__name__}"
                 )
-            frames = as_source([value])
+            frames = _to_rgb_frames(_stack_frames([value]))
             check_frame_array(frames, f"frame {count}")
             first_shape = first_shape or frames.shape[1:]
             _check_same_shape(count, frames.shape[1:], first_shape)
             count += 1
-            yield frames[0]
+            yield to_contiguous(frames[0])
         self.count = count
 
     @cached_property
@@ -66,14 +68,53 @@ class FrameIterator(MemoryVideo):
         return hash_frames(self.array)
 
 
-def hash_frames(frames: npt.NDArray[Any]) -> str:
-    return hashlib.sha256(np.ascontiguousarray(frames).data).hexdigest()
+class FrameList(MemoryVideo):
+    """A list of arrays, tensors or PIL images that acts as an array (T, H, W, 3). A frame is converted when it is read."""
+
+    def __init__(self, frames: Sequence[Any], frame_shape: tuple[int, ...]) -> None:
+        self.shape = (len(frames), *frame_shape)
+        self.size_bytes = math.prod(self.shape)
+        self._frames = list(frames)
+        self._lock = threading.Lock()  # Pillow loads an image on first use, and an image may be in the list twice
+
+    def __reduce__(self) -> Any:
+        return np.asarray, (np.stack([self[index] for index in range(len(self))]),)
+
+    def __len__(self) -> int:
+        return len(self._frames)
+
+    def __getitem__(self, index: int) -> npt.NDArray[np.uint8]:
+        with self._lock:
+            frames = _view_as_frames(self._frames[index])
+        _check_same_shape(index, frames.shape[1:], self.shape[1:])
+        frame: npt.NDArray[np.uint8] = frames[0]
+        return frame
+
+    def compute_sha256(self) -> str:
+        return hash_frames(self)
+
+
+def hash_frames(frames: npt.NDArray[Any] | FrameList) -> str:
+    digest = hashlib.sha256()
+    for index in range(len(frames)):
+        digest.update(to_contiguous(frames[index]).data)
+    return digest.hexdigest()
+
+
+def to_contiguous(rgb: npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
+    """Like `np.ascontiguousarray` for a frame (H, W, 3), but several times as fast for separate color planes."""
+    if rgb.strides[2] == 1:
+        return np.ascontiguousarray(rgb)
+    contiguous = np.empty(rgb.shape, rgb.dtype)
+    for channel in range(3):
+        contiguous[..., channel] = rgb[..., channel]
+    return contiguous
 
 
 def as_source(value: Any) -> Any:
     """Convert in-memory frames or video data to an array (T, H, W, 3) or a `MemoryVideo`.
 
-    Other values, such as paths, are returned unchanged.
+    Frames on the CPU are not copied. Other values, such as paths, are returned unchanged.
 
     Raises:
         MediaError: The frames of a list differ in size, or an image has more than 8 bits per channel.
@@ -95,10 +136,33 @@ def as_source(value: Any) -> Any:
             raise MediaError("the PIL image has several frames: pass the path of its file, or a list of the frames")
         value = [value]
     if isinstance(value, list | tuple) and value and all(map(_is_frame, value)):
+        frame_list = _to_frame_list(value)
+        if frame_list is not None:
+            return frame_list
         value = _stack_frames(value)
     if not hasattr(value, "__array__") or getattr(value, "ndim", 0) < 3:
         return value
     return _to_rgb_frames(_to_array(value))
+
+
+def _to_frame_list(values: Sequence[Any]) -> FrameList | None:
+    """Return None unless the frames are valid, alike and on the CPU. Stacking them then converts or refuses them."""
+    if len(set(map(_describe_layout, values))) > 1 or str(getattr(values[0], "device", "cpu")) != "cpu":
+        return None
+    first = _view_as_frames(values[0])
+    is_valid = first.ndim == 4 and first.shape[3] == 3 and first.dtype == np.uint8
+    return FrameList(values, first.shape[1:]) if is_valid else None
+
+
+def _describe_layout(value: Any) -> Hashable:
+    if _is_pil_image(value):
+        return value.size, value.mode
+    return tuple(value.shape), str(value.dtype), str(getattr(value, "device", "cpu"))
+
+
+def _view_as_frames(value: Any) -> npt.NDArray[Any]:
+    """Return one frame as (1, H, W, 3)."""
+    return _to_rgb_frames(np.atleast_3d(_to_array(value))[None])
 
 
 def _stack_frames(values: Iterable[Any]) -> npt.NDArray[Any]:
@@ -115,7 +179,7 @@ def _check_same_shape(index: int, shape: tuple[int, ...], first: tuple[int, ...]
 
 
 def _to_rgb_frames(array: npt.NDArray[Any]) -> npt.NDArray[Any]:
-    """Return frames as (T, H, W, 3). An ambiguous array is left unchanged, for `check_frame_array` to report."""
+    """Return a view (T, H, W, 3). An ambiguous array is left unchanged, for `check_frame_array` to report."""
     if array.ndim == 3 and array.dtype == np.uint8:
         may_be_one_image = len(array) == 3 or array.shape[2] in CHANNEL_COUNTS
         if not may_be_one_image:  # gray frames, (T, H, W)
@@ -123,8 +187,8 @@ def _to_rgb_frames(array: npt.NDArray[Any]) -> npt.NDArray[Any]:
     if array.ndim != 4 or array.shape[3] == 3:
         return array
     if array.shape[3] != 1 and array.shape[1] in (1, 3):  # channels first
-        array = np.ascontiguousarray(array.transpose(0, 2, 3, 1))
-    return array.repeat(3, axis=3) if array.shape[3] == 1 else array
+        array = array.transpose(0, 2, 3, 1)
+    return np.broadcast_to(array, (*array.shape[:3], 3)) if array.shape[3] == 1 else array
 
 
 def _is_pil_image(value: object) -> bool:

@@ -63,6 +63,7 @@ class DecoderVideo(MemoryVideo):
 
     def __init__(self, decoder: Any) -> None:
         self.decoder = decoder
+        self._can_compare_times = True
 
     def __reduce__(self) -> Any:
         raise SettingsError("a VideoDecoder cannot be sent to another process", hints=["pass its path or its bytes"])
@@ -78,6 +79,40 @@ class DecoderVideo(MemoryVideo):
         return np.ascontiguousarray(rgb), frame.pts_seconds, frame.duration_seconds
 
     @cached_property
+    def frame_boundaries(self) -> list[float]:
+        """The start of each frame, and the end of the last, in seconds. Decodes as few frames as possible."""
+        if "_scan" in vars(self):
+            return self._scan[1]
+        count = len(self.decoder)
+        starts: list[float] = []
+        for index in range(count - 1):
+            seconds = self._guess_start(starts)
+            starts.append(self.decoder.get_frame_at(index).pts_seconds if seconds is None else seconds)
+        _, seconds, duration = self.read_frame(count - 1)
+        return [*starts, seconds, seconds + duration]
+
+    def _guess_start(self, earlier: list[float]) -> float | None:
+        """Return the start of the next frame if it follows after the same interval as before, give or take a tick.
+
+        torchcodec returns a time only with a decoded frame, but it can compare a time with its index of the packets.
+        """
+        if len(earlier) < 2 or not self._can_compare_times:
+            return None
+        try:
+            from torchcodec._core import _test_frame_pts_equality as has_start
+
+            numerator, denominator = self.decoder.metadata.time_base.as_integer_ratio()
+            ticks = round((2 * earlier[-1] - earlier[-2]) * denominator / numerator)
+            for guess in (ticks, ticks + 1, ticks - 1):
+                seconds = float(guess * numerator / denominator)
+                if has_start(self.decoder._decoder, frame_index=len(earlier), pts_seconds_to_test=seconds):
+                    return seconds
+        except (ImportError, AttributeError, TypeError, RuntimeError) as error:  # as with seek_mode="approximate"
+            log.debug("Decoding all frames to find their times: %s", error)
+            self._can_compare_times = False
+        return None
+
+    @cached_property
     def _scan(self) -> tuple[str, list[float]]:
         """The SHA-256 and the frame boundaries, from one pass over all frames."""
         digest = hashlib.sha256()
@@ -88,11 +123,6 @@ class DecoderVideo(MemoryVideo):
             times[-1:] = [seconds, seconds + duration]  # this frame's start replaces the previous frame's end
         digest.update(repr(times).encode())
         return digest.hexdigest(), times
-
-    @property
-    def frame_boundaries(self) -> list[float]:
-        """The start of each frame, and the end of the last, in seconds."""
-        return self._scan[1]
 
     def compute_sha256(self) -> str:
         return self._scan[0]

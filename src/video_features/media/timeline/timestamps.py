@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cached_property
 from itertools import chain, pairwise
+from typing import overload
 
 import numpy as np
 import numpy.typing as npt
@@ -80,6 +81,31 @@ class VideoExtent:
     @property
     def seconds_without_gaps(self) -> Fraction:
         return self.seconds - self.gap_seconds
+
+
+class TickStarts(Sequence[Fraction]):
+    """The start of each frame in seconds, given in ticks since 0 s. Computed on access, as a video has many frames."""
+
+    def __init__(self, ticks: npt.NDArray[np.int64], time_base: Fraction) -> None:
+        self._ticks = ticks
+        self._time_base = time_base
+
+    def __len__(self) -> int:
+        return len(self._ticks)
+
+    def __array__(self, dtype: object = None, copy: object = None) -> npt.NDArray[np.float64]:
+        return np.asarray(self._ticks * float(self._time_base.numerator) / self._time_base.denominator)
+
+    @overload
+    def __getitem__(self, index: int) -> Fraction: ...
+
+    @overload
+    def __getitem__(self, index: slice) -> list[Fraction]: ...
+
+    def __getitem__(self, index: int | slice) -> Fraction | list[Fraction]:
+        if isinstance(index, slice):
+            return [ticks_to_seconds(ticks, self._time_base) for ticks in self._ticks[index].tolist()]
+        return ticks_to_seconds(self._ticks.item(index), self._time_base)
 
 
 @dataclass(frozen=True)
