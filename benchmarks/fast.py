@@ -1,6 +1,6 @@
 """Measures how much TF32, fp16, bf16 and `--fast` change the results, with trained weights on real footage and speech.
 
-    python benchmarks/fast.py [embeddings] [flow] [speech] [shots]
+    python benchmarks/fast.py [embeddings] [convolutions] [flow] [speech] [shots]
 
 The formats are simulated (tests/support/mocks/simulated_precision.py), so the results do not depend on the hardware,
 and say nothing about speed. Needs the environment of `make test`, and Debian's asterisk-core-sounds-en-g722.
@@ -37,6 +37,10 @@ FRAME_MODELS = (
     *("clip", "google/siglip-base-patch16-224", "google/siglip2-base-patch16-224", "facebook/dinov2-small"),
     *("google/vit-base-patch16-224", "microsoft/resnet-50", "resnet18.a1_in1k", "resnet50.a1_in1k"),
     *("resnet50.tv_in1k", "tf_efficientnet_lite0"),
+)
+CONVOLUTIONS = re.compile("conv")
+CONVOLUTIONAL_CASES = (
+    *("clip", "resnet", "resnet18.a1_in1k", "resnet50.a1_in1k", "microsoft/resnet-50", "tf_efficientnet_lite0", "i3d"),
 )
 WHISPERS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
 AUDIO_MODELS = (*WHISPERS, "facebook/wav2vec2-base-960h", "facebook/w2v-bert-2.0")
@@ -109,6 +113,21 @@ def compare_embeddings(models: Sequence[str] | None) -> None:
     harness.print_table(["model", *FORMATS, "largest product"], rows)
 
 
+def compare_convolutions(models: Sequence[str] | None) -> None:
+    """Print the errors of a GPU's default, which rounds only convolutions to TF32."""
+    cases = list_embedding_cases()
+    rows = []
+    for label in models or CONVOLUTIONAL_CASES:
+        feature, settings, videos = cases[label]
+        extractor = load_on_cpu(feature, **settings)
+        exact = embed(extractor, videos)
+        with simulated_rounding(Rounding("tf32", CONVOLUTIONS)):
+            errors = harness.relative_errors(embed(extractor, videos), exact)
+        rows.append([f"`{label}`", len(errors), f"{np.median(errors):.2%}", f"{errors.max():.2%}"])
+        print(*rows[-1], file=sys.stderr)
+    harness.print_table(["model", "embeddings", "median error", "largest error"], rows)
+
+
 def compare_flow(weights: Path | None) -> None:
     """Print the endpoint error of RAFT-small in TF32. Its correlation is its only product that is no convolution."""
     extractor = load_on_cpu("raft", finetuned_on="raft_small", weights=weights, side_size=256)
@@ -119,7 +138,7 @@ def compare_flow(weights: Path | None) -> None:
     ]
     exact = [embed(extractor, [pair]) for pair in pairs]
     rows = []
-    for label, rounding in {"TF32": Rounding("tf32"), "fp32": Rounding("tf32", re.compile("conv"))}.items():
+    for label, rounding in {"TF32": Rounding("tf32"), "fp32": Rounding("tf32", CONVOLUTIONS)}.items():
         with simulated_rounding(rounding):
             differences = [embed(extractor, [pair]) - flow for pair, flow in zip(pairs, exact, strict=True)]
         errors = np.concatenate([np.linalg.norm(difference, axis=1).ravel() for difference in differences])
@@ -193,13 +212,13 @@ def compare_shots() -> None:
     )
 
 
-CASES = ("embeddings", "flow", "speech", "shots")
+CASES = ("embeddings", "convolutions", "flow", "speech", "shots")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("cases", nargs="*", metavar="CASE", help=f"{', '.join(CASES)}; by default, all")
-    parser.add_argument("--models", nargs="+", help="the rows of `embeddings` to measure; by default, all")
+    parser.add_argument("--models", nargs="+", help="the rows of `embeddings` or `convolutions`; by default, all")
     parser.add_argument("--raft-small", type=Path, metavar="FILE", help="by default, torchvision's weights")
     arguments = parser.parse_args()
     cases = arguments.cases or CASES
@@ -207,6 +226,8 @@ def main() -> None:
         parser.error(f"unknown case {', '.join(unknown)}; choose from {', '.join(CASES)}")
     if "embeddings" in cases:
         compare_embeddings(arguments.models)
+    if "convolutions" in cases:
+        compare_convolutions(arguments.models)
     if "flow" in cases:
         compare_flow(arguments.raft_small)
     if "speech" in cases:

@@ -3,6 +3,7 @@
     python benchmarks/few_frames.py [KIND ...] [--repeats 5]
 
 Both readers run in one worker process, as under a DataLoader, and take turns. The result is CPU time.
+An asterisk marks a video for which torchcodec returns other frames.
 """
 
 from __future__ import annotations
@@ -94,7 +95,7 @@ def compare(path: Path, count: int, repeats: int) -> list[str]:
             frames.append(read(path, count))
             seconds.append(time.process_time() - started)
     our_seconds, their_seconds = statistics.median(ours[1:]), statistics.median(theirs[1:])
-    note = "" if np.array_equal(*frames) else " (other pixels)"
+    note = "" if np.array_equal(*frames) else "*"
     return [
         f"{1000 * our_seconds:.0f} ms",
         f"{1000 * their_seconds:.0f} ms{note}",

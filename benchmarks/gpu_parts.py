@@ -45,7 +45,7 @@ from video_features.runtimes.timing import pop_timings
 from video_features.settings.parsing import get_setting_names
 
 MODES: dict[str, dict[str, Any]] = {
-    "fp32": {},
+    "fp32": {"tf32": False},
     "TF32": {"tf32": True},
     "bf16": {"precision": "bf16"},
     "fp16": {"precision": "fp16"},

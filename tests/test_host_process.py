@@ -204,6 +204,13 @@ def test_global_state_is_unchanged(weights: Path, tmp_path: Path, bigbuckbunny: 
     run_script(tmp_path, GLOBAL_STATE, weights, tmp_path / "wav2vec2", bigbuckbunny)
 
 
+def test_tf32_for_convolutions_leaves_matrix_products_in_fp32() -> None:
+    with allow_tf32(False):
+        with allow_tf32(False, convolutions=True):
+            assert (torch.backends.cudnn.allow_tf32, torch.backends.cuda.matmul.allow_tf32) == (True, False)
+        assert not torch.backends.cudnn.allow_tf32
+
+
 @pytest.mark.parametrize("precision", ["highest", "high", "medium"])
 @pytest.mark.parametrize("allowed", [False, True])
 def test_tf32_flags_are_restored(precision: str, allowed: bool) -> None:

@@ -15,7 +15,7 @@ from support.models.identity_extractors import extracted, frames
 from video_features import MediaError, load
 from video_features.media import open_source
 from video_features.media.containers.file_track import FileTrack
-from video_features.media.seeking import packet_index
+from video_features.media.seeking import regular_packets
 from video_features.media.seeking.sparse_decoding import _SparseReader
 from video_features.media.timeline.segments import Segment
 from video_features.models.base import ClipModel
@@ -26,11 +26,11 @@ REGULAR = {
     "mpeg4": MPEG4,
     "b_frames": {"codec": "mpeg4", "b_frames": 2},
     "h264": {"b_frames": 0},
+    "h264_with_b_frames": {},
     "mjpeg": {"codec": "mjpeg", "b_frames": None, "pix_fmt": "yuvj420p"},
     "divx3": {"codec": "msmpeg4", "b_frames": None},
 }
 DOUBTFUL = {
-    "h264_with_b_frames": {},
     "interlaced": {"codec": "mpeg4", "b_frames": 2, "options": {"flags": "+ildct+ilme"}},
     "repeated_frames": {**MPEG4, "pts": lambda k: k + k // 10},
     "repeat_among_b_frames": {"codec": "mpeg4", "b_frames": 2, "pts": lambda k: k + k // 50},
@@ -107,8 +107,8 @@ def test_file_with_a_placeholder_packet_has_no_index(tmp_path):
             packet.pts = packet.dts = index
             target.mux(packet)
     with open_source(plain) as intact, open_source(tmp_path / "a.avi") as doubtful:
-        assert packet_index.get_avi_index(intact.video) is not None
-        assert packet_index.get_avi_index(doubtful.video) is None
+        assert regular_packets.get_regular_index(intact.video) is not None
+        assert regular_packets.get_regular_index(doubtful.video) is None
 
 
 def test_truncated_file_fails(tmp_path):
@@ -127,7 +127,7 @@ def test_last_step_ends_with_the_last_frame_of_a_range(tmp_path):
 
 def test_short_range_high_rate_and_first_clip_do_not_index_the_file(tmp_path, monkeypatch):
     path = write_video(tmp_path / "a.avi", numbered(240), codec="mpeg4")
-    monkeypatch.setattr(packet_index, "_scan_packets", lambda track: pytest.fail("all packets were read"))
+    monkeypatch.setattr(regular_packets, "scan_packets", lambda track: pytest.fail("all packets were read"))
     (features,) = extracted(path, Segment(Fraction(4), Fraction("4.8")), frames(tmp_path, frame_step=10))
     assert features.start_seconds.tolist() == [4, 4.4]
     assert len(extracted(path, None, frames(tmp_path, frame_step=4))[0]) == 60

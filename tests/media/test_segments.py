@@ -383,6 +383,8 @@ def test_segment_after_the_video_ends_fails(
     for end in (None, Fraction(12)):
         with pytest.raises(MediaError, match=expected):
             extracted(video(name), Segment(Fraction(start), end), frames(folder, extraction_total=3))
+        with pytest.raises(MediaError, match=expected):
+            extracted(video(name), Segment(Fraction(start), end), frames(folder))
     assert (decoded["video"] == 0) == (is_stated and start == 10)
 
 

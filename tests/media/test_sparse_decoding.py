@@ -78,7 +78,7 @@ SPARSE: dict[str, Callable[[Path], Path]] = {
         name: WRITE[name]
         for name in (
             *("h264.mp4", "open.mkv", "hevc.mp4", "decodable_leading.mp4", "one_keyframe.mp4", "mpeg2.mkv", "vp9.webm"),
-            *("variable.mkv", "after_sound.mp4", "edit_list.mp4", "fragments.mp4", "mpeg4.avi"),
+            *("variable.mkv", "after_sound.mp4", "edit_list.mp4", "fragments.mp4", "mpeg4.avi", "h264.ts"),
         )
     },
     "pyramid.mp4": functools.partial(written, gop=25, options=PYRAMID),
@@ -87,7 +87,7 @@ SPARSE: dict[str, Callable[[Path], Path]] = {
 }
 # The packets of these files are unreliable, or decoding contradicts the packets. Every frame is decoded, some twice.
 UNRELIABLE: dict[str, Callable[[Path], Path]] = {
-    **{name: WRITE[name] for name in ("h264.ts", "wrong_times.mp4", "refreshed.mp4")},
+    **{name: WRITE[name] for name in ("wrong_times.mp4", "refreshed.mp4")},
     "parameters.mp4": with_other_parameters,
     "swapped.mkv": functools.partial(written, change=swapped),
 }

@@ -180,6 +180,50 @@ def test_tf32_is_recorded_and_resumes_like_any_choice_of_fast(vit, videos, tmp_p
     assert recorded == [False, True, False]
 
 
+def convolves_in_tf32(model, **settings):
+    return get_core(load(model, device="cpu", **settings)).placement(GPU).tf32_convolutions
+
+
+@pytest.mark.parametrize(
+    ("gpu", "settings", "expected"),
+    [(A100, {}, True), (T4, {}, False), (A100, {"tf32": False}, False), (A100, {"precision": "fp32"}, False)],
+)
+def test_built_in_model_convolves_in_tf32_unless_that_is_ruled_out(gpu, settings, expected, vit, use_gpu):
+    use_gpu(gpu)
+    assert convolves_in_tf32(vit, **settings) == expected
+
+
+def test_users_model_convolves_in_fp32(use_gpu):
+    use_gpu(A100)
+    assert not convolves_in_tf32(torch.nn.AdaptiveAvgPool2d(1))
+
+
+def test_tf32_convolutions_cause_no_conflict_and_stay_the_default(vit, videos, tmp_path, use_gpu, monkeypatch):
+    use_gpu(A100)
+    create_runtime = model_runner.create_runtime
+    placements = []
+
+    def record_placement(spec, placement):
+        placements.append(placement)
+        return create_runtime(spec, placement)
+
+    def run(count, **settings):
+        outcomes = extract(videos[:count], vit, device="cuda", output=tmp_path / "out", **settings)
+        return [outcome.status for outcome in outcomes], placements[-1].tf32_convolutions
+
+    monkeypatch.setattr(model_runner, "create_runtime", record_placement)
+    assert run(1, tf32=False) == (["done"], False)
+    assert run(2) == (["skipped", "done"], True)
+    assert run(3, precision="fp32") == (["skipped", "skipped", "done"], False)
+
+
+def test_saved_config_does_not_rule_out_tf32_convolutions(vit, videos, tmp_path):
+    list(extract(videos[:1], vit, output=tmp_path / "out"))
+    (config,) = tmp_path.rglob("*.yaml")
+    assert "model_name:" in config.read_text()
+    assert "precision:" not in config.read_text() and "tf32:" not in config.read_text()
+
+
 def test_saved_config_leaves_tf32_to_fast(vit, videos, tmp_path, use_gpu):
     use_gpu(A100)
     list(extract(videos[:1], vit, pool="mean", device="cuda", fast=True, output=tmp_path / "out"))

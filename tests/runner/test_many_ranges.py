@@ -27,7 +27,7 @@ from support.waiting import wait_until
 from video_features import Features, MediaError, Outcome, Video, load, open_video
 from video_features.media.audio import shared_pass
 from video_features.media.containers.file_track import FileTrack
-from video_features.media.seeking import seek, seek_points
+from video_features.media.seeking import regular_packets, seek, seek_points
 from video_features.models.base import ClipModel
 from video_features.runner.corrections.known_fixes import CORRECTIONS
 from video_features.runner.corrections.pipeline_defects import has_other_end
@@ -125,6 +125,7 @@ def check_rows(rows: list[Video], outcomes: list[Outcome], feature: Any, **setti
     assert any(outcome.features is not None for outcome in outcomes)
     with ExitStack() as stack:
         stack.enter_context(mock.patch.object(seek_points, "FORMATS", set()))
+        stack.enter_context(mock.patch.object(regular_packets, "FORMATS", set()))
         if settings.get("deinterlace"):
             stack.enter_context(mock.patch.object(seek, "SEEKABLE_FORMATS", set()))
         for row, outcome in zip(rows, outcomes, strict=True):
@@ -296,7 +297,7 @@ def test_frames_are_decoded_from_a_nearby_keyframe(recording: Recording, decoded
     assert 0 < decoded.pop("video") < num_before
     with open_video(row.source) as whole, open_video(row) as part:
         assert part.num_frames == 5
-        assert decoded.pop("video") < num_before
+        assert decoded["video"] < num_before
         frames = list(whole)
         first = whole.frame_seconds.tolist().index(part.frame_seconds[0])
         for video, index in ((whole, first), (part, 0)):

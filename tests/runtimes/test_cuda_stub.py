@@ -359,14 +359,22 @@ def check_precisions(checkpoints: dict[str, str], audio: str) -> None:
     model_host.resolve_weights = download
     for feature, (settings, on_t4, on_a100) in ORIGINAL_MODELS.items():
         fast_format = on_a100 if is_a100 else on_t4
-        for mode, expected in [({}, "fp32"), ({"runtime": "torch"}, "fp32"), ({"fast": True}, fast_format)]:
+        default = "tf32" if is_a100 else "fp32"
+        modes = [
+            ({}, default),
+            ({"runtime": "torch"}, default),
+            ({"tf32": False}, "fp32"),
+            ({"fast": True}, fast_format),
+        ]
+        for mode, expected in modes:
             observed.clear()
             captures = get_own_counters().captures
             extractor = load(feature, device="cuda", **settings, **mode)
             frames = np.zeros((settings.get("stack_size", 3) + 1, 128, 128, 3), np.uint8)
             features = extractor.extract(audio) if feature == "vggish" else extractor.extract(frames, source_fps=25)
             recorded = features.record["settings"]
-            assert observed == {expected} == {"tf32" if recorded["tf32"] else recorded["precision"]}, (feature, mode)
+            has_tf32 = recorded["tf32"] or "TF32 convolutions" in str(features.record)
+            assert observed == {expected} == {"tf32" if has_tf32 else recorded["precision"]}, (feature, mode)
             assert "fast" in mode or get_own_counters().captures == captures
             for stream in get_core(extractor).all_streams():
                 assert (get_runner(extractor, stream).runtime.graphs is not None) == ("fast" in mode), feature

@@ -108,7 +108,8 @@ def test_family_matches_cpu(case: str, synthetic_checkpoint: Callable[[str, str]
     assert result.exit_code == 0, result.output
 
     modes = {
-        "default": ([], DEFAULT_TOLERANCE, 0),
+        "strict": (["--precision", "fp32"], DEFAULT_TOLERANCE, 0),
+        "default": ([], FAST_TOLERANCE, FAST_OUTLIER_FRACTIONS.get(case, 0)),  # convolves in TF32
         "fast": (["--fast", "--batch-size", "1"], FAST_TOLERANCE, FAST_OUTLIER_FRACTIONS.get(case, 0)),
     }
     for mode, (options, tolerance, outlier_fraction) in modes.items():

@@ -34,7 +34,7 @@ from ..results import Features
 from ..results.transcript import split_sentences
 from ..runtimes.base import Placement
 from ..runtimes.devices import CPU, Device, is_out_of_memory
-from ..runtimes.model_runner import resolve_runtime
+from ..runtimes.model_runner import list_native_formats, resolve_runtime
 from ..runtimes.thread_pools import get_thread_pools, use_all_cores
 from ..settings import FeatureSettings, VisualSettings
 from ..settings.feature_settings import get_segmentation_settings, has_preview, is_fast
@@ -124,6 +124,8 @@ class ExtractorCore:
     requested_settings: FeatureSettings | None = field(default=None, repr=False)
     # What the setting `fast` changes, or would change if it were on.
     fast_choices: FastChoices = field(default_factory=FastChoices, repr=False)
+    # Whether an NVIDIA GPU convolves in TF32 when the precision is fp32, as in plain PyTorch.
+    convolves_in_tf32: bool = field(default=False, repr=False)
     # The extractor of `shots` or `speech`, if `segments` is "shots" or "sentences".
     segmenter: ExtractorCore | None = field(default=None, repr=False)
     # The segment table, if `segments` is a file.
@@ -276,6 +278,8 @@ class ExtractorCore:
                 tf32=chosen.get("tf32", settings.tf32),
                 cuda_graphs=device.type == "cuda" and allows_graphs,
             )
+        if self.convolves_in_tf32 and placement.precision == "fp32" and not placement.tf32 and device.type == "cuda":
+            placement = replace(placement, tf32_convolutions="tf32" in list_native_formats(device))
         resolve_runtime(placement)
         return placement
 

@@ -6,13 +6,11 @@ import os
 from collections.abc import Iterator
 from dataclasses import fields
 from itertools import islice
-from pathlib import PurePath
 from typing import Any, Literal, TypeGuard
 
 from .._utils.hints import is_command_running, names_keywords_as_written, names_unsupported_libraries
 from ..errors import MediaError, SettingsError
 from ..media import MediaSource, ReadOptions, Source, open_source
-from ..media.containers.media_file import MediaFile
 from ..media.file_kinds import IMAGE_SUFFIXES, PREVIEW_SUFFIXES, UNSUPPORTED_IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ..media.identification.identity import Frames
 from ..media.sources.memory_frames import FrameIterator, as_source
@@ -24,8 +22,6 @@ from ..runtimes.memory_budget import default_memory_limit
 from ..settings import RunSettings, VideoModelSettings
 from ..settings.parsing import parse_settings
 from ..storage.paths.locations import is_system_file
-
-MAX_KEPT_BYTES = 32 * 10**6  # 10 s of 320 × 240 at 25 fps
 
 
 @names_keywords_as_written
@@ -65,24 +61,22 @@ def open_video(
     decoding = parse_settings(
         VideoModelSettings, {"colours": colors, "salvage": salvage, **settings}, owner="open_video"
     )
-    run = parse_settings(RunSettings, {"memory_limit": memory_limit}, owner="open_video")
+    max_bytes = _parse_run_setting("memory_limit", memory_limit, owner="open_video")
     video, opened = open_single_video(source, source_fps, start_seconds, end_seconds, caller="open_video")
-    _allow_kept_frames(opened)
     return VideoReader(
         opened,
         ReadOptions.from_settings(decoding, salvage=decoding.salvage),
         segment=opened.segment,
         columns=dict(video.columns or {}),
-        max_bytes=run.memory_limit or default_memory_limit(processes=1),
+        max_bytes=max_bytes or default_memory_limit(processes=1),
         box=decoding.box,
         opened_from=video.source,
     )
 
 
-def _allow_kept_frames(source: MediaSource) -> None:
-    """Let a short clip that must be decoded to count its frames keep them for the first read."""
-    if isinstance(source, MediaFile) and source.segment is None:
-        source.container.max_kept_bytes = MAX_KEPT_BYTES
+def _parse_run_setting(name: str, value: object, *, owner: str) -> Any:
+    """Validate a setting. None is not parsed, which would take as long as decoding a few frames."""
+    return None if value is None else getattr(parse_settings(RunSettings, {name: value}, owner=owner), name)
 
 
 def open_single_video(
@@ -98,7 +92,7 @@ def open_single_video(
 
     With `reads_once`, a generator or pipe is streamed. Otherwise, a generator's frames are first collected in memory.
     """
-    fps = parse_settings(RunSettings, {"source_fps": source_fps}, owner="the run").source_fps  # validates it
+    fps = _parse_run_setting("source_fps", source_fps, owner="the run")
     segment = make_segment(start_seconds, end_seconds)
     name = "array"  # the default name of frames in memory
     video_id = columns = None
@@ -148,9 +142,10 @@ def _check_single_input(source: object, caller: str, *, has_fps: bool) -> None:
         return
     try:
         with os.scandir(os.fspath(source)) as entries:
-            suffixes = {PurePath(entry.name).suffix.lower() for entry in entries if not is_system_file(entry.name)}
+            names = [entry.name for entry in entries if not is_system_file(entry.name)]
     except OSError, ValueError:  # not a folder
         return
+    suffixes = {os.path.splitext(name)[1].lower() for name in names}  # noqa: PTH122 (`Path` is slow for many names)
     has_images = not suffixes.isdisjoint((*IMAGE_SUFFIXES, *PREVIEW_SUFFIXES, *UNSUPPORTED_IMAGE_SUFFIXES))
     if has_images and (has_fps or suffixes.isdisjoint(VIDEO_SUFFIXES)):
         return

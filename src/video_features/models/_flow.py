@@ -70,6 +70,7 @@ class FlowModel(ModelFamily):
     returns_logits = True
     transform_class: ClassVar[type[ImageTransform]] = ImageTransform
     settings: FlowSettings
+    _tolerates_tf32_convolutions = True
 
     def __init__(self, settings: FlowSettings, resize: tuple[int, ...] | None = None, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)

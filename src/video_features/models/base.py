@@ -133,6 +133,8 @@ class ModelFamily(ABC):
     uses_columns: ClassVar[bool] = False
     # The value that the family fills in for `pool` if the user gives none.
     default_pool: str | None = None
+    # Whether the family convolves in TF32 by default, if it is built in. `benchmarks/fast.py` measures the error.
+    _tolerates_tf32_convolutions: ClassVar[bool] = False
 
     def __init_subclass__(cls) -> None:
         """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
@@ -225,7 +227,8 @@ class ModelFamily(ABC):
                 extractor = extractor.with_interpolation(pytorch_filter)
         # The number format depends on the device, so it is applied later, when the model is loaded.
         formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()), given)
-        return extractor.changed(fast_choices=FastChoices(faster, formats))
+        convolves_in_tf32 = cls._tolerates_tf32_convolutions and "tf32" in formats  # unless the user has ruled it out
+        return extractor.changed(fast_choices=FastChoices(faster, formats), convolves_in_tf32=convolves_in_tf32)
 
     def create_extractor(self) -> ExtractorCore:
         """Create the extractor that runs the streams returned by `get_streams`."""
@@ -311,6 +314,7 @@ class FrameModel(ModelFamily):
     """
 
     Settings: ClassVar[type[Any]] = FrameSettings
+    _tolerates_tf32_convolutions = True
 
 
 class ClipModel(ModelFamily):
@@ -323,6 +327,7 @@ class ClipModel(ModelFamily):
     """
 
     clip_length: int = _required()
+    _tolerates_tf32_convolutions = True
     Settings: ClassVar[type[Any]] = ClipSettings
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:

@@ -77,9 +77,11 @@ def save_settings(prepared: PreparedRun) -> None:
 
 
 def _list_open_settings(request: Request, extractor: ExtractorCore) -> list[str]:
-    """Return the settings that `--fast` or the user's checkpoint may choose."""
+    """Return the settings that `--fast` or the user's checkpoint may choose, or that would rule out TF32."""
     settings = extractor.settings
     names = extractor.fast_choices.setting_names if is_fast(settings) else []
+    if extractor.convolves_in_tf32:
+        names += ["precision", "tf32"]
     if settings.weights:
         given = select_given(request.given_settings, extractor.name)
         names += [name for name in settings.checkpoint_defaults if name not in given]

@@ -57,7 +57,7 @@ class ModelRunner:
         self.head = head
         self.device = placement.device
         self.precision = placement.precision
-        self.tf32 = placement.tf32
+        self.tf32 = placement.tf32 or placement.tf32_convolutions  # whether any operation may use TF32
         self._spec, self._placement = spec, placement
         self._pid = os.getpid()
         # One lock per process ID, because a lock that is inherited through a fork may be held forever.
@@ -66,7 +66,7 @@ class ModelRunner:
         self._tiled_runner: ModelRunner | None = None
         self._oversized_shapes: set[tuple[int, ...]] = set()  # of the items that need tiles
         self._runtime = create_runtime(spec, placement)
-        tf32 = "on" if placement.tf32 else "off"
+        tf32 = "on" if self.tf32 else "off"
         log.debug("%s runs in %s (runtime=%s, TF32 %s)", spec.model, self._runtime.name, placement.runtime, tf32)
 
     @property

@@ -80,6 +80,8 @@ class TorchRuntime:
             to_channels_last(self.model)
         self.graphs = _create_graph_runner(self.model) if placement.cuda_graphs else None
         self.name = f"torch {torch.__version__} {placement.precision} on {placement.device}"
+        if placement.tf32_convolutions:
+            self.name += ", TF32 convolutions"
 
     def prepare(self, size: int) -> None:
         """Do nothing: PyTorch accepts any batch size."""
@@ -163,7 +165,7 @@ class TorchRuntime:
 
     @contextmanager
     def _forward_context(self) -> Iterator[None]:
-        on_device = _use_device(self._device, tf32=self._placement.tf32)
+        on_device = _use_device(self._device, self._placement)
         with exclusive_forward(), timed("network"), torch.inference_mode(), on_device, self._autocast():
             yield
 
@@ -238,10 +240,10 @@ def copy_to_host(tensor: Tensor) -> Array:
 
 
 @contextmanager
-def _use_device(device: torch.device, *, tf32: bool) -> Iterator[None]:
+def _use_device(device: torch.device, placement: Placement) -> Iterator[None]:
     """Make a GPU this thread's current device, or let this thread use the CPU cores of this process."""
     if device.type == "cuda":
-        with torch.cuda.device(device), allow_tf32(tf32):
+        with torch.cuda.device(device), allow_tf32(placement.tf32, convolutions=placement.tf32_convolutions):
             yield
     elif device.type == "cpu":
         with limit_torch_threads():
@@ -251,19 +253,26 @@ def _use_device(device: torch.device, *, tf32: bool) -> Iterator[None]:
 
 
 @contextmanager
-def allow_tf32(allowed: bool) -> Iterator[None]:
+def allow_tf32(allowed: bool, *, convolutions: bool = False) -> Iterator[None]:
     """Set PyTorch's TF32 flags, which apply to the whole process, and restore them afterwards.
+
+    With `convolutions`, cuDNN may use TF32 even if matrix products are not `allowed` to.
 
     PyTorch has two interfaces: the `allow_tf32` flags and, since 2.9, an `fp32_precision` for each operation. Setting a
     flag overwrites the precisions, and reading a flag raises an error if the precisions contradict it. Models and
     torch.compile use both interfaces, so both are set.
     """
     backends: Any = torch.backends
-    gpu_operations = []
+    precisions = {}  # {operation on a GPU: its new precision}
     operations = []
     if hasattr(backends, "fp32_precision"):
-        gpu_operations = [backends.cuda.matmul, backends.cudnn.conv, backends.cudnn.rnn]
-        operations = [*gpu_operations, backends.mkldnn.matmul]
+        cudnn_precision = "tf32" if allowed or convolutions else "ieee"
+        precisions = {
+            backends.cuda.matmul: "tf32" if allowed else "ieee",
+            backends.cudnn.conv: cudnn_precision,
+            backends.cudnn.rnn: cudnn_precision,
+        }
+        operations = [*precisions, backends.mkldnn.matmul]
     saved_precisions = [operation.fp32_precision for operation in operations]
     # With all precisions at "ieee", reading `cudnn.allow_tf32` raises only if the flag is True.
     for operation in operations:
@@ -272,9 +281,11 @@ def allow_tf32(allowed: bool) -> Iterator[None]:
     saved_cudnn_tf32 = True
     with suppress(RuntimeError):
         saved_cudnn_tf32 = backends.cudnn.allow_tf32
-    backends.cuda.matmul.allow_tf32 = backends.cudnn.allow_tf32 = allowed
-    for operation in gpu_operations:  # `cudnn.allow_tf32 = False` only makes convolutions inherit their precision
-        operation.fp32_precision = "tf32" if allowed else "ieee"
+    backends.cuda.matmul.allow_tf32 = allowed
+    backends.cudnn.allow_tf32 = allowed or convolutions
+    # `cudnn.allow_tf32 = False` only makes convolutions inherit their precision.
+    for operation, precision in precisions.items():
+        operation.fp32_precision = precision
     try:
         yield
     finally:

@@ -174,7 +174,9 @@ class FeatureSettings:
     )
     tf32: bool = setting(
         False,
-        "Allow TF32 matrix multiplication on GPUs (10 mantissa bits): faster, but accurate to about 3 digits.",
+        "Use TF32 (10 mantissa bits) for all products on NVIDIA GPUs: faster, but accurate to about 3 digits. By "
+        "default, built-in models of frames, clips and flow, and VGGish, use it only for convolutions, as PyTorch "
+        "does. Turning it off, or giving a precision, rules that out too.",
         group=Group.SPEED,
         changes_model=False,
     )

@@ -51,9 +51,12 @@ class ModelReport:
 def check_model(feature: FeatureRef, options: dict[str, str]) -> ModelReport:
     """Run a feature's models and its text encoder. Raises if extraction fails, or leaves a loaded model unused."""
     settings: dict[str, Any] = _resolve_model_option(feature, options)
-    if "questions.NAME" in get_setting_names(registry.family(feature).Settings):
+    setting_names = get_setting_names(registry.family(feature).Settings)
+    if "questions.NAME" in setting_names:
         settings["questions"] = TEST_QUESTIONS
     device = choose_device(settings.pop("device", None))
+    if device.type == "cuda" and "tf32" in setting_names:  # its rounding could hide a fault
+        settings["tf32"] = False
     model: Any = feature  # `load` also takes a `CustomFeature`
     with record_fallbacks() as fallbacks, tempfile.TemporaryDirectory() as folder:
         extractor = load_core(load(model, device=str(device), **settings))

@@ -150,6 +150,8 @@ def _download(case: PublishedCase, device: Device) -> Sample:
 def _measure(case: PublishedCase, sample: Sample, mode: Mode, device: Device) -> Measurement:
     """Extract the sample's features, on a GPU several times. Every run is compared, and the last is timed."""
     settings = get_reference_inputs(case.feature, registry.family(case.feature).Settings) | dict(case.settings)
+    if not mode.is_fast:
+        settings["tf32"] = False  # the tolerances are those of fp32
     extractor = load_core(load(case.feature, device=str(device), runtime=mode.runtime, fast=mode.is_fast, **settings))
     runners = [extractor.get_host(stream).runner for stream in extractor.all_streams()]
     for runner in runners:

@@ -82,7 +82,8 @@ class SkipDetector:
         self._stream = stream
         self._uses_pts = container.format in (MATROSKA, "nut")
         self._always_checked_ticks = ALWAYS_CHECKED_SECONDS // get_time_base(stream)
-        self._previous: PacketPlace | None = None
+        # The fields of a `PacketPlace`. Creating one for each packet would slow down a scan by a fifth.
+        self._previous: tuple[int, int, int, int] | None = None
         self._previous_step = 0  # in ticks
         # The largest distances so far between two packets without damage.
         self._longest_step = 0
@@ -102,27 +103,28 @@ class SkipDetector:
         ticks = packet.pts if self._uses_pts else packet.dts
         if position is None or ticks is None:
             return None
-        if previous is not None and self._uses_pts:
-            ticks = max(ticks, previous.ticks)
-        self._previous = current = PacketPlace(position, packet.size, ticks, bytes_before)
-        if previous is None or position <= previous.position:
+        if previous is None:
+            self._previous = position, packet.size, ticks, bytes_before
             return None
-        step = ticks - previous.ticks
-        num_bytes = position - previous.position - previous.size
-        is_unusual = self._is_unusual(step, num_bytes)
+        previous_position, previous_size, previous_ticks, _ = previous
+        if self._uses_pts and ticks < previous_ticks:
+            ticks = previous_ticks
+        self._previous = current = position, packet.size, ticks, bytes_before
+        if position <= previous_position:
+            return None
+        step = ticks - previous_ticks
+        num_bytes = position - previous_position - previous_size
+        is_pause = step > self._always_checked_ticks and step > PAUSE_RATIO * self._previous_step
         self._previous_step = step
-        if not is_unusual:
+        # The file is checked only where two packets lie unusually far apart, in ticks or in bytes.
+        if not is_pause and step <= self._longest_step and num_bytes <= self._most_bytes:
             return None
-        if not self._is_intact(previous, current):
-            return SkippedBytes(previous, current)
+        before, after = PacketPlace(*previous), PacketPlace(*current)
+        if not self._is_intact(before, after):
+            return SkippedBytes(before, after)
         self._longest_step = max(self._longest_step, math.ceil(step * JITTER_RATIO))
         self._most_bytes = max(self._most_bytes, math.ceil(num_bytes * JITTER_RATIO))
         return None
-
-    def _is_unusual(self, step: int, num_bytes: int) -> bool:
-        """Return whether two packets lie so far apart, in ticks or in bytes, that the file must be checked."""
-        is_pause = step > self._always_checked_ticks and step > PAUSE_RATIO * self._previous_step
-        return is_pause or step > self._longest_step or num_bytes > self._most_bytes
 
     def _is_intact(self, before: PacketPlace, after: PacketPlace) -> bool:
         if self._container.format == "nut":

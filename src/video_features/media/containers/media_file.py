@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from contextlib import closing
 from dataclasses import replace
 from fractions import Fraction
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ...errors import MediaError
@@ -220,17 +221,18 @@ class MediaFile:
         first_needed = start
         # "drop" and "fail" must see every frame.
         can_skip_frames = track.options.damaged == "keep" and track.can_start_at_keyframes
+        claim_container = partial(self._claim_container, tracks)
         readers = []
         if isinstance(wants, FramesFrom):
             can_replay = track.kept_frames and not self._has_been_read  # which is faster than a seek
             if not can_replay:
                 first_needed = max(start, wants.seconds)
         elif wants is not None and can_skip_frames:
-            readers.append(decode_sparsely(track, self.segment, wants))
+            readers.append(decode_sparsely(track, self.segment, wants, claim_container))
         if start:
             readers.append(decode_from(track, start))
         if first_needed:
-            readers.append(decode_from_seek_point(track, first_needed, lambda: self._claim_container(tracks)))
+            readers.append(decode_from_seek_point(track, first_needed, claim_container))
         return readers
 
     def _claim_container(self, tracks: Collection[Track]) -> bool:

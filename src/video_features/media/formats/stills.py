@@ -30,7 +30,7 @@ from ...messages import Hint, Message, either
 from ..archives.packed_video import MemberFile
 from ..checks.image_header import ImageTooLargeError, open_image_header
 from ..checks.placeholders import describe_pointer_file
-from ..identification.identity import Identity
+from ..identification.identity import Identity, get_stem
 from ..parsers.tiff_pages import is_multipage_tiff
 from ..rendering.narrow_band import MAX_NARROW_LEVELS, FfmpegInput
 from ..rendering.renderer import HDR_TRANSFERS, ColorTags, Renderer
@@ -262,7 +262,7 @@ class ImageFolder(Stills):
 
     def _warn_about_contents(self, names: list[str], listed: FolderImages) -> None:
         """Warn about files that are left out, and about images that may not be the frames of one video."""
-        _, empty_files, other_media, hint = listed
+        empty_files, other_media, hint = listed.empty, listed.other_media, listed.hint
         if samples := find_samples(names) or find_restarting_series(names):  # templates, such as `KEY.%03d.jpg`
             self.warnings.add(
                 f"reading the series {samples[0]}, {samples[1]} and so on as parts of one video",
@@ -276,8 +276,8 @@ class ImageFolder(Stills):
             self.warnings.add(
                 f"skipped {pluralize(len(empty_files), 'empty file')} after the last image: {empty_files[0].name}"
             )
-        for left, right in pairwise(map(Path, names)):
-            if left.stem == right.stem:
+        for left, right in pairwise(self._images):
+            if get_stem(left.name) == get_stem(right.name):
                 self.warnings.add(f"each file counts as a frame, although {left.name} and {right.name} may be the same")
                 break
 
@@ -339,7 +339,7 @@ def _build_ffmpeg_arguments(paths: Sequence[Path], fps: Fraction) -> list[str]:
 
 def _check_no_other_media(listed: FolderImages, location: str) -> None:
     """Raise MediaError if a folder has videos or audio beside its images, as the user may have meant those files."""
-    paths, _, other_media, hint = listed
+    paths, other_media, hint = listed.paths, listed.other_media, listed.hint
     if not other_media:
         return
     hints = [hint]

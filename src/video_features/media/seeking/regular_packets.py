@@ -23,7 +23,7 @@ import numpy as np
 from ..._utils.logs import log_and_ignore
 from ..containers.container import get_time_base
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
-from ..containers.file_track import BROADCAST_FORMATS, decode_track
+from ..containers.file_track import BROADCAST_FORMATS, END_ROUNDING_SECONDS, decode_track
 from ..source import Frame
 from ..timeline.timestamps import FRAME_COUNT_TOLERANCE, LONG_HOLD_SECONDS, FrameTimes
 from ..video.decoding_times import FORMATS_WITHOUT_PTS
@@ -114,7 +114,9 @@ def _scan_complete_gops(track: VideoFileTrack) -> PacketIndex | None:
         packets = scan_packets(track)
     if packets is None or not packets.can_skip_gops or packets.smallest_packet_bytes <= MAX_PLACEHOLDER_BYTES:
         return None
-    return packets if packets.reaches_end(track) and not track.lacks_bytes() else None
+    if track.end_seconds is not None and packets.file_end + END_ROUNDING_SECONDS >= track.end_seconds:
+        return packets
+    return packets if packets.reaches_end(track) and not track.lacks_bytes() else None  # which may read every header
 
 
 def _has_real_times(track: VideoFileTrack, packets: PacketIndex) -> bool:

@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from fractions import Fraction
 from itertools import islice
 from typing import TYPE_CHECKING, Any
@@ -109,6 +110,18 @@ def _drop_yielded_part(frame: Frame, end: Fraction) -> Frame:
     rest.loss = frame.loss._replace(start=max(end, frame.loss.start))
     rest.precedes_error = frame.precedes_error
     return rest
+
+
+def open_unread(track: VideoFileTrack, claim_container: Callable[[], bool]) -> AbstractContextManager[VideoFileTrack]:
+    """Return a copy of a track at the start of its file, for a pass that seeks.
+
+    Args:
+        claim_container: Returns True if the track's own container is unread and may be used. That saves reopening
+            the file, which reads its entire index and decodes a frame.
+    """
+    if claim_container():
+        return nullcontext(track.copy_unread())
+    return track.reopen()
 
 
 def is_seekable(track: VideoFileTrack) -> bool:

@@ -17,7 +17,6 @@ import logging
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from itertools import chain, islice
@@ -38,7 +37,7 @@ from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .frame_times import decode_frame_times
 from .packet_index import MAX_PLACEHOLDER_BYTES, MPEG_CODECS, SCANNABLE_FORMATS, has_sequence_header
 from .regular_packets import has_independent_keyframes
-from .seek import FramesOrError, find_first_exact_frame
+from .seek import FramesOrError, find_first_exact_frame, open_unread
 from .stream_start import decode_alone, decode_first_keyframe
 
 if TYPE_CHECKING:
@@ -107,9 +106,7 @@ def decode_from_seek_point(
 ) -> FramesOrError:
     """Yield the frames from a keyframe before `seconds` on. Yields nothing if there is no seek point to try.
 
-    Args:
-        claim_container: Returns True if the track's own container is unread and may be used. That saves reopening
-            the file, which reads the entire index of an AVI file.
+    See `open_unread` for `claim_container`.
     """
     if not _is_supported(track) or seconds - track.start_seconds < MIN_POINT_DISTANCE_SECONDS:
         return
@@ -119,11 +116,7 @@ def decode_from_seek_point(
     if nearest < 1:  # starting at point 0 would save nothing
         return
     for index in islice(range(nearest, 0, -1), MAX_ATTEMPTS):
-        with ExitStack() as stack:
-            if claim_container():
-                unread = type(track)(track.container, track.stream, track.options)
-            else:
-                unread = stack.enter_context(track.reopen())
+        with open_unread(track, claim_container) as unread:
             samples = None
             with log_and_ignore((MediaError, *FFMPEG_ERRORS), log, "Decoding cannot start at this keyframe"):
                 samples = _start_decoding(unread, points[index - 1], points[index], seconds)

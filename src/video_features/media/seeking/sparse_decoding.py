@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import itertools
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeGuard
@@ -37,7 +37,7 @@ from ..video.video_track import VideoFileTrack
 from .frame_times import get_index_of_frames
 from .keyframe_times import can_decode_only_keyframes, report_erased_keyframes
 from .packet_index import PacketIndex, get_packet_index, has_unknown_order, was_indexed
-from .seek import CHECKED_PACKETS, SEEKABLE_FORMATS, FramesOrError, decode_after, is_seekable
+from .seek import CHECKED_PACKETS, SEEKABLE_FORMATS, FramesOrError, decode_after, is_seekable, open_unread
 
 if TYPE_CHECKING:
     from av.packet import Packet
@@ -66,11 +66,14 @@ class _InterlacedFrame(Exception):
     """A frame is to be deinterlaced, but its neighbors were skipped."""
 
 
-def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: FramePredicate) -> FramesOrError:
+def decode_sparsely(
+    track: VideoFileTrack, segment: Segment | None, wants: FramePredicate, claim_container: Callable[[], bool]
+) -> FramesOrError:
     """Yield a track's frames. Each run of unwanted frames is merged into one placeholder frame without pixels.
 
     Yields nothing if the result might differ from a full decode. If a frame contradicts the packet index, or the video
     turns interlaced, after other frames were already yielded, all remaining frames are decoded without skipping.
+    See `open_unread` for `claim_container`.
     """
     wants_keyframes = isinstance(wants, KeyframePredicate)
     packets = _get_usable_index(track, segment, wants_keyframes=wants_keyframes)
@@ -81,7 +84,10 @@ def decode_sparsely(track: VideoFileTrack, segment: Segment | None, wants: Frame
     trusts_index = True
     is_interlaced = False
     reasons_to_stop = _PacketMismatch, _InterlacedFrame, *FFMPEG_ERRORS
-    with log_and_ignore(reasons_to_stop, log, "Sparse decoding has stopped"), track.reopen() as reopened:
+    with (
+        log_and_ignore(reasons_to_stop, log, "Sparse decoding has stopped"),
+        open_unread(track, claim_container) as reopened,
+    ):
         try:
             for frame in _read_frames(reopened, packets, wants):
                 yield frame
@@ -329,8 +335,10 @@ class _SparseReader:
         """Decode the first keyframe even if no run has it. See `stream_start` for what the decoder keeps from it."""
         first = self._packets.keyframes[0]
         if self._runs and self._runs[0].first > first:
-            for _ in self._decode_packets(PacketRun(first, first + 1)):
-                pass
+            frames = list(self._decode_packets(PacketRun(first, first + 1)))
+            # FFmpeg flags the packets of a broadcast that have lost data, except for the first.
+            if self._track.container.format in BROADCAST_FORMATS and any(frame.is_corrupt for frame in frames):
+                raise _PacketMismatch
 
     def _fail_on_skipped_frame(self) -> Any:
         raise AssertionError(f"{self._track.container.location}: the pixels of a skipped frame were requested")
@@ -440,7 +448,9 @@ class _SparseReader:
 
     def _frames_to_check(self, wanted: list[int]) -> Iterator[int]:
         """Yield the display indices of the first frames to decode, which are verified against the index."""
-        packets = self._packets
+        packets, track = self._packets, self._track
+        if track.container.format not in SEEKABLE_FORMATS and not track.stream.codec_context.has_b_frames:
+            return  # the packets were proven regular, and are in display order
         first = packets.display_order[wanted[0]] if wanted else 0
         keyframe = packets.keyframes[packets.find_gop(first)]
         for pts in packets.pts[keyframe : keyframe + CHECKED_PACKETS]:

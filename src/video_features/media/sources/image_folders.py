@@ -6,7 +6,7 @@ import logging
 import os
 import re
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
@@ -62,6 +62,7 @@ class FolderImages(NamedTuple):
     empty: list[Path]  # empty files after the last image
     other_media: str  # the videos, or else audio files, in the same folder, such as "2 videos"; "" if there are none
     hint: Hint  # how to read the other media instead of the images
+    statuses: Sequence[os.stat_result] = ()  # of `paths`, unless they are in an archive
 
 
 def list_images(folder: Path, location: str, members: Mapping[Path, int] | None = None) -> FolderImages:
@@ -86,9 +87,11 @@ def list_images(folder: Path, location: str, members: Mapping[Path, int] | None 
     _check_image_formats(files, images, location)
     if not images:
         raise _no_images_error(folder, files, location, is_series=series_pattern is not None)
-    num_frames = _count_frames(images, members)  # excludes empty files at the end, which are returned separately
+    statuses = [] if members else list(map(_stat_image, images))
+    sizes = [members[path] for path in images] if members else [status.st_size for status in statuses]
+    num_frames = _count_frames(images, sizes)  # excludes empty files at the end, which are returned separately
     other_media, hint = _describe_other_media(files, images)
-    return FolderImages(images[:num_frames], images[num_frames:], other_media, hint)
+    return FolderImages(images[:num_frames], images[num_frames:], other_media, hint, statuses[:num_frames])
 
 
 def _select(files: FilesBySuffix, suffixes: Iterable[str]) -> list[Path]:
@@ -99,8 +102,9 @@ def _select(files: FilesBySuffix, suffixes: Iterable[str]) -> list[Path]:
 
 def _check_image_formats(files: FilesBySuffix, images: list[Path], location: str) -> None:
     """Raise MediaError for an image that Pillow cannot read, unless a readable image has the same stem."""
-    stems = {path.stem for path in images}
-    unsupported = [path for path in _select(files, UNSUPPORTED_IMAGE_SUFFIXES) if path.stem not in stems]
+    candidates = _select(files, UNSUPPORTED_IMAGE_SUFFIXES)
+    stems = {path.stem for path in images} if candidates else set()
+    unsupported = [path for path in candidates if path.stem not in stems]
     if unsupported:
         more = f" and {pluralize(len(unsupported) - 1, 'other')}" if len(unsupported) > 1 else ""
         raise MediaError(
@@ -125,9 +129,8 @@ def _no_images_error(folder: Path, files: FilesBySuffix, location: str, *, is_se
     return MediaError(f"{location}: {cause}", hints=[_suggest_inputs(folder)])
 
 
-def _count_frames(images: list[Path], members: Mapping[Path, int] | None) -> int:
+def _count_frames(images: list[Path], sizes: list[int]) -> int:
     """Count the images, ignoring empty files at the end. Raises MediaError for any other empty file."""
-    sizes = [members[path] if members else _image_file_size(path) for path in images]
     if 0 not in sizes:
         return len(images)
     first_empty = sizes.index(0)
@@ -170,9 +173,9 @@ def _suggest_inputs(folder: Path) -> Hint:
     return Hint("for the videos or audio files in it, pass {recursive}", recursive=True)
 
 
-def _image_file_size(path: Path) -> int:
+def _stat_image(path: Path) -> os.stat_result:
     try:
-        return path.stat().st_size
+        return path.stat()
     except OSError as error:
         raise MediaError(f"{path}: {describe_stat_error(path, error)}") from None
 

@@ -69,7 +69,7 @@ class FrameIterator(MemoryVideo):
 
 
 class FrameList(MemoryVideo):
-    """A list of arrays, tensors or PIL images that acts as an array (T, H, W, 3). A frame is converted when it is read."""
+    """A list of arrays, tensors or PIL images that acts as an array (T, H, W, 3), and converts frames on access."""
 
     def __init__(self, frames: Sequence[Any], frame_shape: tuple[int, ...]) -> None:
         self.shape = (len(frames), *frame_shape)

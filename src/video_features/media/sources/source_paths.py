@@ -77,7 +77,7 @@ class FrameFolder:
         status = self.folder.stat()
         if not stat.S_ISDIR(status.st_mode):  # a file has replaced the folder
             return FileVersion.from_status(status)
-        images = [image.stat() for image in list_images(Path(self.path), location or self.path).paths]
+        images = list_images(Path(self.path), location or self.path).statuses
         size_bytes = sum(image.st_size for image in images)
         modified_ns = max(image.st_mtime_ns for image in images)
         return FileVersion(size_bytes, modified_ns, status.st_ino, status.st_ctime_ns)

@@ -117,6 +117,7 @@ class VGGish(AudioModel):
     name = "vggish"
     card = CARD
     dimension = 128
+    _tolerates_tf32_convolutions = True
     weights: ClassVar = {
         name: Weights(
             url=url,

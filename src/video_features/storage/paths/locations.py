@@ -200,7 +200,8 @@ def is_system_file(path: str | PurePath) -> bool:
 
     `path` is relative to the input folder.
     """
-    *folders, name = PurePath(path).parts
+    is_name = isinstance(path, str) and "/" not in path and os.sep not in path  # which needs no slow parsing
+    *folders, name = [str(path)] if is_name else PurePath(path).parts
     in_system_folder = any(folder.lower() in SYSTEM_FOLDERS for folder in folders)
     return in_system_folder or name.startswith("._") or name.lower() in SYSTEM_FILES
 
