@@ -18,12 +18,14 @@ from video_features.media.seeking.sparse_decoding import _SparseReader
 
 COUNT = 250
 CODECS = {"a.mp4": "libx264", "a.ts": "libx264", "a.avi": "mpeg4", "a.webm": "libvpx"}  # VP8 allows no skipping
+NO_SCENE_CUTS = {"libx264": {"sc_threshold": "0"}, "mpeg4": {"sc_threshold": "1000000000"}}
 
 
 def write(path, gop=100):
     with av.open(str(path), "w") as container:
-        options = {"g": str(gop), "keyint_min": str(gop), "sc_threshold": "0" if path.suffix != ".avi" else "1000000"}
-        stream = container.add_stream(CODECS[path.name], rate=25, width=64, height=32, options=options)
+        codec = CODECS[path.name]
+        options = {"g": str(gop), "keyint_min": str(gop), **NO_SCENE_CUTS.get(codec, {})}
+        stream = container.add_stream(codec, rate=25, width=64, height=32, options=options)
         for rgb in numbered(COUNT):
             container.mux(stream.encode(av.VideoFrame.from_ndarray(rgb, format="rgb24")))
         container.mux(stream.encode())

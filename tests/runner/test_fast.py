@@ -220,7 +220,7 @@ def test_tf32_convolutions_cause_no_conflict_and_stay_the_default(vit, videos, t
 def test_saved_config_does_not_rule_out_tf32_convolutions(vit, videos, tmp_path):
     list(extract(videos[:1], vit, output=tmp_path / "out"))
     (config,) = tmp_path.rglob("*.yaml")
-    assert "model_name:" in config.read_text()
+    assert "dtype:" in config.read_text()
     assert "precision:" not in config.read_text() and "tf32:" not in config.read_text()
 
 
