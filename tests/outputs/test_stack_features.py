@@ -47,6 +47,23 @@ def make_features(values, name="a", **record):
     return Features(arrays, starts, starts + 1, 1, record={"feature": "net", "source": {"path": name}, **record})
 
 
+def test_paths_take_eight_bytes_per_row_and_act_like_strings():
+    paths = ["/videos/" + letter * 100 + ".mp4" for letter in "ab"]
+    stacked = stack_features([make_features(np.zeros((1000, 2)), path) for path in paths])
+    assert stacked.paths.nbytes == 8 * 2000
+    assert np.flatnonzero(stacked.paths == paths[1]).tolist() == list(range(1000, 2000))
+    assert np.unique(stacked.paths).tolist() == paths and np.char.endswith(stacked.paths, ".mp4").all()
+    for array in (stacked.paths[[1999, 0]], np.concatenate([stacked.paths[-1:], stacked.paths[:1]])):
+        np.save("paths.npy", pickle.loads(pickle.dumps(array)))
+        assert np.load("paths.npy", allow_pickle=False).tolist() == paths[::-1]
+
+
+def test_unhashed_videos_in_memory_are_no_repeats(caplog):
+    arrays = [np.full((2, 16, 16, 3), level, np.uint8) for level in (40, 80)]
+    stacked = stack_features(extract_all(arrays, "colour", None, source_fps=1))
+    assert (stacked.embeddings[:, 0].tolist(), get_warnings(caplog)) == ([40, 40, 80, 80], [])
+
+
 def check_sorted_by_path(stacked):
     assert stacked.embeddings.dtype == np.float32
     assert stacked.embeddings[:, 0] == pytest.approx([40, 80, 120, 160, 200], abs=3)

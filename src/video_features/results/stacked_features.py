@@ -11,6 +11,7 @@ import numpy.typing as npt
 
 from ..errors import OutputError
 from .features import Features, check_pandas
+from .shared_strings import SharedStrings
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -25,7 +26,8 @@ class StackedFeatures:
     Attributes:
         embeddings: float32 (N, D), with int8 rescaled. Crops, layers and tokens keep their axes: (N, …, D). A model's
             own integers keep their type.
-        paths: (N,) strings. The absolute path or the URL of each row's video.
+        paths: (N,) strings. The absolute path or the URL of each row's video. Like `names`, it takes 8 bytes per row,
+            and `np.save` and `np.savez` write it without pickle.
         names: (N,) strings. The output name of each row's video, which is its ID if it was listed with one.
         start_seconds: float64 (N,). The start of each time step in its video.
         end_seconds: float64 (N,). The end of each time step.
@@ -35,8 +37,8 @@ class StackedFeatures:
     """
 
     embeddings: npt.NDArray[Any]
-    paths: npt.NDArray[np.str_]
-    names: npt.NDArray[np.str_]
+    paths: npt.NDArray[Any]
+    names: npt.NDArray[Any]
     start_seconds: npt.NDArray[np.float64]
     end_seconds: npt.NDArray[np.float64]
     failed: dict[str, str] = field(default_factory=dict)
@@ -67,8 +69,8 @@ class StackedFeatures:
 
         frame_class = TensorFrame if self.embeddings.ndim > 2 else pd.DataFrame
         columns = {
-            "path": pd.Series(self.paths, dtype=str),
-            "video": pd.Series(self.names, dtype=str),
+            "path": pd.Series(self.paths.tolist(), dtype=str),
+            "video": pd.Series(self.names.tolist(), dtype=str),
             "start_seconds": self.start_seconds,
             "end_seconds": self.end_seconds,
             "embedding": pd.Series(list(self.embeddings), dtype=object),
@@ -140,8 +142,8 @@ class StackBuilder:
         lengths = [len(video) for video in videos]
         return StackedFeatures(
             embeddings=matrix,
-            paths=np.repeat(np.array([video.path for video in videos], str), lengths),
-            names=np.repeat(np.array([video.name for video in videos], str), lengths),
+            paths=SharedStrings.from_runs([video.path for video in videos], lengths),
+            names=SharedStrings.from_runs([video.name for video in videos], lengths),
             start_seconds=np.concatenate([video.start_seconds for video in videos]),
             end_seconds=np.concatenate([video.end_seconds for video in videos]),
             failed=failed,

@@ -35,6 +35,7 @@ from .layouts.discovery import (
     list_outputs_of_file,
 )
 from .omissions import Omissions
+from .recent_indexes import note_listing, use_recent_index
 from .videos.namesakes import find_namesake, fits_other_members
 from .videos.saved_videos import SavedVideo, drop_copies
 from .videos.video_names import list_likely_output_names
@@ -125,20 +126,23 @@ def _find_outputs(
     if video is not None and is_output_file_in(location, video):  # `video` names a feature file, and not a video
         location, video = parse_location(video), None
     if not is_folder(location):  # a single output file
-        return _select_outputs(split_location(location)[0], list_outputs_of_file(location), video, feature)
+        return _select_outputs(OutputIndex(split_location(location)[0], list_outputs_of_file(location)), video, feature)
     if video is None:
         # Several matches are an error, so list only as many as the error message needs.
         matching = (output for output in iter_outputs(location, omissions) if output.matches(feature))
-        return _select_outputs(location, list(islice(matching, MAX_HINT_OUTPUTS)), None, feature)
+        return _select_outputs(OutputIndex(location, list(islice(matching, MAX_HINT_OUTPUTS))), None, feature)
+    with use_recent_index(location) as index:
+        if index is not None:
+            return _select_outputs(index, video, feature)
     found = _find_by_output_name(location, video, feature)
     if found is not None:
         return found
-    return _select_outputs(location, list_outputs(location, omissions=omissions), video, feature)
+    return _select_outputs(OutputIndex(location, list_outputs(location, omissions=omissions)), video, feature)
 
 
 def _find_by_output_name(folder: Location, video: str, feature: str | None) -> list[SavedOutput] | None:
     """Look for a video's outputs under their likely file names. Return None if the caller must list all outputs."""
-    for outputs in iter_named_outputs(folder, list_likely_output_names(video), feature):
+    for outputs in iter_named_outputs(folder, list_likely_output_names(video), feature, partial(note_listing, folder)):
         match = OutputIndex(folder, [output for output in outputs if output.matches(feature)]).match(video)
         # The name is ambiguous if it also fits other files in an archive, as `a` fits `a.left.mp4` and `a.right.mp4`.
         if any(fits_other_members(folder, video, saved_video.path) for saved_video in match.videos):
@@ -162,11 +166,8 @@ def _warn_about_nested_namesake(folder: Location, video: str, output: SavedOutpu
             OutputIndex(folder, [output, namesake]).match(video)  # logs the warning
 
 
-def _select_outputs(
-    root: Location, outputs: Sequence[SavedOutput], video: str | None, feature: str | None
-) -> list[SavedOutput]:
+def _select_outputs(index: OutputIndex, video: str | None, feature: str | None) -> list[SavedOutput]:
     """Filter outputs by video and by feature. An argument that is None matches everything."""
-    index = OutputIndex(root, outputs)
     if video is None:
         return _list_fitting_outputs(sorted(index.videos, key=attrgetter("name")), None, feature)
     match = index.match(video)

@@ -115,6 +115,7 @@ def _load_copy(extractor: ExtractorCore) -> ExtractorCore:
     probe = get_probe(extractor.streams[0])
     copied = extractor.changed(
         hosts={},
+        convolves_in_tf32=False,
         settings=copy_with(extractor.settings, {"runtime": "torch", "precision": "fp32", "batch_size": 1}),
         segmenter=None if extractor.segmenter is None else _load_copy(extractor.segmenter),
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Iterable, KeysView
+from collections.abc import Callable, Iterable, KeysView
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path, PurePosixPath
@@ -41,6 +41,7 @@ class CachedFolder:
         omissions: If given, records what is left out.
         required: The folders in which anything that is forbidden raises an error, instead of being skipped.
         batch_size: The most sidecars to request at once, for a caller that stops early.
+        on_listing: Called with this folder or a subfolder when it is listed, and with the size of the listing.
     """
 
     storage: Storage
@@ -52,6 +53,7 @@ class CachedFolder:
     omissions: Omissions | None = field(default=None, compare=False, repr=False)
     required: tuple[str, ...] = ()
     batch_size: int | None = field(default=None, compare=False, repr=False)
+    on_listing: Callable[[CachedFolder, int], object] | None = field(default=None, compare=False, repr=False)
 
     def __reduce__(self) -> Any:
         return type(self), (self.storage, self.name)  # another process lists the folder again
@@ -71,10 +73,15 @@ class CachedFolder:
         if self.only_files is not None:
             return _Children(dict.fromkeys(self.only_files).keys(), [])
         children, broken_links = self.storage.scan_folder(self.name)
+        self.note_listing(len(children))
         folders = [name for name, is_folder in children.items() if is_folder]
         for name in folders:
             del children[name]
         return _Children(children.keys(), folders, frozenset(broken_links))
+
+    def note_listing(self, count: int) -> None:
+        if self.on_listing is not None:
+            self.on_listing(self, count)
 
     def raise_unless_forbidden(self, error: OutputError) -> None:
         """Raise `error`, unless it is a local permission error in a folder that is not required. Then warn once.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import islice, repeat, takewhile
 from pathlib import Path
@@ -120,14 +120,19 @@ def list_subfolder_outputs(root: Location, subfolder: str, *, with_unfinished: b
     return outputs
 
 
-def iter_named_outputs(location: Location, names: Sequence[str], feature: str | None) -> Iterator[list[SavedOutput]]:
+def iter_named_outputs(
+    location: Location,
+    names: Sequence[str],
+    feature: str | None,
+    on_listing: Callable[[CachedFolder, int], object] | None = None,
+) -> Iterator[list[SavedOutput]]:
     """Yield two lists of the outputs that may have one of `names`, without reading the sidecars of other videos.
 
     The first list is quick, because it tries the paths where a run would write the outputs. The second list comes from
-    a search of all folders, and is computed only if the caller asks for it.
+    a search of all folders, and is computed only if the caller asks for it. See `CachedFolder` for `on_listing`.
     """
     _recent_catalogs.append(open_catalog(location))  # keeps the catalog in memory for the next call
-    folder = CachedFolder(open_storage(location))
+    folder = CachedFolder(open_storage(location), on_listing=on_listing)
     guessed: list[SavedOutput] = []
     # A plain feature name, such as `clip`, is also the name of the subfolder with its outputs.
     if feature is not None and feature.isidentifier():
@@ -151,7 +156,28 @@ def list_outputs_of_file(location: Location) -> Sequence[SavedOutput]:
     parent, name = split_location(location)
     if find_dataset_format(name) is not None and not _is_array_file(name):
         return list_shard_outputs(parent, name)
-    return [_find_output_of_file(CachedFolder(open_storage(parent)), name)]
+    folder = CachedFolder(open_storage(parent))
+    return [_guess_output_of_file(folder, name) or _find_output_of_file(folder, name)]
+
+
+def _guess_output_of_file(folder: CachedFolder, name: str) -> SavedOutput | None:
+    """Return the finished output of a local file without listing its folder, if the sidecar has the usual name."""
+    if folder.local_path is None:  # each guess would take a request
+        return None
+    stem, suffix = posixpath.splitext(name)
+    words = stem.split("_")
+    # The file is `VIDEO_KEY.npy`, and the sidecar `VIDEO_FEATURE.json`. Each part may have underscores. The feature is
+    # the name of one of the folders above.
+    videos = ["_".join(words[:count]) for count in range(len(words) - 1, 0, -1)]
+    stems = [stem, *(f"{video}_{feature}" for video in videos for feature in reversed(folder.parts[1:]))]
+    for sidecar in (stem + SIDECAR_SUFFIX for stem in stems):
+        entry = read_sidecar(folder, sidecar) if folder.get_file_version(sidecar) else None
+        files = set() if entry is None else {sidecar, *list_possible_files(entry)}
+        if entry is not None and name in files:
+            restricted = folder.restrict_to(files)
+            format = find_array_format(restricted, entry, list_formats_by_preference(suffix))
+            return None if format is None else SidecarOutput(entry, restricted, format)
+    return None
 
 
 def _walk_outputs(
@@ -181,6 +207,7 @@ def _walk_outputs(
     has_datasets = any(map(str.endswith, folder.files, repeat(DATASET_SUFFIXES)))
     if has_datasets:
         outputs = list(iter_dataset_outputs(folder, seen_ids))
+        folder.note_listing(len(outputs))
         seen_ids = {*seen_ids, *(output.version for output in outputs)}
         stems = tuple(map(posixpath.basename, videos))
         yield from (output for output in outputs if not videos or output.entry.stem.startswith(stems))
