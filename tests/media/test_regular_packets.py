@@ -16,6 +16,7 @@ import pytest
 from support.media import packet_loss
 from support.media.archives import write_archive
 from support.media.encoded_videos import OPEN_GOP, X265, moving
+from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import make_reproducible
 from support.models.identity_extractors import extracted, frames
 from video_features import MediaError, open_video
@@ -157,6 +158,13 @@ def test_lost_packets_in_skipped_frames_are_reported(codec: str, tmp_path: Path)
     (features,) = extracted(path, None, frames(tmp_path, frame_step=90))
     (warning,) = features.warnings
     assert "2 frames of the video are damaged, the first at 1.76 s" in warning
+
+
+def test_first_frame_before_the_start_of_the_file_is_at_zero(tmp_path: Path) -> None:
+    inputs = "-f lavfi -i testsrc2=s=64x48:r=25 -f lavfi -i sine"
+    ffmpeg(inputs, "-t 2 -c:v libx264", tmp_path / "a.asf")  # the first frame is decoded before the audio starts
+    with open_video(tmp_path / "a.asf") as video:
+        assert video.frame_seconds[0] == 0
 
 
 def test_damaged_first_frame_of_a_transport_stream_is_reported(tmp_path: Path) -> None:

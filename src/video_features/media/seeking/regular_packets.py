@@ -13,7 +13,6 @@ An irregular video is decoded in order, which also reports its damage.
 from __future__ import annotations
 
 import logging
-from contextlib import closing
 from dataclasses import replace
 from itertools import islice
 from weakref import WeakKeyDictionary
@@ -121,6 +120,8 @@ def _scan_complete_gops(track: VideoFileTrack) -> PacketIndex | None:
 
 def _has_real_times(track: VideoFileTrack, packets: PacketIndex) -> bool:
     """Return whether a full decode would give the frames the times of the index. See `DecodingTimes`."""
+    if packets.frame_times(track).starts[0] < 0:  # `PresentationClock` would move it to 0 s
+        return False
     if track.decoding_times.uses_dts:
         return bool(np.all(np.diff(packets.pts) > 0))
     if _may_lack_pts(track, packets):
@@ -174,8 +175,8 @@ def _confirm_first_frames(track: VideoFileTrack, packets: PacketIndex) -> Packet
 
     Only decoding shows whether the frames before the first keyframe can be displayed. It also warns about them.
     """
-    with track.reopen() as reopened, closing(decode_track(reopened)) as samples:
-        first = list(islice(samples, CHECKED_FIRST_FRAMES))
+    with track.reopen() as reopened:
+        first = list(islice(decode_track(reopened), CHECKED_FIRST_FRAMES))
     starts = [sample.seconds for sample in first if isinstance(sample, Frame) and not sample.is_damaged]
     from_keyframe = packets.display_order[packets.display_order.index(packets.keyframes[0]) :]
     for candidate in (packets, replace(packets, display_order=from_keyframe)):

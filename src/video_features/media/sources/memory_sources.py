@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import io
 import logging
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from functools import cached_property
@@ -95,19 +96,19 @@ class DecoderVideo(MemoryVideo):
         """Return the start of the next frame if it follows after the same interval as before, give or take a tick.
 
         torchcodec returns a time only with a decoded frame, but it can compare a time with its index of the packets.
+        That function is private, so all frames are decoded if it fails.
         """
         if len(earlier) < 2 or not self._can_compare_times:
             return None
         try:
-            from torchcodec._core import _test_frame_pts_equality as has_start
-
+            has_start = sys.modules["torchcodec._core"]._test_frame_pts_equality
             numerator, denominator = self.decoder.metadata.time_base.as_integer_ratio()
             ticks = round((2 * earlier[-1] - earlier[-2]) * denominator / numerator)
             for guess in (ticks, ticks + 1, ticks - 1):
                 seconds = float(guess * numerator / denominator)
                 if has_start(self.decoder._decoder, frame_index=len(earlier), pts_seconds_to_test=seconds):
                     return seconds
-        except (ImportError, AttributeError, TypeError, RuntimeError) as error:  # as with seek_mode="approximate"
+        except (KeyError, AttributeError, TypeError, RuntimeError) as error:  # as with seek_mode="approximate"
             log.debug("Decoding all frames to find their times: %s", error)
             self._can_compare_times = False
         return None
