@@ -11,7 +11,7 @@ import pytest
 
 from support.media.media_files import write_video
 from support.media.numbered_frames import numbered, read_index
-from video_features import open_video
+from video_features import MediaError, open_video
 from video_features.media.containers.file_track import FileTrack
 from video_features.media.seeking import frame_locator
 from video_features.media.seeking.sparse_decoding import _SparseReader
@@ -90,6 +90,14 @@ def test_changing_a_result_does_not_change_the_next(tmp_path):
         expected = first.copy()
         first[:] = 0
         np.testing.assert_array_equal(video.get_frames_at([3]), expected)
+
+
+def test_read_after_a_refused_read(tmp_path):
+    with open_video(write(tmp_path / "a.mp4"), memory_limit="1MB") as video:
+        assert read_number(video, 0) == 0
+        with pytest.raises(MediaError, match="memory limit"):
+            video.get_frames_at([20] * 200)
+        assert read_number(video, 10) == 10
 
 
 def test_pickled_reader_starts_its_own_pass(tmp_path):

@@ -303,7 +303,7 @@ class VisualSampler(Sampler):
         if frame.loss is not None and frame.loss.is_gap and not self._holds_over_losses:
             return frame.loss.start if self._gaps == "skip" else frame.end_seconds
         # A placeholder for many skipped frames would look like a gap.
-        if self._gap_finder is None or (isinstance(self.track, VideoFileTrack) and self.track.has_no_gaps):
+        if self._gap_finder is None or (isinstance(self.track, VideoFileTrack) and self.track.is_proven_regular):
             return frame.end_seconds
         end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)
         if end == frame.end_seconds:  # no gap follows

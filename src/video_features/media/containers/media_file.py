@@ -23,6 +23,7 @@ from ..source import (
     Frame,
     FramePredicate,
     FramesFrom,
+    IndexPredicate,
     ReadOptions,
     SourceWarnings,
     Track,
@@ -228,7 +229,9 @@ class MediaFile:
             if not can_replay:
                 first_needed = max(start, wants.seconds)
         elif wants is not None and can_skip_frames:
-            readers.append(decode_sparsely(track, self.segment, wants, claim_container))
+            # A reader that asks for frames by index may stay open for long, so its decoder must end with the pass.
+            claim = (lambda: False) if isinstance(wants, IndexPredicate) else claim_container
+            readers.append(decode_sparsely(track, self.segment, wants, claim))
         if start:
             readers.append(decode_from(track, start))
         if first_needed:

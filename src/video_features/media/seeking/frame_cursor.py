@@ -49,7 +49,10 @@ class FrameCursor:
         if num_read < len(wanted):
             self.close()
             yield from locator.decode(wanted[num_read:], on_sample)
-        self._last_index = wanted[-1]
+        if wanted[-1] == locator.indices[-1]:  # free the decoder, since a Dataset may keep many readers open
+            self.close()
+        else:
+            self._last_index = wanted[-1]
 
     def close(self) -> None:
         """End the running pass. A forked process only drops it, because it lacks the decoder's threads."""
@@ -64,10 +67,11 @@ class FrameCursor:
         return all(locator.is_near(earlier, later) for earlier, later in pairwise([self._last_index, *wanted]))
 
     def _advance(self, locator: FrameLocator, index: int, on_sample: SampleCallback) -> Frame:
+        self._last_index = None  # after an exception, the pass cannot be continued
         if self._pass is None:
             self._pass = locator.decode_from(index, on_sample)
             leak_after_fork(self._pass)
         while self._current is None or self._current[0] < index:
             self._current = next(self._pass)
-        _, frame = self._current
+        self._last_index, frame = self._current
         return frame

@@ -50,7 +50,7 @@ def get_regular_index(track: VideoFileTrack) -> PacketIndex | None:
     """Return the packet index of a regular video, or else None. The first call for a track scans the file."""
     if track not in _indexes:
         _indexes[track] = _build_regular_index(track) if _may_be_regular(track) else None
-        track.has_no_gaps = _indexes[track] is not None
+        track.is_proven_regular = _indexes[track] is not None
     return _indexes[track]
 
 

@@ -155,7 +155,7 @@ def _get_usable_index(track: VideoFileTrack, segment: Segment | None, *, wants_k
     try:
         if wants_keyframes:
             return _get_index_of_keyframes(track, segment)
-        has_index = was_indexed(track) or track.has_no_gaps
+        has_index = was_indexed(track) or track.is_proven_regular
         return None if not has_index and _is_short(track, segment, MIN_SEGMENT_SHARE) else get_skipping_index(track)
     except MediaError:  # a full decode fails too, and reports the error to the other tracks
         return None
