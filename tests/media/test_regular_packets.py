@@ -160,6 +160,19 @@ def test_lost_packets_in_skipped_frames_are_reported(codec: str, tmp_path: Path)
     assert "2 frames of the video are damaged, the first at 1.76 s" in warning
 
 
+def test_undecodable_packet_has_no_index_once_it_is_reached(tmp_path: Path) -> None:
+    path = write(tmp_path / "mpeg4.avi", 60, b_frames=0)
+    with av.open(str(path)) as container:
+        packet = list(container.demux())[25]
+    content = bytearray(path.read_bytes())
+    content[packet.pos : packet.pos + packet.size] = bytes(packet.size)
+    with decoding_everything(), open_video(content) as video:
+        expected = list(video)
+    with open_video(content) as video:
+        np.testing.assert_array_equal(list(video), expected)
+        assert len(video) == len(expected) == 59
+
+
 def test_first_frame_before_the_start_of_the_file_is_at_zero(tmp_path: Path) -> None:
     inputs = "-f lavfi -i testsrc2=s=64x48:r=25 -f lavfi -i sine"
     ffmpeg(inputs, "-t 2 -c:v libx264", tmp_path / "a.asf")  # the first frame is decoded before the audio starts

@@ -155,6 +155,11 @@ class FrameLocator:
     def _has_packet_times(self) -> bool:
         return self.times.keyframes is not None  # only the packet index provides keyframes
 
+    @property
+    def _counts_regular_packets(self) -> bool:
+        track = self._track
+        return self._has_packet_times and isinstance(track, VideoFileTrack) and get_regular_index(track) is not None
+
     def _count_frames(self) -> None:
         times, error = self._read_frame_times()
         if error is not None and not self._segment.ends_by(times.end):
@@ -266,6 +271,8 @@ class FrameLocator:
                 index = bisect_left(times.starts, frame.seconds, lo=index)
             if index == len(times.starts) or times.starts[index] != frame.seconds:
                 raise self._explain_mismatch(frame.seconds)
+            if frame.loss is not None and self._counts_regular_packets:  # such a file's lost frames have no index
+                raise self._explain_mismatch(frame.end_seconds)
             stop = index + 1
             if self._options.damaged == "drop" or frame.loss is not None:  # it also replaces the frames after it
                 stop = bisect_left(times.starts, frame.end_seconds, lo=stop)
