@@ -9,7 +9,6 @@ import numpy as np
 import pytest
 import torch
 from click.testing import CliRunner
-from video_features.outputs.comparability import find_conflicts
 
 from support.media.media_files import write_video
 from support.mocks.simulated_precision import simulated_bf16_cpu
