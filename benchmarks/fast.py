@@ -39,9 +39,7 @@ FRAME_MODELS = (
     *("resnet50.tv_in1k", "tf_efficientnet_lite0"),
 )
 CONVOLUTIONS = re.compile("conv")
-CONVOLUTIONAL_CASES = (
-    *("clip", "resnet", "resnet18.a1_in1k", "resnet50.a1_in1k", "microsoft/resnet-50", "tf_efficientnet_lite0", "i3d"),
-)
+CONVOLUTIONAL_CASES = ("clip", "resnet", "resnet18.a1_in1k", "resnet50.a1_in1k", "tf_efficientnet_lite0", "i3d")
 WHISPERS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
 AUDIO_MODELS = (*WHISPERS, "facebook/wav2vec2-base-960h", "facebook/w2v-bert-2.0")
 SPEECH_SECONDS = 8

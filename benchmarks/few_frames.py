@@ -85,6 +85,9 @@ def read_with_torchcodec(path: Path, count: int) -> npt.NDArray[np.uint8]:
 
 def compare(path: Path, count: int, repeats: int) -> list[str]:
     """Return the median CPU times of both readers and their ratio. The first round only warms up."""
+    import torch
+
+    torch.set_num_threads(1)  # as in a DataLoader's worker. Idle threads would spin, and count against torchcodec
     ours: list[float] = []
     theirs: list[float] = []
     for _ in range(1 + repeats):
