@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import threading
 from collections.abc import Callable, Iterable, KeysView
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -54,6 +55,7 @@ class CachedFolder:
     required: tuple[str, ...] = ()
     batch_size: int | None = field(default=None, compare=False, repr=False)
     on_listing: Callable[[CachedFolder, int], object] | None = field(default=None, compare=False, repr=False)
+    _stats_lock: threading.Lock = field(default_factory=threading.Lock, init=False, compare=False, repr=False)
 
     def __reduce__(self) -> Any:
         return type(self), (self.storage, self.name)  # another process lists the folder again
@@ -132,7 +134,8 @@ class CachedFolder:
         Without `trusts_new_file`, also return None for a file so new that a rewrite might not change its timestamp.
         """
         if self.local_path is None:
-            stat = self._remote_stats.get(self.path(name))
+            with self._stats_lock:  # concurrent lookups share one listing
+                stat = self._remote_stats.get(self.path(name))
             return None if stat is None else f"{stat.size_bytes} {stat.version}"
         try:
             status = os.stat(self.local_path + os.sep + name)  # noqa: PTH116  # a Path is slower
