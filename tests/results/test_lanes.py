@@ -12,23 +12,93 @@ import pytest
 from support.media.transcripts import make_transcript
 from video_features import Features, Prediction
 from video_features.results import ClassScore
-from video_features.results.lanes import LaneBuilder
+from video_features.results.lanes import Lane, LaneBuilder
 
 
 def features(values: Any, starts: Any, ends: Any, **more: Any) -> Features:
     return Features({"net": np.asarray(values, np.float32)}, np.array(starts, float), np.array(ends, float), 25, **more)
 
 
-def test_edges_split_overlaps_and_gaps_in_the_middle() -> None:
+def get_value(lane: Lane, seconds: float) -> Any:
+    """Return the number or the color that a lane shows at a time, or None."""
+    if not lane.edges[0] <= seconds < lane.edges[-1]:
+        return None
+    position = np.searchsorted(lane.edges, seconds, "right") - 1
+    if lane.colors is not None:
+        return lane.colors[position].tolist() if lane.colors[position].any() else None
+    (curve,) = lane.curves.values()
+    return None if np.isnan(curve[position]) else float(curve[position])
+
+
+def test_long_step_outlasts_short_ones() -> None:
+    lane, windows = LaneBuilder(features([9, 3, 2, 1, 5], [0, 1, 3, 5, 12], [9, 2, 4, 7, 12])).build(100)
+    times = [0.5, 1.5, 6, 8, 10, 12, 12.03, 12.05]
+    assert [get_value(lane, seconds) for seconds in times] == [9, 9, 9, 9, None, 5, 5, None]  # a frame lasts 0.04 s
+    assert [layer.tolist() for layer in windows.layers] == [[[0, 9], [12, 12.04]], [[1, 2], [3, 4], [5, 7]]]
+
+
+def test_rounded_times_leave_no_gaps() -> None:
+    (lane,) = LaneBuilder(features([1, 2, 3], [0, 1, 2], [0.999, 2.001, 3])).build(10)
+    assert (lane.edges.tolist(), lane.curves["net"].tolist()) == ([0, 1, 2, 3], [1, 2, 3])
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_lanes_show_the_steps_that_cover_a_time(seed: int) -> None:
+    rng = np.random.default_rng(seed)
+    count = rng.integers(1, 60)
+    starts = rng.integers(0, 600, count) / 10
+    ends = starts + rng.choice([0, 0.1, 0.5, 1, 9], count, p=[0.2, 0.2, 0.3, 0.25, 0.05])
+    scores = rng.integers(1, 64, count) / 64
+    predictions = [Prediction(0, 0, (ClassScore("dog", 0, score),)) for score in scores]
+    flow = np.zeros((count, 2, 16, 24))
+    flow[:, 0] = scores[:, None, None]
+    builders = [
+        LaneBuilder(features(scores, starts, ends)),
+        LaneBuilder(features(scores[:, None], starts, ends, record={"measures": ["cartoon"]})),
+        LaneBuilder(features(flow, starts, ends)),
+        LaneBuilder(features(rng.random((count, 4)), starts, ends, predictions={"net": predictions})),
+    ]
+    lanes = [lane for builder in builders for lane in builder.build(1000) if lane.layers is None]
+    number, answer, motion, color, probability = lanes
+    coarse = builders[0].build(8)[0]
+    for seconds in [*rng.uniform(0, 70, 200), *(starts + 0.01)]:
+        covering = []
+        for start, end, score in zip(starts, ends, scores, strict=True):
+            if start <= seconds < (end if end > start else start + 0.04):
+                covering.append(score)
+        expected = max(covering, default=None)
+        (zoomed,) = builders[0].iter_curves_around(seconds, radius=2)
+        assert [get_value(lane, seconds) for lane in (number, answer, motion, probability, zoomed)] == [expected] * 5
+        assert (get_value(color, seconds) is None) == (expected is None)
+        assert expected is None or get_value(coarse, seconds) >= expected
+
+
+def test_wide_gap_and_long_step_survive_among_many_steps() -> None:
+    starts = np.append(np.arange(5000) / 100, [50, 200])
+    ends = np.append(starts[:5000] + 0.01, [100, 201])
+    builder = LaneBuilder(features([9] * 5000 + [1, 2], starts, ends))
+    lane, coverage = builder.build(50)
+    assert [get_value(lane, seconds) for seconds in (49, 51, 101, 199, 200.5)] == [9, 1, None, None, 2]
+    assert coverage.layers[0].tolist() == [[0, 100], [200, 201]]
+    assert get_value(builder.build(50, start=120, end=130)[0], 125) is None
+
+
+def test_only_synonyms_of_imagenet_are_shortened() -> None:
+    labels = ["a man, walking", "a man, on a bicycle", "tench, Tinca tinca", "maillot", "maillot, tank suit"]
+    predictions = [Prediction(0, 1, tuple(ClassScore(label, 0, 0.2) for label in labels))]
+    _, classes, _ = features(np.ones((1, 4)), [0], [1], predictions={"net": predictions}).plot().axes
+    assert [text.get_text() for text in classes.get_yticklabels()] == [*labels[:2], "tench", *labels[3:]]
+
+
+def test_edges_are_the_times_of_the_steps() -> None:
     values = np.eye(3)
     (lane,) = LaneBuilder(features(values, [0, 1, 2], [1, 2, 3])).build(10)
     assert lane.edges.tolist() == [0, 1, 2, 3]
-    # Each window is 4 s long: their middles are 2, 3 and 4.
     lane, windows = LaneBuilder(features(values, [0, 1, 2], [4, 5, 6])).build(10)
-    assert lane.edges.tolist() == [0, 2.5, 3.5, 6]
+    assert lane.edges.tolist() == [0, 1, 2, 4, 5, 6]
     assert [layer.tolist() for layer in windows.layers or []] == [[[0, 4]], [[1, 5]], [[2, 6]]]
     lane, windows = LaneBuilder(features(values, [0, 10, 20], [2, 12, 22])).build(10)
-    assert lane.edges.tolist() == [0, 6, 16, 22]
+    assert lane.edges.tolist() == [0, 2, 10, 12, 20, 22] and get_value(lane, 5) is None
     assert windows.layers is not None and [layer.tolist() for layer in windows.layers] == [[[0, 2], [10, 12], [20, 22]]]
     (lane,) = LaneBuilder(features(values, [0, 1, 2], [np.nan] * 3)).build(10)  # the reference tool saves no ends
     assert lane.edges.tolist() == [0, 1, 2, 3]

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from .class_names import shorten_class_names
 from .lanes import Lane, LaneBuilder
 from .vectors import FeaturesLike
 
@@ -80,7 +81,7 @@ def _draw_classes(figure: Figure, axes: Axes, lane: Lane) -> None:
     """Draw a heat map of probabilities, with one row per class."""
     rows = -np.arange(len(lane.curves) + 1)
     mesh = axes.pcolormesh(lane.edges, rows, list(lane.curves.values()), cmap="Blues", vmin=0, vmax=1, rasterized=True)
-    axes.set_yticks(rows[1:] + 0.5, [label.split(",")[0] for label in lane.curves], parse_math=False)
+    axes.set_yticks(rows[1:] + 0.5, list(shorten_class_names(lane.curves).values()), parse_math=False)
     axes.tick_params(axis="y", length=0)
     colorbar = figure.colorbar(mesh, ax=axes, pad=0.01, aspect=10)
     colorbar.set_label(lane.unit, fontsize=8, color=LABEL_COLOR)
@@ -89,10 +90,10 @@ def _draw_classes(figure: Figure, axes: Axes, lane: Lane) -> None:
 
 def _draw_curve(axes: Axes, lane: Lane) -> None:
     ((label, values),) = lane.curves.items()
-    axes.stairs(values, lane.edges, baseline=None, linewidth=1.2, clip_on=False)
+    axes.stairs(values, lane.edges, baseline=None, linewidth=1.2, capstyle="projecting", clip_on=False)
     title = f"{label}, {lane.unit}" if lane.unit else label
     axes.set_ylabel(textwrap.fill(title, CURVE_LABEL_WIDTH), fontsize=8, color=LABEL_COLOR)
     if lane.axis_max is not None:
         axes.set_ylim(0, lane.axis_max)
-    elif values.min() >= 0:  # loudness is negative
+    elif not (values < 0).any():  # loudness is negative
         axes.set_ylim(bottom=0)

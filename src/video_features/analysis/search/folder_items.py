@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
 from itertools import chain
@@ -136,11 +136,6 @@ class FeatureItem:
     def has_embeddings(self) -> bool:
         """Whether the searched array describes content, unlike a single score or the position of a box."""
         return self.is_searchable and self.dim > 1 and self.searched_key not in self.detection_keys
-
-    @property
-    def segments(self) -> Sequence[Sequence[float]]:
-        """The start and end of each segment that was processed by itself, if any."""
-        return (self.metadata.source.segments or ()) if self.metadata else ()
 
     @property
     def has_captions(self) -> bool:

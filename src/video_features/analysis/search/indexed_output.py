@@ -24,7 +24,8 @@ import numpy.typing as npt
 
 from ...outputs.readers.base import SavedOutput
 from ...results import Features, Prediction
-from ...results.lanes import compute_step_edges, find_gaps
+from ...results.lanes import fill_missing_ends
+from ...results.step_coverage import find_gaps
 from ...results.vectors import Vectors, l2_normalize, to_vectors
 from ...results.video_means import MIN_STEP_SECONDS
 from ...storage.caches.index_cache import ChunkWriter, IndexCache
@@ -249,7 +250,7 @@ def get_step_times(features: Features) -> tuple[Seconds, Seconds]:
     starts, ends = features.start_seconds, features.end_seconds
     if not np.isnan(starts + ends).any():
         return starts, ends
-    return starts, np.where(np.isnan(ends), compute_step_edges(starts, ends)[1:], ends)
+    return starts, fill_missing_ends(starts, ends)
 
 
 def _encode(features: Features) -> Iterator[tuple[int, bytes]]:
@@ -258,15 +259,15 @@ def _encode(features: Features) -> Iterator[tuple[int, bytes]]:
     for number, (steps, vectors) in enumerate(iter_unit_vectors(features)):
         yield number, Chunk.quantize(vectors, starts[steps], ends[steps]).to_bytes()
     predictions = (features.predictions or {}).get(next(iter(features.values)), [])
-    ranges = _list_step_ranges(features, starts, ends) if predictions else []
+    ranges = _list_step_ranges(starts, ends) if predictions else []
     yield CLASSES_CHUNK, json.dumps(_compute_class_stats(predictions, ranges)).encode()
 
 
-def _list_step_ranges(features: Features, starts: Seconds, ends: Seconds) -> list[list[float]]:
-    """Return the [start, end] that each time step stands for, without overlaps and without the gaps."""
-    edges = compute_step_edges(starts, ends)
+def _list_step_ranges(starts: Seconds, ends: Seconds) -> list[list[float]]:
+    """Return the [start, end] that each time step stands for. Overlaps are split in the middle."""
+    edges = np.maximum.accumulate(np.concatenate([starts[:1], (ends[:-1] + starts[1:]) / 2, ends[-1:]]))
     ranges = np.stack([edges[:-1], edges[1:]], axis=1)
-    before = np.flatnonzero(find_gaps(starts, ends, features.record.get("source", {}).get("segments")))
+    before = np.flatnonzero(find_gaps(starts, ends))
     ranges[before, 1], ranges[before + 1, 0] = ends[before], starts[before + 1]
     return ranges.tolist()
 

@@ -15,9 +15,10 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 
+from ..._utils.hints import render
 from ..._utils.logs import log_and_ignore
 from ...errors import VideoFeaturesError
-from ...results.lanes import Palette, find_gaps
+from ...results.lanes import Palette
 from ...results.vectors import Vectors, compute_principal_axes, l2_normalize, sample_evenly
 from ...storage.caches.index_cache import IndexCache
 from .folder_items import FeatureItem, VideoItem
@@ -66,10 +67,6 @@ class IndexEntry(IndexedOutput):
     @property
     def video(self) -> VideoItem:
         return self.item.video
-
-    def find_gaps(self) -> npt.NDArray[np.bool_]:
-        """Return whether time without any step follows each time step but the last."""
-        return find_gaps(self.starts, self.ends, self.item.segments)
 
     def get_frame_seconds(self, step: int) -> float:
         return self.item.get_frame_seconds(float(self.starts[step]), float(self.ends[step]))
@@ -145,6 +142,7 @@ class SearchIndex:
     def __init__(self, cache: IndexCache) -> None:
         self._cache = cache
         self._entries: dict[FeatureItem, IndexEntry] = {}
+        self._errors: dict[FeatureItem, str] = {}
         self._wanted: Sequence[FeatureItem] = ()
         self._changed = threading.Condition()
         self.snapshot: IndexSnapshot | None = None
@@ -170,6 +168,10 @@ class SearchIndex:
         entries = [self._entries.get(item) for item in self._wanted]
         return [entry for entry in entries if entry]
 
+    def list_errors(self) -> list[str]:
+        """Return why outputs could not be indexed."""
+        return [self._errors[item] for item in self._wanted if item in self._errors and item not in self._entries]
+
     def _index_until_current(self) -> None:
         """Index the wanted outputs, and start over if `update` has changed them in the meantime."""
         while True:
@@ -189,9 +191,12 @@ class SearchIndex:
             if not self._wanted:  # the viewer is closing, and has called `update(())`
                 return
             if item not in self._entries:
-                # An output may be damaged or lack timestamps. The viewer reports this in the video's timeline.
-                with log_and_ignore((VideoFeaturesError, ValueError), log, "Not indexing an output"):
+                try:
                     self._entries[item] = IndexEntry(item, self._cache)
+                except VideoFeaturesError as error:
+                    self._errors[item] = render(error)
+                except ValueError as error:  # no timestamps
+                    self._errors[item] = f"{item.output.name}: {error}"
                 self.progress = done / len(wanted)
         self._entries = {item: self._entries[item] for item in wanted if item in self._entries}
         self.snapshot = IndexSnapshot.build(list(self._entries.values()), self.snapshot) if self._entries else None

@@ -21,7 +21,7 @@ from .table_cache import MAX_IDLE_SECONDS
 
 log = logging.getLogger(__name__)
 
-CHUNK_FORMAT = 6  # version of the chunk layouts in analysis/search/
+CHUNK_FORMAT = 7  # version of the chunk layouts in analysis/search/
 CHUNKS_PER_QUERY = 256  # SQLite before 3.32 allows 999 parameters
 BYTES_PER_TRANSACTION = 1 << 22
 SCHEMA = """
