@@ -15,7 +15,15 @@ from PIL import Image
 import video_features as vf
 from support.chromium import browser, needs_chromium, open_page, playwright, wait_for
 from support.media.media_files import write_video
-from support.outputs.painted_boxes import KINDS, MARKUP, extract_painted, find_edges, find_red
+from support.outputs.painted_boxes import (
+    KINDS,
+    MARKUP,
+    Painted,
+    extract_painted,
+    find_edges,
+    find_red,
+    write_changing_video,
+)
 from support.outputs.viewer_run import address, fetch, fetch_when_indexed, run, serving, text_encoder
 from video_features import Features
 from video_features.models.base import VideoModel
@@ -62,6 +70,13 @@ def test_thumbnails_outline_the_box_of_a_hit(kind: str, tmp_path: Path) -> None:
         assert hit["box"] == {"feature": 0, "title": "painted", "step": 2}
         assert_outlined(Image.open(io.BytesIO(fetch(url, f"boxes/0/2.jpg?seconds={hit['best']}")[1])))
         assert [fetch(url, f"boxes/0/{step}.jpg?seconds=1")[0] for step in (3, 4)] == [200, 400]
+
+
+@pytest.mark.parametrize("change", ["resolution", "rotation of one frame", "rotation of all frames"])
+def test_thumbnail_has_the_box_in_a_frame_of_another_shape(change: str, tmp_path: Path) -> None:
+    list(vf.extract(write_changing_video(change, tmp_path), Painted, output=tmp_path / "out", device="cpu"))
+    vf.search(tmp_path / "out", said="moved", contact_sheet=tmp_path / "sheet.png")
+    assert_outlined(Image.open(tmp_path / "sheet.png"))
 
 
 def test_box_fits_a_frame_that_the_container_crops(tmp_path: Path) -> None:

@@ -8,12 +8,12 @@ import numpy as np
 import numpy.typing as npt
 
 from ..analysis.search.folder_items import FeatureItem
-from ..analysis.search.hit_boxes import measure_frame
+from ..analysis.search.hit_boxes import FrameGeometry
+from ..results.step_coverage import extend_instants
 from ..results.vectors import BOX, KEYPOINTS
 
 # A response reaches this far from the playhead in each direction, by whichever limit comes first.
 NEAR_SECONDS, NEAR_STEPS = 10, 1000
-DEFAULT_FPS = 25
 FRACTION_DECIMALS = 4  # less than a pixel of an 8K frame
 
 
@@ -35,13 +35,15 @@ class Detections:
 
     def __init__(self, item: FeatureItem) -> None:
         features = item.features
-        self._origin, self._size = measure_frame(item.video.location, item.output.metadata)
+        self._geometry = FrameGeometry(item.video.location, item.output.metadata)
         self._arrays = {key: features.read_float32(key) for key in item.detection_keys}
         self._texts = features.texts
         self._starts = starts = features.start_seconds
         self._sorted_starts = np.sort(starts)
-        one_frame_later = starts + 1 / (item.video.fps or DEFAULT_FPS)  # a step without a duration would never be seen
-        self._ends = np.where(features.end_seconds > starts, features.end_seconds, one_frame_later)
+        self._ends = extend_instants(starts, features.end_seconds, item.video.fps)
+        self._frame_seconds = list(
+            map(item.get_frame_seconds, starts.tolist(), features.end_seconds.tolist(), strict=True)
+        )
 
     def near(self, seconds: float) -> dict[str, Any]:
         """Return the detections of a short time range that contains `seconds`."""
@@ -64,12 +66,13 @@ class Detections:
             "ends": self._ends[steps].round(6).tolist(),
             "texts": None if self._texts is None else [self._texts[step] for step in steps],
         }
+        times = [self._frame_seconds[step] for step in steps]
         if BOX in self._arrays:
-            payload["boxes"] = self._to_json(self._arrays[BOX][steps].reshape(-1, 2, 2))
+            payload["boxes"] = self._to_json(self._arrays[BOX][steps].reshape(-1, 2, 2), times)
         if KEYPOINTS in self._arrays:
-            payload["keypoints"] = self._to_json(self._arrays[KEYPOINTS][steps])
+            payload["keypoints"] = self._to_json(self._arrays[KEYPOINTS][steps], times)
         return payload
 
-    def _to_json(self, points: npt.NDArray[np.float32]) -> Any:
-        fractions = ((self._origin + points) / self._size).round(FRACTION_DECIMALS)
+    def _to_json(self, points: npt.NDArray[np.float32], times: list[float]) -> Any:
+        fractions = self._geometry.to_fractions(points, times).round(FRACTION_DECIMALS)
         return np.where(np.isfinite(fractions), fractions, np.array(None)).tolist()  # JSON has no NaN

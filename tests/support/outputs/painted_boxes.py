@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,8 @@ SOURCE = (
     "-f lavfi -i color=gray:s=640x360:r=10:d=2 -vf "
     "drawbox=100:60:160:120:red:fill:enable='lt(t,1)',drawbox=340:180:200:100:red:fill:enable='gte(t,1)'"
 )
+H264_SLICE = rb"\x00\x00\x01[\x41\x65]"
+ROTATION_SEI = bytes.fromhex("000001 06 2f 03 080009 80")  # a display orientation of 90°
 # {kind: the pixel aspect ratio, the rotation, the settings of the extraction}
 KINDS: dict[str, tuple[str, int, dict[str, Any]]] = {
     "plain": ("1", 0, {}),
@@ -48,7 +51,7 @@ class Painted(VideoModel):
     name = "painted"
 
     def read(self, video: Any) -> Any:
-        return video.get_frames_played_at([0.5, 1.5])
+        return [video.get_frames_played_at([seconds])[0] for seconds in (0.5, 1.5)]  # their sizes may differ
 
     def compute(self, model: Any, frames: Any) -> dict[str, Any]:
         first, second = map(find_red, frames)
@@ -61,6 +64,20 @@ class Painted(VideoModel):
             "keypoints": boxes.reshape(4, 2, 2).mean(axis=1, keepdims=True),  # the center
             "texts": [MARKUP, "decoy", "moved", "decoy"],
         }
+
+
+def write_changing_video(change: str, folder: Path) -> Path:
+    """Write `SOURCE` with another "resolution" from 0.8 s to 1.8 s, or with a rotation in the H.264 stream."""
+    encoding = "-pix_fmt yuv420p -c:v libx264 -preset ultrafast -f h264 -"
+    if change == "resolution":
+        parts = [(0, 0.8, "640:360"), (0.8, 1.8, "960:720"), (1.8, 2, "640:360")]
+        stream = b"".join(ffmpeg(f"{SOURCE},trim={a}:{b},scale={size},setsar=1", encoding) for a, b, size in parts)
+    else:
+        count = 1 if change == "rotation of one frame" else 0
+        stream = re.sub(H264_SLICE, lambda start: ROTATION_SEI + start[0], ffmpeg(SOURCE, encoding), count=count)
+    (folder / "a.h264").write_bytes(stream)
+    ffmpeg("-r 10 -i", folder / "a.h264", "-c copy", folder / "a.mp4")
+    return folder / "a.mp4"
 
 
 def extract_painted(kind: str, folder: Path, *, is_cropped: bool = False, as_stored: bool = False) -> Path:
