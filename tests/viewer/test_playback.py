@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import shutil
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,9 +15,11 @@ from PIL import Image
 
 from support.chromium import launch_browser, open_page, playwright, wait_for
 from support.media.ffmpeg_cli import ffmpeg
-from support.outputs.painted_boxes import SOURCE, Painted, extract_painted, find_red
+from support.outputs.painted_boxes import SOURCE, Painted, extract_painted, find_red, write_changing_video
+from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import address, run, serving, serving_export, text_encoder, write_features
 from video_features import Video, extract
+from video_features.viewer import transcoding
 from video_features.viewer.static_export import export_viewer
 
 __all__ = ["address", "open_page", "run", "text_encoder"]
@@ -29,6 +32,30 @@ READ_RED = """video => {
     const context = document.createElement("canvas").getContext("2d");
     context.drawImage(video, 0, 0);
     return context.getImageData(8, 8, 1, 1).data[0];
+}"""
+
+# A beep from 3 to 4 s, and frames that are red at the same time.
+BEEP = "-f lavfi -i aevalsrc=sin(2000*t)*gte(t\\,3)*lt(t\\,4):d=6"
+FLASH = "-f lavfi -i color=s=64x48:r=10:d=6,drawbox=c=red:t=fill:enable='gte(t,3)*lt(t,4)'"
+# Plays from 2.5 s to 4.5 s, and returns the player's time, the audio's peak and the red value at each moment.
+LISTEN = """async player => {
+    const audio = new AudioContext();
+    const analyser = new AnalyserNode(audio, { fftSize: 256 });
+    audio.createMediaElementSource(player).connect(analyser);
+    const [samples, moments] = [new Float32Array(256), []];
+    const canvas = document.createElement("canvas").getContext("2d", { willReadFrequently: true });
+    const deadline = performance.now() + 60_000; // Playwright would wait forever
+    audio.resume();
+    player.currentTime = 2.5;
+    player.play();
+    while (player.currentTime < 4.5 && !player.ended && performance.now() < deadline) {
+        await new Promise((resolve) => setTimeout(resolve, 10));
+        analyser.getFloatTimeDomainData(samples);
+        if (player.videoWidth) canvas.drawImage(player, 0, 0);
+        moments.push([player.currentTime, Math.max(...samples), canvas.getImageData(8, 8, 1, 1).data[0]]);
+    }
+    player.pause();
+    return moments;
 }"""
 
 
@@ -44,13 +71,17 @@ def click_timeline(page: Any, share: float) -> None:
 
 
 def wait_for_player(page: Any) -> Any:
-    player = page.locator(".screen video[src]")
+    player = page.locator(".screen > [src]")
     wait_for(page, lambda: player.evaluate("video => video.readyState >= 2 && !video.seeking"))
     return player
 
 
 def get_state(player: Any) -> list[Any]:
     return player.evaluate("video => [video.paused, video.currentTime]")
+
+
+def parse_url_seconds(url: str) -> float:
+    return float(url.split("?t=")[1].split("&")[0]) if "?t=" in url else 0
 
 
 def is_box_on_rectangle(page: Any, player: Any) -> bool:
@@ -116,12 +147,129 @@ def test_shared_page_plays_its_time_ranges_at_their_times(open_page: Any, tmp_pa
     with serving_export(export_viewer(tmp_path / "out", tmp_path / "page")) as exported:
         page = open_page(f"{exported}#/videos/a.mp4")
         player = wait_for_player(page)
+        for _ in range(4):  # from the first range to the whole video
+            page.keyboard.press("-")
         for share, red in [(0.755, 160), (0.5, 0), (0.255, 60), (0.1, 0)]:
             click_timeline(page, share)
             assert wait_for_player(page).evaluate(READ_RED) == pytest.approx(red, abs=8)
         page.keyboard.press("Space")
         wait_for(page, lambda: player.evaluate(READ_RED) > 40)
         page.close()
+
+
+def test_shared_page_opens_at_its_first_range(open_page: Any, tmp_path: Path) -> None:
+    ffmpeg("-f lavfi -i color=red:s=64x48:r=1:d=1300 -pix_fmt yuv420p", tmp_path / "a.mp4")
+    list(extract(Video(tmp_path / "a.mp4", 1200, 1210), "quality", output=tmp_path / "out"))
+    with serving_export(export_viewer(tmp_path / "out", tmp_path / "page")) as exported:
+        page = open_page(exported)
+        page.locator(".videos a").click()
+        player = wait_for_player(page)
+        assert get_state(player) == [True, pytest.approx(1200, abs=0.01)] and player.evaluate(READ_RED) > 200
+        for share in (0.5, 0.2):
+            click_timeline(page, share)
+            assert get_state(wait_for_player(page)) == [True, pytest.approx(1200 + 10 * share, abs=0.05)]
+            page.wait_for_url(lambda url, share=share: abs(parse_url_seconds(url) - 1200 - 10 * share) < 0.05)
+            page.reload()
+            wait_for_player(page)
+        page.close()
+
+
+@pytest.mark.parametrize("change", ["resolution", "rotation of one frame", "rotation of all frames"])
+def test_boxes_follow_the_shape_of_their_frame(change: str, open_page: Any, tmp_path: Path) -> None:
+    list(extract(write_changing_video(change, tmp_path), Painted, output=tmp_path / "out", device="cpu"))
+    index = export_viewer(tmp_path / "out", tmp_path / "page")
+    with serving(tmp_path / "out") as served, serving_export(index) as exported:
+        for url in (served, exported):
+            page = open_page(f"{url}#/videos/a.mp4")
+            player = wait_for_player(page)
+            for seconds, label in [(1.55, "moved"), (0.55, "img")]:
+                player.evaluate("(video, seconds) => video.currentTime = seconds", seconds)
+                expect(page.locator(".detections")).to_contain_text(label)
+                wait_for_player(page)
+                wait_for(page, lambda page=page, player=player: is_box_on_rectangle(page, player))
+            page.close()
+
+
+def test_seek_during_a_preview_is_kept(open_page: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def write_later(*arguments: Any, **options: Any) -> None:
+        may_write.wait(120)
+        write_preview(*arguments, **options)
+
+    may_write, write_preview = threading.Event(), transcoding.write_preview
+    monkeypatch.setattr(transcoding, "write_preview", write_later)
+    ffmpeg(RAMP, tmp_path / "a.avi")
+    write_features(tmp_path / "out", tmp_path / "a.avi", "net", np.eye(4), seconds=10, fps=10)
+    with serving(tmp_path / "out") as served:
+        page = open_page(f"{served}#/videos/a.avi?t=2&state=paused")
+        page.get_by_text("Preparing a preview").wait_for()
+        click_timeline(page, 0.605)
+        page.keyboard.press("ArrowRight")
+        may_write.set()
+        player = wait_for_player(page)
+        assert get_state(player) == [True, pytest.approx(7.05, abs=0.03)]
+        assert player.evaluate(READ_RED) == pytest.approx(150, abs=8)
+        page.close()
+
+
+def listen(page: Any) -> tuple[float, float]:
+    """Return the middle of the time in which the beep is heard, and of that in which the frame is red."""
+    player = wait_for_player(page)
+    page.get_by_role("heading", level=1).click()  # audio needs a gesture
+    times, peaks, reds = np.transpose(player.evaluate(LISTEN))
+    ranges = [times[peaks > 0.2], times[reds > 128]]
+    heard, seen = ((moments.min() + moments.max()) / 2 if len(moments) else np.nan for moments in ranges)
+    return heard, seen
+
+
+@pytest.mark.parametrize(
+    ("name", "arguments"),
+    [
+        ("original.mp4", f"{FLASH} {BEEP} -pix_fmt yuv420p"),
+        ("offset.mp4", f"{FLASH} {BEEP} -pix_fmt yuv420p -output_ts_offset 2"),
+        ("late_audio.mkv", f"{FLASH} -itsoffset 3 -f lavfi -i aevalsrc=sin(2000*t)*lt(t\\,1):d=3 -c:v mpeg4 -c:a mp2"),
+    ],
+    ids=["original", "offset", "late_audio"],
+)
+def test_audio_is_in_sync_with_the_frames(name: str, arguments: str, open_page: Any, tmp_path: Path) -> None:
+    ffmpeg(arguments, tmp_path / name)
+    list(extract(Video(tmp_path / name, 2, 5), "quality", output=tmp_path / "out"))
+    index = export_viewer(tmp_path / "out", tmp_path / "page")
+    with serving(tmp_path / "out") as served, serving_export(index) as exported:
+        for url in (served, exported):
+            page = open_page(f"{url}#/videos/{name}")
+            assert listen(page) == pytest.approx((3.5, 3.5), abs=0.35)
+            page.close()
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [
+        ("talk.mp3", ""),
+        ("variable.mp3", "-q:a 5"),
+        ("cover.mp3", "-f lavfi -i color=s=64x48:d=0.04 -map 0 -map 1 -c:v png"),
+        ("talk.wav", ""),
+        ("talk.wma", ""),
+    ],
+    ids=["mp3", "variable_rate", "cover_art", "wav", "wma"],
+)
+def test_audio_files_play(name: str, options: str, open_page: Any, tmp_path: Path) -> None:
+    ffmpeg(BEEP, options, tmp_path / name)
+    write_transcript(tmp_path / "out", tmp_path / name, ["zero", "one", "two", "beep", "four", "five"])
+    index = export_viewer(tmp_path / "out", tmp_path / "page")
+    with serving(tmp_path / "out") as served, serving_export(index) as exported:
+        for url in (served, exported):
+            page = open_page(url)
+            page.locator(".videos a", has_text="Audio").click()
+            player = wait_for_player(page)
+            click_timeline(page, 0.25)
+            page.keyboard.press("ArrowRight")
+            expect(page.locator(".spoken [aria-current]")).to_have_text("two")
+            page.keyboard.press("Space")
+            page.wait_for_url("**state=playing")
+            page.keyboard.press("Space")
+            assert get_state(player)[0]
+            assert listen(page)[0] == pytest.approx(3.5, abs=0.35)
+            page.close()
 
 
 def test_url_keeps_the_time_and_the_state(open_page: Any, tmp_path: Path) -> None:
@@ -132,7 +280,7 @@ def test_url_keeps_the_time_and_the_state(open_page: Any, tmp_path: Path) -> Non
         player = wait_for_player(page)
         click_timeline(page, 0.5)
         page.keyboard.press("Space")
-        page.wait_for_url(lambda url: "t=" in url and float(url.split("t=")[1].split("&")[0]) > 451)
+        page.wait_for_url(lambda url: parse_url_seconds(url) > 451)
         page.get_by_role("link", name="video_features").click()
         page.locator(".videos li").wait_for()
         page.go_back()
@@ -164,7 +312,8 @@ def test_keys_act_once_after_a_click_on_the_player(open_page: Any, tmp_path: Pat
         page.close()
 
 
-def test_native_controls_work_with_the_mouse(browser: Any, open_page: Any, tmp_path: Path) -> None:
+@pytest.mark.parametrize("browser", ["chromium"], indirect=True)  # the positions are those of its controls
+def test_native_controls_work_with_the_mouse(open_page: Any, tmp_path: Path) -> None:
     def click_control(x: float, above_bottom: float) -> None:
         player.hover()
         player.click(position={"x": x, "y": box["height"] - above_bottom}, delay=80)
@@ -173,8 +322,6 @@ def test_native_controls_work_with_the_mouse(browser: Any, open_page: Any, tmp_p
         nodes = devtools.send("Accessibility.getFullAXTree")["nodes"]
         return any(node.get("role", {}).get("value") == "menuitem" for node in nodes)
 
-    if browser.browser_type.name != "chromium":
-        pytest.skip("the positions are those of Chromium's controls")
     ffmpeg("-f lavfi -i color=s=64x48:r=1:d=900 -pix_fmt yuv420p", tmp_path / "a.mp4")
     write_features(tmp_path / "out", tmp_path / "a.mp4", "net", np.eye(4), seconds=900)
     with serving(tmp_path / "out") as served:

@@ -69,7 +69,7 @@ def test_run_video_and_lane_payloads(address: str, run: Path) -> None:
     assert [feature["title"] for feature in video["features"]] == ["clip ViT-B_32", "raft", "timm net"]
     _, (clip, raft, timm), _ = fetch(address, "api/videos/1/lanes")
     assert clip["lanes"][0]["edges"] == [k / 2 for k in range(9)]
-    assert raft["lanes"][0]["curves"] == [{"label": "motion", "values": [5.0] * 3}], "vectors (3, 4) are 5 pixels long"
+    assert raft["lanes"][0]["curves"][0]["values"] == [5.0] * 3, "vectors (3, 4) are 5 pixels long"
     assert timm["lanes"][1]["curves"] == [{"label": "dog", "values": [0, 0.25, 0.5, 0.75]}]
     _, (clip, *_), _ = fetch(address, "api/videos/1/lanes?start=1.1&end=1.9")
     assert clip["lanes"][0]["edges"] == [1, 1.5, 2]
@@ -99,7 +99,7 @@ def test_frame_after_the_last_time_step_is_searched_by_that_step(address: str) -
     assert "3.50 s to 4.00 s" in found["warnings"][0]
     assert fetch_when_indexed(address, f"api/features/{clip}/search?start=3.9&end=3.9")["warnings"] == []
     status, answer, _ = fetch(address, f"api/features/{clip}/search?start=5&end=5")
-    assert (status, answer["error"]) == (400, "there are no embeddings at 5.00 s")
+    assert (status, answer["error"]) == (400, "a.mp4: there are no embeddings at 5.00 s")
 
 
 def test_curve_of_one_video(address: str) -> None:

@@ -74,12 +74,12 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         return {"share": job.progress, "is_ready": job.is_ready, "is_copy": job.is_copy, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
-        table = SegmentTable(parse_rows(api, request.state.body, splits_scenes=format != "edl"))
+        table = SegmentTable(parse_rows(api, request.state.body, as_clips=format == "edl"))
         media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
         return Response(render_segments(table, format, table.columns), media_type=media_type)
 
     def clips(request: Request) -> Response:
-        archive, failed = cut_into_archive(parse_rows(api, request.state.body))
+        archive, failed = cut_into_archive(parse_rows(api, request.state.body, as_clips=True))
         blocks = iter(lambda: archive.read(DOWNLOAD_BLOCK_BYTES), b"")
         headers = {"X-Failed-Clips": str(failed)}
         return StreamingResponse(blocks, 200, headers, "application/zip", BackgroundTask(archive.close))

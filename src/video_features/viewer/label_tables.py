@@ -287,7 +287,7 @@ class LabelTable:
 
     def build_lane(self, video: VideoItem, ranks: Mapping[str, int]) -> JsonObject:
         """Return a video's rows as a feature with one lane. `ranges` has each row, and the other keys what is drawn."""
-        header = {"id": None, "title": self.title, "is_searchable": False, "sees_pictures": False}
+        header = {"id": None, "title": self.title, "is_searchable": False}
         rows = self._sort_by_time(self._by_video.get(video.id, []))
         if not rows:
             return {**header, "lanes": [], "problem": self._problem or "The table has no rows for this video."}

@@ -15,21 +15,25 @@ import numpy as np
 from .._utils.hints import render
 from ..analysis.duplicates.duplicate_pairs import Duplicates
 from ..analysis.duplicates.find_duplicates import find_duplicates_in
-from ..analysis.search.folder_items import FeatureItem, VideoItem
+from ..analysis.search.folder_items import FeatureItem
 from ..analysis.search.ranking import SearchHit
 from ..analysis.search.search_index import IndexEntry, IndexSnapshot, sample_steps
-from ..errors import DamagedError, OutputError, escape_unprintable, pluralize
+from ..errors import DamagedError, OutputError, escape_unprintable
 from ..messages import shell_quote
 from ..outputs.readers.feature_set import FeatureSet
+from ..results.step_coverage import find_gaps
 from ..results.vectors import l2_normalize, sample_evenly
 from ..storage.paths.locations import display_location
 from .folder_contents import FolderContents
+from .unsearched import describe_unusable
 
 MAX_MAP_POINTS = 6000
 # Several neighbors are averaged, so that an unusual video still counts as an outlier if it has one duplicate.
 NUM_NEIGHBORS = 5
 MAX_NEIGHBOR_CANDIDATES = 20_000  # videos
 NEIGHBOR_BATCH_SIZE = 256
+COPY_SIMILARITY = 0.99  # videos that are at least this similar are listed together
+SIMILARITY_ROUNDING = 1e-6  # of a float32 dot product
 
 
 def map_points(snapshot: IndexSnapshot) -> Iterator[tuple[int, float, float, float, str]]:
@@ -49,7 +53,7 @@ def spans_in_region(snapshot: IndexSnapshot, low: Sequence[float], high: Sequenc
     for entry, sketch in snapshot.sketches.items():
         is_inside = ((sketch.coordinates[:, :2] >= low) & (sketch.coordinates[:, :2] <= high)).all(axis=1)
         is_inside &= entry.is_measured
-        is_joined = is_inside[:-1] & is_inside[1:] & ~entry.find_gaps()  # each step with the next
+        is_joined = is_inside[:-1] & is_inside[1:] & ~find_gaps(entry.starts, entry.ends)  # each step with the next
         firsts = np.flatnonzero(is_inside & ~np.append(False, is_joined))
         stops = np.flatnonzero(is_inside & ~np.append(is_joined, False)) + 1
         hits: dict[tuple[float, float], SearchHit] = {}  # several objects of one frame are one time range
@@ -130,6 +134,7 @@ class VideoNeighbors:
     nearest: int  # id of the most similar video
     similarity: float  # cosine similarity to the most similar video
     oddness: float  # 1 − mean similarity to the nearest videos
+    group: int  # id of the first among its copies, or else its own
     # The folder that holds most of the neighbors, if it is not the video's own. It may indicate a wrong class label.
     folder: str = ""
     misplaced: float = 0  # how much more similar the neighbors are than the nearest videos of the same folder
@@ -149,16 +154,19 @@ def find_video_neighbors(entries: Sequence[IndexEntry]) -> Iterator[tuple[int, V
     folder_names, folder_ids = np.unique([group[0].video.folder for group in by_video.values()], return_inverse=True)
     candidates = sample_evenly(len(ids), MAX_NEIGHBOR_CANDIDATES)
     k = min(NUM_NEIGHBORS, len(candidates) - 1)
+    groups = list(ids)
     for start in range(0, len(ids), NEIGHBOR_BATCH_SIZE):
         similarities = means[start : start + NEIGHBOR_BATCH_SIZE] @ means[candidates].T
         for index, row in enumerate(similarities, start):
             is_other = candidates != index
             others, scores = candidates[is_other], row[is_other]
             top_k = np.argpartition(-scores, k - 1)[:k]
-            nearest_id = ids[others[scores.argmax()]]
             similarity = float(scores.max())
+            nearest_id = ids[others[(scores >= similarity - SIMILARITY_ROUNDING).argmax()]]  # the first of equals
+            first_copy = others[scores >= COPY_SIMILARITY].min(initial=index)
+            groups[index] = groups[first_copy]
             oddness = float(1 - scores[top_k].mean())
-            neighbors = VideoNeighbors(nearest_id, similarity, oddness)
+            neighbors = VideoNeighbors(nearest_id, similarity, oddness, groups[index])
             neighbor_folders = folder_ids[others[top_k]].tolist()
             majority_folder, votes = Counter(neighbor_folders).most_common(1)[0]
             same_folder_scores = scores[folder_ids[others] == folder_ids[index]]
@@ -232,12 +240,9 @@ def _find_samples(contents: FolderContents, features: list[FeatureItem]) -> dict
     options = ["--feature", features[0].model] if len(contents.spaces) > 1 else []
     command = escape_unprintable(shell_quote("video-features", "duplicates", display_location(contents.root), *options))
     warnings = list(map(render, result.warnings))
-    left_out = [
-        video.name for video in contents.videos.values() if _has_unusable(contents, video, features[0].model_title)
-    ]
-    if left_out:
-        count, example = pluralize(len(left_out), "video"), escape_unprintable(left_out[0])
-        warnings.append(f"Not compared: damaged or outdated features of {count}, such as {example}.")
+    unusable = describe_unusable(contents, features)
+    if unusable is not None:
+        warnings.append(f"Not compared: {unusable}.")
     counts = {"videos": len(set(ids.values())), "outputs": len(features), "shots": result.shots}
     return {"samples": samples, **counts, "warnings": warnings, "command": command}
 
@@ -253,8 +258,3 @@ def _search_intact(contents: FolderContents, features: list[FeatureItem]) -> tup
         if intact == features:
             raise
     return _search_intact(contents, intact)
-
-
-def _has_unusable(contents: FolderContents, video: VideoItem, model_title: str) -> bool:
-    damaged = (item.title for item in video.features if contents.inspector.get_damage(item))
-    return any(title.startswith(model_title) for title in (*video.unusable, *damaged))

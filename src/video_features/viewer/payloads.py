@@ -6,7 +6,7 @@ import base64
 import logging
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from os import PathLike
@@ -18,10 +18,12 @@ import numpy.typing as npt
 
 from .._utils.hints import EXTRACT, render
 from ..analysis.search.folder_items import FeatureItem, VideoItem
+from ..analysis.search.indexed_output import get_step_times
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import MediaError, OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..messages import Message
 from ..model_info.feature_traits import get_traits
+from ..results.class_names import shorten_class_names
 from ..results.lanes import Lane, Palette
 from ..results.transcript import get_words, restore_spacing, split_sentences
 from ..results.vectors import is_flow
@@ -42,7 +44,7 @@ from .overview import (
     spans_in_region,
 )
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
-from .thumbnails import video_has_audio
+from .thumbnails import has_audio_name, is_audio_file, video_has_audio
 from .transcoding import is_played_as_original
 
 log = logging.getLogger(__name__)
@@ -88,9 +90,6 @@ class ViewerApi:
             self._watcher.refresh()
         if version == known_version:
             return {"version": version}
-        # Take one feature per embedding space, with the requested feature first, and then visual models.
-        searchable = sorted((group[0] for group in contents.spaces.values()), key=lambda item: not item.is_visual)
-        searchable.sort(key=lambda item: not item.output.matches(contents.feature))
         paths = zip(contents.videos.values(), _list_relative_paths(contents.videos.values()), strict=True)
         return {
             "version": version,
@@ -101,7 +100,7 @@ class ViewerApi:
             "folder": escape_unprintable(display_location(contents.root)),
             "videos": [{**video_summary(video), "path": path} for video, path in paths],
             "tables": [table.title for table in self._tables],
-            "searchable": list(_searchable_payload(searchable)),
+            "searchable": [{"id": item.id, "title": title} for item, title in _name_spaces(contents).values()],
             "has_speech": bool(contents.transcripts),
             "has_other_texts": any(not get_traits(item.output.feature).finds_words for item in contents.transcripts),
         }
@@ -153,13 +152,15 @@ class ViewerApi:
 
     def video(self, video_id: int) -> JsonObject:
         video = self.contents.get_video(video_id)
+        space_titles = {space: title for space, (_, title) in _name_spaces(self.contents).items()}
         return {
             **video_summary(video),
+            "is_audio": is_audio_file(video),
             "seconds": round(get_video_seconds(video), 3),
             "has_duration": True,
             "location": escape_unprintable(display_location(video.location)),
             **_playback_payload(video),
-            "features": [_feature_summary(item) for item in video.features],
+            "features": [_feature_summary(item, space_titles.get(item.space)) for item in video.features],
         }
 
     def lanes(self, video_id: int, start: float = 0, end: float = np.inf) -> list[JsonObject]:
@@ -224,31 +225,36 @@ class ViewerApi:
         item = self.contents.get_features(feature_id)
         try:
             detections = self._get_detections(item)
+            return detections.between(0, sys.float_info.max) if seconds is None else detections.near(seconds)
         except (OutputError, MediaError) as error:
             return {"problem": render(error)}
-        return detections.between(0, sys.float_info.max) if seconds is None else detections.near(seconds)
 
     def similarity(self, feature_id: int) -> JsonObject:
         """Return the matrix of cosine similarities between a video's time steps, quantized to uint8.
 
         The value 0 stands for the lowest similarity, which is returned as `low`, and 255 for a similarity of 1.
+        `gaps` lists the bins without an embedding.
         """
         item = self.contents.get_features(feature_id)
         if not item.is_searchable:
             raise SettingsError(f"{item.title}: similarity needs one embedding per time step")
         edges, matrix = item.lanes.compute_similarity(item.searched_key, MAX_SIMILARITY_SIZE)
+        gaps = np.flatnonzero(np.isnan(matrix.diagonal())).tolist()
+        matrix = np.nan_to_num(matrix, nan=1)
         low = float(matrix.min())
         levels = np.rint(255 * ((matrix - low) / max(1 - low, 1e-6)).clip(0, 1))
-        return {"edges": _to_list(edges), "low": low, "alike": _to_base64(levels.astype(np.uint8))}
+        return {"edges": _to_list(edges), "gaps": gaps, "low": low, "alike": _to_base64(levels.astype(np.uint8))}
 
     def flow_at(self, feature_id: int, seconds: float) -> npt.NDArray[np.floating[Any]]:
-        """Return the optical flow field (2, H, W) nearest to a time."""
+        """Return the optical flow field (2, H, W) of the nearest step that covers a time, or else of the nearest."""
         item = self.contents.get_features(feature_id)
         features = item.features
         for values in features.values.values():
             if is_flow(values.shape, features.record.get("settings")) and len(values):
-                midpoints = (features.start_seconds + features.end_seconds) / 2
-                return np.asarray(values[int(np.abs(midpoints - seconds).argmin())])
+                starts, ends = get_step_times(features)
+                is_elsewhere = (seconds < starts) | (seconds >= ends)
+                distances = np.abs((starts + ends) / 2 - seconds)
+                return np.asarray(values[int(np.lexsort((distances, is_elsewhere))[0])])
         raise OutputError(f"{item.title} has no optical flow")
 
 
@@ -263,6 +269,7 @@ def video_summary(video: VideoItem) -> JsonObject:
         "seconds": round(video.seconds, 3),
         "has_duration": video.has_duration,
         "has_pictures": video.path is not None or is_remote(video.location),
+        "is_audio": has_audio_name(video),
         "is_missing": video.is_missing,
         "titles": sorted({escape_unprintable(item.model_title) for item in video.features}),
         "failures": {label: render(reason, EXTRACT) for label, reason in video.failures.items()},
@@ -276,7 +283,7 @@ def lanes_payload(
 ) -> JsonObject:
     """Return a feature's timeline lanes as JSON. If they cannot be drawn, the key `problem` has the error message."""
     title = escape_unprintable(item.title)
-    header = {"id": item.id, "title": title, "is_searchable": item.has_embeddings, "sees_pictures": item.is_visual}
+    header = {"id": item.id, "title": title, "is_searchable": item.has_embeddings}
     try:
         return {**header, "lanes": [_lane_payload(lane) for lane in item.lanes.build(bins, start, end, palettes)]}
     except (VideoFeaturesError, ValueError) as error:
@@ -291,40 +298,47 @@ def _list_relative_paths(videos: Iterable[VideoItem]) -> list[str]:
     return [escape_unprintable(path.removeprefix(folder)) for path in paths]
 
 
-def _searchable_payload(features: Sequence[FeatureItem]) -> Iterator[JsonObject]:
-    """Yield the id and title of each feature. Repeated titles, as for a model with other weights, are numbered."""
+def _name_spaces(contents: FolderContents) -> dict[str, tuple[FeatureItem, str]]:
+    """Return one output and the title of each embedding space: the requested feature first, and then visual models.
+
+    Repeated titles, as for a model with other weights, are numbered.
+    """
+    items = [group[0] for group in contents.spaces.values()]
+    items.sort(key=lambda item: (not item.output.matches(contents.feature), not item.is_visual))
     seen = Counter[str]()
-    for item in features:
+    named = {}
+    for item in items:
         title = escape_unprintable(item.model_title)
         seen[title] += 1
-        if seen[title] > 1:
-            title += f" ({seen[title]})"
-        yield {"id": item.id, "title": title}
+        named[item.space] = item, (title if seen[title] == 1 else f"{title} ({seen[title]})")
+    return named
 
 
 def _overview_payload(snapshot: IndexSnapshot) -> JsonObject:
     entries = list(snapshot.sketches)
     totals = class_totals(entries)
+    names = shorten_class_names([total.label for total in totals])
     return {
         "rows": sum(map(len, entries)),
         "fitted": snapshot.fitted,
         "points": list(map_points(snapshot)),
-        "classes": [_class_payload(total) for total in totals],
+        "classes": [_class_payload(total, names[total.label]) for total in totals],
         "labels": find_main_classes(totals),
         "neighbours": {video_id: vars(neighbors) for video_id, neighbors in find_video_neighbors(entries)},
     }
 
 
-def _class_payload(total: ClassTotal) -> JsonObject:
+def _class_payload(total: ClassTotal, name: str) -> JsonObject:
     return {
         "label": total.label,
+        "name": name,
         "best": hit_payload(total.best),
         "seconds": total.seconds,
         "videos": len(total.videos),
     }
 
 
-def _feature_summary(item: FeatureItem) -> JsonObject:
+def _feature_summary(item: FeatureItem, space_title: str | None) -> JsonObject:
     """Return a feature's item in the details of a video. Settings that are unset or off are omitted."""
     num_steps = first_detection = None
     with suppress(OutputError):  # `lanes_payload` reports this error
@@ -335,6 +349,8 @@ def _feature_summary(item: FeatureItem) -> JsonObject:
     return {
         "id": item.id,
         "title": escape_unprintable(item.title),
+        "space_title": space_title,
+        "is_visual": item.is_visual,
         "version": item.version,
         "rows": num_steps,
         "settings": settings,
@@ -347,24 +363,25 @@ def _feature_summary(item: FeatureItem) -> JsonObject:
 
 
 def _lane_payload(lane: Lane) -> JsonObject:
+    names = shorten_class_names(lane.curves)
     return {
         "key": lane.key,
         "edges": _to_list(lane.edges),
         "colours": None if lane.colors is None else _to_base64(lane.colors),  # RGB bytes for each bin
-        "curves": [_curve_payload(label, curve) for label, curve in lane.curves.items()],
+        "curves": [_curve_payload(label, names[label], curve) for label, curve in lane.curves.items()],
         "unit": lane.unit,
-        "layers": None if lane.layers is None else [np.round(windows, 3).tolist() for windows in lane.layers],
+        "layers": None if lane.layers is None else [_to_list(windows) for windows in lane.layers],
         "is_exact": lane.is_exact,
         "axis_max": lane.axis_max,
     }
 
 
-def _curve_payload(label: str, curve: npt.NDArray[np.floating[Any]]) -> JsonObject:
+def _curve_payload(label: str, name: str, curve: npt.NDArray[np.floating[Any]]) -> JsonObject:
     """Return a curve. `gaps` lists the bins that have no value, if there are any."""
     gaps = np.flatnonzero(~np.isfinite(curve)).tolist()
     values = np.nan_to_num(curve, posinf=0, neginf=0)
     is_tiny = np.abs(values).max() < MIN_ROUNDED_PEAK
-    payload = {"label": label, "values": values.tolist() if is_tiny else _to_list(values)}
+    payload = {"label": label, "name": name, "values": values.tolist() if is_tiny else _to_list(values)}
     return {**payload, "gaps": gaps} if gaps else payload
 
 

@@ -10,21 +10,25 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from .._utils.hints import render
 from ..analysis.search import queries
 from ..analysis.search.folder_items import FeatureItem
-from ..analysis.search.indexed_output import Seconds, get_step_times
+from ..analysis.search.indexed_output import get_step_times
 from ..analysis.search.query_model import QueryModel
-from ..analysis.search.query_parsing import INSTANT_SECONDS
+from ..analysis.search.query_parsing import INSTANT_SECONDS, MomentQuery
 from ..analysis.search.ranking import SearchHit, rank_hits
 from ..analysis.search.search_index import IndexEntry
 from ..analysis.search.spoken_words import compile_phrase, find_phrase_in_all
 from ..errors import OutputError, SettingsError, escape_unprintable
-from ..results import Features
+from ..media.video_spec import Video
+from ..outputs.readers.index import OutputIndex
+from ..results.class_names import shorten_class_names
+from ..results.step_coverage import StepCoverage
 from ..results.vectors import BOX, Vectors, l2_normalize, to_vectors
+from ..storage.paths.locations import Location
 from .folder_contents import FolderWatcher
+from .unsearched import describe_unsearched, describe_unsearched_texts
 
 MAX_DISTINCT_HITS = 24
 MAX_HITS = 500  # including near duplicates
@@ -93,6 +97,9 @@ class SearchApi:
         entries = index.entries()
         is_final = contents.is_complete and progress == 1
         state: JsonObject = {"indexed": progress, "is_final": is_final, "revision": contents.revision}
+        if is_final:
+            unreadable = [f"Not searched: {error}" for error in index.list_errors()]
+            state["problems"] = describe_unsearched(contents, contents.spaces.get(item.space, [item])) + unreadable
         if is_by_class:
             missing_model = queries.explain_missing_model(item)
             if model is None and missing_model is not None:
@@ -119,7 +126,7 @@ class SearchApi:
         return [_curve_payload(entry, query, DETAILED_CURVE_POINTS) for entry in entries if entry.video.id == video.id]
 
     def find_spoken(self, text: str) -> JsonObject:
-        """Find a phrase in the transcripts. `problems` lists the transcripts that cannot be read."""
+        """Find a phrase in the transcripts. `problems` says which videos and texts were not searched."""
         contents = self._watcher.contents
         pattern = compile_phrase(text)
         errors: list[OutputError] = []
@@ -127,7 +134,9 @@ class SearchApi:
         hits = list(
             islice(find_phrase_in_all(contents.transcripts, pattern, self._watcher.cache, errors), MAX_HITS + 1)
         )
-        problems = [render(error) for error in errors]
+        problems = [f"Not searched: {render(error)}" for error in errors]
+        if contents.is_complete:
+            problems += describe_unsearched(contents, contents.transcripts) + describe_unsearched_texts(contents)
         spans = []
         for hit in hits[:MAX_HITS]:
             span = {**hit_payload(hit), "sentence": hit.sentence}
@@ -159,11 +168,7 @@ class SearchApi:
             return _embed_step_query(item, int(params["step"])), []
         if not {"start", "end"} <= params.keys():
             raise SettingsError("a search needs a text, an image, or the start and end of a segment")
-        start, end = float(params["start"]), float(params["end"])
-        features = item.select_searched(item.features)
-        if start == end:
-            return _embed_frame_query(features, start)
-        return queries.embed_span_query([features], start, end), []
+        return _embed_moment_query(self._watcher.contents.root, item, float(params["start"]), float(params["end"]))
 
 
 def _class_results_payload(
@@ -172,7 +177,9 @@ def _class_results_payload(
     """Return the hits for a class name. If no predictions were saved, report whether the model has a classifier."""
     hits = _search_by_class(entries, params.get("class") or params["text"], top1_only="class" in params)
     has_classes = any(entry.labels for entry in entries)
-    payload: JsonObject = {"spans": list(map(hit_payload, hits)), "has_classes": has_classes}
+    names = shorten_class_names({hit.label for hit in hits})
+    spans = [{**hit_payload(hit), "class_name": names[hit.label]} for hit in hits]
+    payload: JsonObject = {"spans": spans, "has_classes": has_classes}
     if is_final and not has_classes:
         payload["has_classifier"] = queries.has_classifier(item)
     return payload
@@ -215,20 +222,35 @@ def _embed_step_query(item: FeatureItem, step: int) -> Vectors:
     return vector
 
 
-def _embed_frame_query(features: Features, seconds: float) -> tuple[Vectors, list[str]]:
-    """Return the saved embedding at a time, and any warning.
+def _embed_moment_query(root: Location, item: FeatureItem, start: float, end: float) -> tuple[Vectors, list[str]]:
+    """Return the query of `search --like` for a frame or a time range of an output's video, and any warning."""
+    parts = [other for other in item.video.features if other.space == item.space]  # one per extracted time range
+    index = OutputIndex(root, [part.output for part in parts])
 
-    The last frames of a video often do not fill a time step. For those frames, the last step's embedding is used.
-    """
-    starts, ends = get_step_times(features)
-    last = int(ends.argmax())
-    start, end = float(starts[last]), float(ends[last])
-    is_just_after_last_step = end <= seconds < end + (end - start)  # by less than one step's duration
-    if is_just_after_last_step:
-        warning = f"This frame has no embedding, so the query is the last one, from {start:.2f} s to {end:.2f} s."
-        middle = (start + end) / 2
-        return queries.embed_span_query([features], middle, middle), [warning]
-    return queries.embed_span_query([features], seconds, seconds), []
+    def embed(start: float, end: float) -> Vectors:
+        video = Video(index.videos[0].path, start, end if end != start else start + INSTANT_SECONDS)
+        return queries.compute_query_vectors(index, item, [MomentQuery(item.video.name, video)])[0]
+
+    last_step = _find_step_before_leftover(parts, start) if start == end else None
+    if last_step is None:
+        return embed(start, end), []
+    start, end = last_step
+    middle = (start + end) / 2
+    warning = f"This frame has no embedding, so the query is the last one, from {start:.2f} s to {end:.2f} s."
+    return embed(middle, middle), [warning]
+
+
+def _find_step_before_leftover(parts: Sequence[FeatureItem], seconds: float) -> tuple[float, float] | None:
+    """Return the start and end of a video's last time step, if a time is among the frames that did not fill another."""
+    filled = [part for part in parts if part.num_steps]
+    if not filled:
+        return None
+    last_part = max(filled, key=lambda part: get_step_times(part.features)[1].max())
+    starts, ends = get_step_times(last_part.features)
+    start, end = float(starts[ends.argmax()]), float(ends.max())
+    segment = last_part.output.metadata.source.segment
+    was_read = segment is None or segment.end is None or seconds < segment.end
+    return (start, end) if was_read and end <= seconds < end + (end - start) else None
 
 
 def hit_payload(hit: SearchHit) -> JsonObject:
@@ -269,44 +291,18 @@ def _are_alike(hit: SearchHit, other: SearchHit) -> bool:
 def _curve_payload(entry: IndexEntry, query: Vectors, max_bins: int) -> JsonObject:
     """Return the similarity of a video to the query over time, as the highest score in each bin."""
     scores = entry.dot(l2_normalize(query)[:, None])[:, 0]
-    is_from_video_model = entry.item.output.metadata.is_from_video_model
-    if is_from_video_model or entry.find_gaps().any():
-        scores[~entry.is_measured] = -np.inf
-        edges, highest = _find_highest_over_time(entry.starts.round(4), entry.ends.round(4), scores, max_bins)
-    else:
-        bounds = np.linspace(0, len(scores), min(max_bins, len(scores)) + 1).astype(np.intp)[:-1]
-        edges, highest = np.append(entry.starts[bounds], entry.ends[-1]), np.maximum.reduceat(scores, bounds)
-    is_gap = np.isinf(highest)
-    highest[is_gap] = 0 if is_gap.all() else highest[~is_gap].min()  # `scores` has only numbers
+    scores[~entry.is_measured] = np.nan
+    bins = StepCoverage(entry.starts, entry.ends, entry.video.fps).divide(max_bins)
+    highest = bins.overlapping.highest(scores[bins.overlapping.steps])
+    is_gap = np.isnan(highest)
+    highest[is_gap] = 0 if is_gap.all() else highest[~is_gap].min()  # JSON has no NaN
     return {
         "video": entry.video.id,
         "name": escape_unprintable(entry.video.name),
-        "edges": edges.round(4).tolist(),
+        "edges": bins.edges.round(4).tolist(),
         "scores": highest.astype(np.float64).round(4).tolist(),
         "gaps": np.flatnonzero(is_gap).tolist(),
-        "drops_in_gaps": is_from_video_model,  # a detector has found nothing there; other models have not looked
     }
-
-
-def _find_highest_over_time(
-    starts: Seconds, ends: Seconds, scores: npt.NDArray[np.float32], max_bins: int
-) -> tuple[Seconds, npt.NDArray[np.float32]]:
-    """Return (M + 1,) bin edges, and the highest score of the steps that overlap each bin, or −inf without any.
-
-    The steps may share times, overlap, and come in any order. A step without a duration counts for the bin after it.
-    """
-    times = np.unique(np.concatenate([starts, ends]))
-    if starts.max() == times[-1]:  # the last step has no duration, and needs a bin
-        times = np.append(times, times[-1] + INSTANT_SECONDS)
-    edges = times[np.linspace(0, len(times) - 1, min(max_bins + 1, len(times))).astype(np.intp)]
-    firsts = np.searchsorted(edges, starts, "right") - 1
-    stops = np.searchsorted(edges, ends, "left")
-    highest = np.full(len(edges) - 1, -np.inf, np.float32)
-    np.maximum.at(highest, firsts, scores)
-    for step in np.flatnonzero(stops > firsts + 1):
-        bins = slice(firsts[step], stops[step])
-        highest[bins] = np.maximum(highest[bins], scores[step])
-    return edges, highest
 
 
 def _match_labels(labels: set[str], text: str) -> set[str]:

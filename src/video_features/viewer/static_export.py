@@ -41,7 +41,7 @@ PAGE_FILE, VIDEO_FILE, STRIP_FILE = "index.html", "video.mp4", "strip.jpg"
 MEDIA_FILES = (VIDEO_FILE, STRIP_FILE, "video.webm", "preview.mp4")  # older exports may have the last two
 # A POSIX or Windows path from the root or the home folder, at the start of a text or a word.
 ABSOLUTE_PATH = re.compile(r"""(?<![^\s"'=(\[])(?:file://|~|[A-Za-z]:)?[/\\](?!\s)(?:[^/\\,\n]*[/\\])+""")
-PATH_KEYS = {"title", "titles", "settings", "unusable", "problem", "details", "other_details"}
+PATH_KEYS = {"title", "space_title", "titles", "settings", "unusable", "problem", "details", "other_details"}
 EXPORT_LANE_BINS = 20_000  # high, because there is no server to fetch details from when zooming in
 
 
@@ -69,10 +69,12 @@ def export_viewer(
     ranges = list_extracted_ranges(video)
     responses = _collect_responses(api, video)
     details = responses[f"api/videos/{video.id}"]
+    if ranges != WHOLE_VIDEO:
+        details["ranges"] = [[float(part.start), float(part.end or details["seconds"])] for part in ranges]
     for asset in assets:
         target.write_bytes(asset, (STATIC.parent / asset).read_bytes())
     # "playing" is what the viewer plays: "original", "preview" (transcoded), or "" if the video is unavailable.
-    if details["playing"] and _write_filmstrip(video, ranges, target):
+    if details["playing"] and not details["is_audio"] and _write_filmstrip(video, ranges, target):
         responses[f"strips/{video.id}.jpg"] = STRIP_FILE
     if details["playing"] and _write_video(video, ranges, target):
         responses[f"media/{video.id}"] = VIDEO_FILE

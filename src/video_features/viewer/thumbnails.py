@@ -21,6 +21,7 @@ from ..errors import (
     missing_extra_message,
 )
 from ..media import RGB, open_source
+from ..media.file_kinds import AUDIO_SUFFIXES, RARE_AUDIO_SUFFIXES
 from ..media.seeking.range_readers import read_frame_at
 from ..media.timeline.segments import Segment
 from ..results.flow_image import flow_to_image
@@ -28,7 +29,7 @@ from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
 from ..results.vectors import BOX
 from .inspection import get_file_version, get_video_seconds
-from .transcoding import IMAGE_FOLDER_FPS
+from .transcoding import IMAGE_FOLDER_FPS, has_only_audio
 
 JPEG_QUALITY = 80
 FRAME_HEIGHT, FLOW_HEIGHT, STRIP_HEIGHT = 180, 270, 72
@@ -84,6 +85,29 @@ def video_has_audio(video: VideoItem) -> bool | None:
     if any(item.metadata and not item.is_visual for item in video.features):
         return True
     return None if video.path is None else _probe_audio(video.location, get_file_version(video))
+
+
+def has_audio_name(video: VideoItem) -> bool:
+    """Guess the result of `is_audio_file` from the file's name, since a listing cannot open every file."""
+    return video.location.lower().endswith((*AUDIO_SUFFIXES, *RARE_AUDIO_SUFFIXES)) and not _has_visual_features(video)
+
+
+def is_audio_file(video: VideoItem) -> bool:
+    """Return whether a source has no frames. Cover art does not count."""
+    return (
+        bool(video.location)
+        and not _has_visual_features(video)
+        and _probe_only_audio(video.location, get_file_version(video))
+    )
+
+
+def _has_visual_features(video: VideoItem) -> bool:
+    return any(item.metadata and item.metadata.source.fps for item in video.features)
+
+
+@cache
+def _probe_only_audio(location: str, file_version: str) -> bool:
+    return has_only_audio(location)
 
 
 @cache

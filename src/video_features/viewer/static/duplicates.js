@@ -8,21 +8,24 @@ class DuplicatesPage {
   revision = Infinity; // of the folder, to which the displayed pairs apply
 
   async load() {
-    await waitForRun(() => run.is_whole && run.searchable.length, "This run has no features with one embedding per time step.");
+    await waitForRun(() => run.is_whole);
     await this.update();
   }
 
   /** Show the selected feature. A search may take minutes, so a change of the run only marks the pairs as outdated. */
   async update() {
-    const feature = byId("space").value;
-    if (!run.is_whole || feature === this.feature) return;
+    if (!run?.is_whole) return;
+    const [feature, title] = [byId("space").value, chosenSpace()]; // the id changes when a run adds videos
+    if (isDisplayed(this)) history.replaceState(null, "", `#/duplicates?${new URLSearchParams(spaceParams())}`.replace(/\?$/, ""));
+    if (title === this.spaceTitle) return;
     this.revision = Infinity;
     showOutdated();
-    this.feature = feature;
-    this.content.replaceChildren(h("p", { class: "empty", role: "status" }, "Searching for duplicates…"));
+    this.spaceTitle = title;
+    this.content.replaceChildren(h("p", { class: "empty", role: "status" }, title ? "Searching for duplicates…" : "This run has no features with one embedding per time step."));
+    if (!title) return;
     let found = await fetchJson(`api/features/${feature}/duplicates?anew`); // long poll
-    while (!found.samples && feature === this.feature) found = await fetchJson(`api/features/${feature}/duplicates`);
-    if (feature !== this.feature) return;
+    while (!found.samples && title === this.spaceTitle) found = await fetchJson(`api/features/${feature}/duplicates`);
+    if (title !== this.spaceTitle) return;
     this.show(found);
     this.revision = found.revision;
     showOutdated();
@@ -60,8 +63,8 @@ class PlayingPair {
   }
 
   side(id, start, end, role) {
-    const { name } = videoById.get(id);
-    const player = h("video", { controls: true, playsinline: true, preload: "metadata", "aria-label": name, ontimeupdate: () => this.repeat() });
+    const { name, is_audio: isAudio } = videoById.get(id);
+    const player = h(isAudio ? "audio" : "video", { controls: true, playsinline: true, preload: "metadata", "aria-label": name, ontimeupdate: () => this.repeat() });
     player.muted = true;
     const caption = h("figcaption", { class: "faint" }, `${role}: `, h("a", { href: videoUrl(name, start) }, name), h("br"), formatRange(start, end));
     const side = { id, start, end, player, isPreview: false, url: null, element: h("figure", {}, player, caption) };

@@ -4,7 +4,6 @@ const MAX_CARD_LABELS = 4;
 const LABEL_COLUMNS = ["true_label", "label"]; // a `pair` has a row's labels in this order; a blank label is ""
 const EXPANDED_CHIPS = 1000; // rendered at once, so that the browser can find any class of a dataset; scrolling adds more
 
-const compareLabels = new Intl.Collator("en", { numeric: true }).compare;
 const isMistake = ([truth, label]) => truth !== "" && label !== "" && truth !== label;
 const mistakesUrl = (params) => `#/mistakes?${new URLSearchParams(params)}`;
 const filterParams = (choice) => (choice ? { table: choice.table, [choice.column]: choice.label } : {});
@@ -48,13 +47,18 @@ function chipList(name, items, render) {
 class LabelPanel {
   tables = [];
   chosen = null; // the label that filters the grid, as {table, column, label}
+  colorBy = ""; // the table and the column that color the map, as a query string
   element = h("div", { class: "tables", hidden: Boolean(exported) });
   clear = h("button", { type: "button", hidden: true, onclick: () => this.choose(null) });
 
   /** `onchange` is called when the grid is outdated, and `oncolor` when the map's colors are. `onchoose` follows the user's choice of a label. */
   constructor(onchange, oncolor, onchoose) {
     Object.assign(this, { onchange, onchoose });
-    this.coloring = h("select", { "aria-label": "Color by", hidden: true, onchange: oncolor }); // its value is a query string
+    const chooseColors = () => {
+      this.colorBy = this.coloring.value;
+      oncolor();
+    };
+    this.coloring = h("select", { "aria-label": "Color by", hidden: true, onchange: chooseColors });
   }
 
   async load() {
@@ -65,7 +69,7 @@ class LabelPanel {
     this.tables = tables;
     const columns = tables.flatMap(({ title, columns }, table) => Object.entries(columns).map(([column, counts]) => ({ title, column, counts, value: `?table=${table}&column=${column}` })));
     this.colors = new Map(columns.flatMap(({ counts }) => counts.map(({ label, rank }) => [label, labelColor(rank)])));
-    const options = columns.map(({ title, column, value }) => h("option", { value, selected: value === this.coloring.value }, `Color by ${column} of ${title}`));
+    const options = columns.map(({ title, column, value }) => h("option", { value, selected: value === this.colorBy }, `Color by ${column} of ${title}`));
     this.coloring.replaceChildren(h("option", { value: "" }, "Color by embedding"), ...options);
     this.coloring.hidden = !options.length;
     this.confusions = tables.map(() => h("div", { class: "confusions" }));
@@ -94,6 +98,11 @@ class LabelPanel {
   choose(choice) {
     this.setFilter(choice);
     this.onchoose();
+  }
+
+  setColorBy(colorBy) {
+    this.colorBy = this.coloring.value = colorBy;
+    if (this.coloring.selectedIndex < 0) this.coloring.value = ""; // not loaded yet, or of another run
   }
 
   setFilter(chosen) {

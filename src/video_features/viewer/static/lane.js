@@ -11,16 +11,21 @@ class Lane {
     const legend = (...content) => h("p", { class: "legend" }, content);
     this.element = h("div", { class: "lane" });
     if (!this.curves.length) {
-      const [start, end] = this.layers?.[0][0] ?? [];
-      const bars = () => (this.key === "windows" ? `Each window covers ${(end - start).toFixed(2)} s` : pluralize(this.layers.flat().length, this.key.slice(0, -1)));
-      const description = this.layers ? bars() : `${this.key}: PCA of the embeddings as RGB; similar embeddings have similar colors`;
+      const description = this.layers ? this.describeBars() : `${this.key}: PCA of the embeddings as RGB; similar embeddings have similar colors`;
       this.element.append(legend(h("small", {}, description)), (this.canvas = canvas(description)));
     }
     for (const curve of this.curves) {
       Object.assign(curve, { canvas: canvas(`${this.unit || "value"} of ${curve.label}`), value: h("b") });
-      this.element.append(legend(`${shortLabel(curve.label)} `, curve.value, this.isMeasure && this.unit !== "" && h("small", {}, ` (${this.unit})`)), curve.canvas);
+      this.element.append(legend(`${curve.name} `, curve.value, this.isMeasure && this.unit !== "" && h("small", {}, ` (${this.unit})`)), curve.canvas);
     }
     if (this.unit === "probability") this.element.append(legend(colorLegend("0", "100%", this.is_exact ? "probability" : "probability, maximum per pixel")));
+  }
+
+  describeBars() {
+    const durations = this.layers.flat().map(([start, end]) => (end - start).toFixed(2));
+    if (this.key === "coverage") return "The time that the time steps cover";
+    if (this.key !== "windows") return pluralize(durations.length, this.key.slice(0, -1));
+    return new Set(durations).size === 1 ? `Each window covers ${durations[0]} s` : "The range of each time step";
   }
 
   /** `x` maps seconds to pixels. */

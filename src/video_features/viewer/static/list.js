@@ -1,6 +1,7 @@
 "use strict";
 
-// `by` is the sort key (descending), `needs` filters the videos, and `near` is `VideoNeighbors` of overview.py.
+// `by` is the sort key (descending), `group` keeps videos together at the place of their first, `needs` filters the videos,
+// and `near` is `VideoNeighbors` of overview.py.
 const ORDERS = {
   Name: { by: () => 0 },
   Longest: { by: (video) => video.seconds },
@@ -11,7 +12,7 @@ const ORDERS = {
   },
   "Near duplicates": {
     about: "Sorted by cosine similarity to the nearest neighbor, using mean embeddings. Copies are listed together.",
-    needs: ({ near }) => near, by: ({ near, id }) => near.similarity.toFixed(5) - 1e-12 * Math.min(id, near.nearest),
+    needs: ({ near }) => near, by: ({ near, id }) => near.similarity.toFixed(5) - 1e-12 * Math.min(id, near.nearest), group: ({ near }) => near.group,
     note: ({ near }) => `similarity ${near.similarity.toFixed(3)} to ${videoById.get(near.nearest)?.name}`,
   },
   Mislabeled: {
@@ -77,7 +78,6 @@ class VideoList {
   exportList() {
     if (this.isPartial) return showMessage("The list is not complete yet, because the videos are still being checked. Try again in a moment.", true);
     if (!this.listed.length) return showMessage("No videos match, so there is no list to export.", true);
-    showMessage("");
     download("txt", this.listed.map((video) => ({ video: video.id, start: 0, end: video.seconds })));
   }
 
@@ -102,10 +102,12 @@ class VideoList {
   fill() {
     if (!run) return; // the URL's filter is set before the videos arrive
     const order = ORDERS[this.orderName];
-    const { neighbours: neighbors, labels } = this.overview;
+    const { neighbours: neighbors, labels, classes = [] } = this.overview;
+    const classNames = new Map(classes.map(({ label, name }) => [label, name]));
     const [shortest, longest] = this.lengths.map((input) => input.valueAsNumber);
     const limitsDuration = !Number.isNaN(shortest) || !Number.isNaN(longest);
-    const fitsDuration = ({ seconds }) => !limitsDuration || (seconds > 0 && !(seconds < shortest || seconds > longest));
+    const roundLike = (seconds, limit) => (Number.isInteger(limit) ? Math.round(seconds) : seconds); // the cards show whole seconds
+    const fitsDuration = ({ seconds }) => !limitsDuration || (seconds > 0 && !(roundLike(seconds, shortest) < shortest || roundLike(seconds, longest) > longest));
     const [text, hasState] = [foldText(this.text.value.trim()), STATES[this.state.value]];
     const hasFolders = run.videos.some((video) => video.folder !== run.videos[0].folder);
     const hasSameFeatures = run.videos.every((video) => String(video.titles) === String(run.videos[0].titles));
@@ -115,7 +117,8 @@ class VideoList {
       .filter((video) => hasState(video) && this.tables.isChosen(video) && (!text || hasText(video)))
       .filter((video) => fitsDuration(video) && (!order.needs || order.needs(video)))
       .sort((a, b) => order.by(b) - order.by(a));
-    this.items.show(this.listed.map((video) => ({ ...video, note: order.note?.(video), pairs: this.tables.getPairs(video) })));
+    if (order.group) this.listed = [...Map.groupBy(this.listed, order.group).values()].flat();
+    this.items.show(this.listed.map((video) => ({ ...video, note: order.note?.(video), className: classNames.get(video.label), pairs: this.tables.getPairs(video) })));
     shownLists.set(listKey({ list: "videos" }), this.listed);
     const needsTables = this.tables.chosen && this.tables.tables.length < run.tables?.length;
     const needsIndex = order.needs && run.searchable.length > 0 && this.overview.indexed !== 1;
@@ -133,7 +136,7 @@ const foldText = (text) => text.normalize().toLowerCase().replaceAll("\\", "/");
 
 function videoItem(video, tables) {
   const folder = video.path?.slice(0, video.path.lastIndexOf("/") + 1);
-  const facts = [video.is_missing && "missing", folder, video.label && `mostly “${shortLabel(video.label)}”`, ...video.titles];
+  const facts = [video.is_missing && "missing", folder, video.className && `mostly “${video.className}”`, ...video.titles];
   return h("li", {}, h("a", { href: exported ? videoUrl(video.name) : withOrigin(videoUrl(video.name), { list: "videos" }) },
     exported ? thumbnail(video, fileUrl(`strips/${video.id}.jpg`)) : new Scrubber(video).element,
     h("span", {},

@@ -136,7 +136,7 @@ class EmbeddingMap {
 function sortByFrequency(labels) {
   const counts = new Map();
   for (const label of labels) counts.set(label, (counts.get(label) ?? 0) + 1);
-  return [...counts.keys()].sort((a, b) => counts.get(b) - counts.get(a) || compareLabels(a, b));
+  return [...counts.keys()].sort((a, b) => counts.get(b) - counts.get(a) || compareNames(a, b));
 }
 
 const distance = (a, b) => Math.hypot(a[0] - b[0], a[1] - b[1]);

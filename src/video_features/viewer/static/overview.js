@@ -34,12 +34,14 @@ class OverviewPage {
   setFilters(params) {
     this.list.setFilters(params);
     this.tables.setFilter(parseFilter(params));
+    this.tables.setColorBy(params.get("color") ?? "");
     storeList("start page", [location.hash || "#/"]);
   }
 
   /** Put the filters into the URL with a method of `history`. Unlike setting the hash, that does not load the page's data again. */
   saveUrl(method) {
-    const params = new URLSearchParams({ ...filterParams(this.tables.chosen), ...this.list.getFilters() }).toString();
+    const color = this.tables.colorBy ? { color: this.tables.colorBy } : {};
+    const params = new URLSearchParams({ ...spaceParams(), ...filterParams(this.tables.chosen), ...this.list.getFilters(), ...color }).toString();
     history[method](null, "", params ? `#/?${params}` : "#/");
     storeList("start page", [location.hash]);
   }
@@ -51,6 +53,7 @@ class OverviewPage {
 
   async update() {
     const request = (this.request = {});
+    if (isDisplayed(this)) this.saveUrl("replaceState");
     this.summary.textContent = summary();
     Object.assign(this.problem, { textContent: run.problem ?? "", hidden: !run.problem });
     this.duplicates.hidden = !run.searchable.length;
@@ -69,14 +72,18 @@ class OverviewPage {
   }
 
   show(feature, found) {
-    if (feature !== this.feature || found.fitted !== this.fitted) this.map.choose(null); // the map has changed
-    [this.feature, this.fitted] = [feature, found.fitted];
-    this.map.show(found, byId("space").selectedOptions[0].text);
+    const title = chosenSpace(); // unlike the id, it stays the same when a run adds videos
+    if (this.corners && (title !== this.spaceTitle || found.fitted !== this.fitted)) {
+      this.map.choose(null);
+      showMessage("The map has a new projection, so the selected region was cleared.");
+    }
+    Object.assign(this, { feature, spaceTitle: title, fitted: found.fitted });
+    this.map.show(found, title);
     this.list.update(found);
     this.loadRegion().catch(showError);
     this.classPanel.hidden = !found.classes.length;
     this.panels.firstChild.textContent = found.classes.length ? "Embedding map and classes" : "Embedding map";
-    suggestClass(found.classes[0]?.label);
+    suggestClass(found.classes[0]?.name);
     const seconds = sum(found.classes.map((total) => total.seconds));
     this.classes.show(found.classes.map((total) => ({ ...total, share: total.seconds / seconds })));
   }
@@ -109,7 +116,7 @@ class OverviewPage {
     this.shownRegion = shown;
     const title = `${pluralize(spans.length, "segment")} of ${pluralize(new Set(spans.map((span) => span.video)).size, "video")} selected`;
     const clear = h("button", { type: "button", onclick: () => this.map.choose(null) }, "Clear");
-    const chooser = new SpanChooser(`region ${this.feature} ${this.corners}`, "parts");
+    const chooser = new SpanChooser(`region ${this.spaceTitle} ${this.corners}`, "parts");
     chooser.setSpans(spans);
     this.region.replaceChildren(h("div", { class: "heading" }, h("h2", {}, title), h("div", { class: "tools" }, spans.length > 0 && chooser.element, clear)),
       h("div", { class: "scrolled" }, spanList(chooser, { list: "region" })));
@@ -133,9 +140,9 @@ function summary() {
   return [counts, ...new Set(run.videos.flatMap((video) => video.titles))].join(" · ");
 }
 
-function classRow({ label, seconds, share, videos, best }) {
+function classRow({ label, name, seconds, share, videos, best }) {
   return h("tr", {},
-    h("td", {}, h("a", { href: `${searchUrl()}&class=${encodeURIComponent(label)}`, title: label }, shortLabel(label))),
+    h("td", {}, h("a", { href: `${searchUrl()}&class=${encodeURIComponent(label)}`, title: label }, name)),
     h("td", {}, formatTime(seconds, seconds < 1 ? 1 : 0), " ", h("small", {}, `(${percent(share)})`)),
     h("td", {}, videos.toLocaleString("en")),
     h("td", {}, h("a", { href: hitUrl(best), title: `${best.name} ${formatTime(best.start)}` }, videoById.get(best.video)?.has_pictures && frameThumbnail(best.video, best.best), percent(best.score))));

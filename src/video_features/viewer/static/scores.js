@@ -34,9 +34,9 @@ function drawScores(context, { curves, hits, scale }, x, height) {
     context.fillRect(x(start), 0, Math.max(2, x(end) - x(start) - HIT_GAP), height);
   }
   context.globalAlpha = 1;
-  for (const { edges, scores, gaps, drops_in_gaps: dropsInGaps } of curves) {
+  for (const { edges, scores, gaps } of curves) {
     const values = [...scores];
-    for (const bin of gaps) values[bin] = dropsInGaps ? scale.low : null;
+    for (const bin of gaps) values[bin] = null;
     drawSteps(context, edges, values, x, height, scale.high, "", scale.low);
   }
 }

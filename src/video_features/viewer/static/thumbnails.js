@@ -36,7 +36,8 @@ function queuedImage(src, onerror) {
 /** A thumbnail of a video, or a placeholder with the reason why there is none. */
 function thumbnail(video, src) {
   const placeholder = (text) => h("span", { class: "no-thumbnail" }, text);
-  if (video?.has_pictures === false) return placeholder("Video not found");
+  if (video?.has_pictures === false) return placeholder(video.is_audio ? "File not found" : "Video not found");
+  if (video?.is_audio) return placeholder("Audio");
   const unreadable = () => placeholder("No thumbnail");
   return src ? queuedImage(src, (event) => event.target.replaceWith(unreadable())) : unreadable();
 }
