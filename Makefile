@@ -21,6 +21,8 @@ NEWEST_SMOKE_TESTS := -m "not sweep" tests/weights/test_weights.py tests/weights
 PYAV_TESTS := tests/media/test_pyav_versions.py
 NEWEST_SMOKE_TESTS += $(PYAV_TESTS)
 PYAV_18 := $(VENV)/pyav-18
+# Playwright 1.65 and 1.66 send a command that Firefox lacks, up to 157 at least. Chromium's tests have the newest.
+FIREFOX_PLAYWRIGHT := $(VENV)/playwright-1.64
 LOWEST := .venv-lowest
 LOWEST_PYTHON ?= 3.14
 USER_EXTRAS := classify,datasets,demo,heif,lance,quality,ray,remote,speech,tvl1,view,xlsx
@@ -61,7 +63,7 @@ export GLIBC_TUNABLES := glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_
 export PATH := $(PATH):$(CURDIR)/$(BIN)
 
 .PHONY: demo test test-skipped test-tools test-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
-.PHONY: debian-packages smoke-newest smoke-pyav test-nfs test-servers test-images smoke-image lint-workflows doctor test-published docs dist clean
+.PHONY: debian-packages test-firefox smoke-newest smoke-pyav test-nfs test-servers test-images smoke-image lint-workflows doctor test-published docs dist clean
 
 demo: $(DEMO)
 	$(BIN)/video-features demo
@@ -93,8 +95,13 @@ lint: $(READY)
 
 # Tests are skipped without a browser, NVIDIA's decoder headers, the ffmpeg command, or speech and music.
 debian-packages:
-	scripts/debian.sh chromium libffmpeg-nvenc-dev ffmpeg espeak-ng \
+	scripts/debian.sh chromium firefox-esr libffmpeg-nvenc-dev ffmpeg espeak-ng \
 		asterisk-core-sounds-en-g722 asterisk-core-sounds-fr-g722 asterisk-moh-opsound-g722
+
+# Needs debian-packages.
+test-firefox: $(READY)
+	$(INSTALL) --upgrade --target $(FIREFOX_PLAYWRIGHT) 'playwright==1.64.*'
+	PYTHONPATH=$(CURDIR)/$(FIREFOX_PLAYWRIGHT) $(BIN)/pytest $(JUNIT) --fail-skipped -k firefox tests/viewer/test_playback.py
 
 test-offline: $(READY)
 	scripts/loopback_only.sh env $(PYTEST) -m "not downloads"

@@ -102,6 +102,7 @@ def unit_of_work(nodeid: str) -> tuple[int, str]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     description = "write the IDs of the tests that lack an optional program to FILE, for `pytest @FILE`"
     parser.addoption("--list-skipped", metavar="FILE", type=Path, help=description)
+    parser.addoption("--fail-skipped", action="store_true", help="count a skipped test as a failure")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -138,6 +139,14 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
     if file is not None and not hasattr(config, "workerinput"):
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text("".join(f"{test}\n" for test in sorted(missing)), encoding="utf-8")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    if report.skipped and item.config.getoption("fail_skipped"):
+        report.outcome, report.longrepr = "failed", f"--fail-skipped: {report.longreprtext}"
+    return report
 
 
 @contextmanager

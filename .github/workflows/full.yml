@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        targets: [debian-packages test-tools test-all, test-servers, test-nfs, smoke-image]
+        targets: [debian-packages test-tools test-all test-firefox, test-servers, test-nfs, smoke-image]
     runs-on: ubuntu-latest
     container:
       image: python:3.14-bookworm

@@ -25,6 +25,7 @@ FIREFOX_PREFERENCES = {
     "app.update.disabledForTesting": True,
     "datareporting.healthreport.uploadEnabled": False,
     "media.autoplay.default": 0,  # allowed, as in Playwright's Chromium
+    "media.cubeb.force_mock_context": True,  # without an audio device, an AudioContext never starts
     "network.dns.disabled": True,  # the tests use 127.0.0.1
     "toolkit.telemetry.enabled": False,
 }
@@ -95,7 +96,7 @@ def launch_firefox(started: Any, program: str) -> Any:
     except playwright.Error as error:
         if "unknown command" not in error.message:
             raise
-        pytest.skip("this Playwright needs a newer Firefox; see tests/README.md")
+        pytest.skip("this Playwright needs a newer Firefox; run `make test-firefox`")
     return browser
 
 
