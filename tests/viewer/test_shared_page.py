@@ -126,6 +126,16 @@ def test_only_the_extracted_ranges_at_their_times(as_table: bool, tmp_path: Path
     assert tiles.tolist() == pytest.approx([56, 70, 82, 96, 170, 182], abs=6)  # 2.3, 3, 3.6, 4.3, 8 and 8.6 s
 
 
+def test_only_the_extracted_range_of_an_audio_file(tmp_path: Path) -> None:
+    ffmpeg("-f lavfi -i sine=d=10", tmp_path / "a.flac")
+    segment = {"start_seconds": 6, "end_seconds": 7}
+    write_features(tmp_path / "out", tmp_path / "a.flac", "net", np.eye(2), sample_rate=44_100, segment=segment)
+    with av.open(str(export_viewer(tmp_path / "out", tmp_path / "page").with_name("video.mp4"))) as container:
+        peaks = {frame.time: np.abs(frame.to_ndarray()).max() for frame in container.decode(audio=0)}
+    loud = [seconds for seconds, peak in peaks.items() if peak > 0.05]
+    assert [min(peaks), loud[0], loud[-1]] == pytest.approx([0, 6, 7], abs=0.05)
+
+
 def test_only_the_first_clip(tmp_path: Path) -> None:
     ffmpeg(RAMP, video := tmp_path / "a.mp4")
     write_features(tmp_path / "out", video, "net", np.eye(4)[:1], settings={"first_clip": True})

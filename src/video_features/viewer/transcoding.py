@@ -119,7 +119,7 @@ def has_only_audio(location: str) -> bool:
     try:
         with open_source(location, fps=IMAGE_FOLDER_FPS) as source:
             source.frame_track(PLAYBACK_READ_OPTIONS)
-    except MediaError as error:
+    except VideoFeaturesError as error:
         return isinstance(error, NotApplicableError)
     return False
 
