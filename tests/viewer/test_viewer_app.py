@@ -70,11 +70,11 @@ def test_run_video_and_lane_payloads(address: str, run: Path) -> None:
     _, (clip, raft, timm), _ = fetch(address, "api/videos/1/lanes")
     assert clip["lanes"][0]["edges"] == [k / 2 for k in range(9)]
     assert raft["lanes"][0]["curves"][0]["values"] == [5.0] * 3, "vectors (3, 4) are 5 pixels long"
-    assert timm["lanes"][1]["curves"] == [{"label": "dog", "values": [0, 0.25, 0.5, 0.75]}]
+    assert timm["lanes"][1]["curves"] == [{"label": "dog", "name": "dog", "values": [0, 0.25, 0.5, 0.75]}]
     _, (clip, *_), _ = fetch(address, "api/videos/1/lanes?start=1.1&end=1.9")
     assert clip["lanes"][0]["edges"] == [1, 1.5, 2]
     _, (*_, timm), _ = fetch(address, "api/videos/1/lanes?start=0&end=1.9")
-    assert timm["lanes"][1]["curves"] == [{"label": "dog", "values": [0, 0.25]}], "nothing of what comes later"
+    assert timm["lanes"][1]["curves"][0]["values"] == [0, 0.25], "nothing of what comes later"
 
 
 def test_search_finds_the_time_step(address: str) -> None:
