@@ -589,8 +589,8 @@ FAULTS = [
     Fault(
         "search ignores model_kwargs in its embedding space",
         "analysis/search/folder_items.py",
-        "if changes_embedding_space(name)}",
-        'if changes_embedding_space(name) and name != "model_kwargs"}',
+        "get_kind(provenance, SAME_SPACE)",
+        "provenance.model_label",
         "analysis/test_incomplete_folders.py",
     ),
     Fault(

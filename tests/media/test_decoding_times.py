@@ -62,5 +62,5 @@ def test_affected_outputs_stop_a_run_until_they_are_replaced(tmp_path: Path) -> 
         metadata = json.loads(sidecar.read_text())
         metadata["versions"]["video_features_revision"] = "4"
         sidecar.write_text(json.dumps(metadata))
-    assert "'b' has a defect" in extract_refused(paths, "quality", tmp_path / "out")
+    assert "'b', which has a defect" in extract_refused(paths, "quality", tmp_path / "out")
     assert [outcome.status for outcome in run(overwrite=True)] == ["skipped", "done", "skipped"]
