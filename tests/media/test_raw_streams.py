@@ -94,7 +94,7 @@ def test_only_collapsed_outputs_of_older_releases_are_named(name):
     videos.append(write_video(Path("timed.h264"), FRAMES))
     extract_all(videos, "quality", source_fps=30)
     mark_as_older()
-    assert "'long' has a defect" in extract_refused(videos, "quality", source_fps=30)
+    assert "'long', which has a defect" in extract_refused(videos, "quality", source_fps=30)
     outcomes = extract_all(videos, "quality", source_fps=30, overwrite=True)
     assert [outcome.status for outcome in outcomes] == ["done", "skipped", "skipped"]
 
@@ -103,7 +103,7 @@ def test_collapsed_output_is_named_among_unchanged_videos():
     videos = [write_video(Path("a.mp4"), FRAMES), write_without_rate("b.mp4", FRAMES)]
     extract_all(videos, "quality", as_stored=True)
     mark_as_older()
-    assert "'b' has a defect" in extract_refused(videos, "quality", as_stored=True)
+    assert "'b', which has a defect" in extract_refused(videos, "quality", as_stored=True)
 
 
 def test_segments_before_the_collapse_resume():

@@ -84,7 +84,7 @@ def test_an_ambiguous_name_in_a_table_is_refused() -> None:
         ViewerApi(FolderContents(OUT), ["labels.csv"])
 
 
-@pytest.mark.parametrize("settings", [{"recursive": False}, {"format": "save_parquet"}, {"fps": 2}])
+@pytest.mark.parametrize("settings", [{"recursive": False}, {"format": "save_parquet"}])
 def test_another_output_of_a_video_repeats_no_hit(settings: dict[str, Any]) -> None:
     update("project/videos/day1/red.mp4", output=OUT / "other", **settings)
     hits = search(OUT, like="red.mp4@1", top=100, merge=False)

@@ -151,6 +151,7 @@ class FolderContents:
     def check_one_kind(self, space: str) -> None:
         """Raise OutputError if the videos of an embedding space are not comparable, as `search` does."""
         if space in self.spaces and space not in self._checked_spaces:
+            self.index.check_no_choice(self.spaces[space][0].model)
             check_one_kind([item.output for item in self.spaces[space]], self.index.name)
             self._checked_spaces.add(space)
 
