@@ -10,7 +10,8 @@ from support.outputs import legacy_outputs
 from video_features.media.timeline.segments import make_segment
 from video_features.outputs.comparison.differences import diff
 from video_features.outputs.provenance import OutputMetadata, Provenance, SourceMetadata, WeightsMetadata
-from video_features.runner.resume.conflicts import SourceMatch, compare_sources
+from video_features.outputs.readers.videos.relation import Relation
+from video_features.runner.resume.conflicts import NameClash, compare_sources
 
 
 @pytest.mark.parametrize("path", sorted(legacy_outputs.FOLDER.glob("saved/**/*_*.json")), ids=lambda path: path.stem)
@@ -53,9 +54,9 @@ def test_segment_matches_itself_after_a_round_trip(start: float) -> None:
     provenance = Provenance("f", {}, {}, {})
     source = SourceMetadata("/a.mp4", 3, segment=make_segment(start, 80000.0))
     stored = OutputMetadata(provenance, SourceMetadata.from_json(json.loads(json.dumps(source.as_json()))), {})
-    assert compare_sources(stored.source, source, source) is SourceMatch.SAME
+    assert compare_sources(stored.source, source, source) is Relation.SAME
     later = SourceMetadata("/a.mp4", 3, segment=make_segment(start + 0.001, 80000.0))
-    assert compare_sources(stored.source, later, later) is SourceMatch.OTHER_SEGMENT
+    assert compare_sources(stored.source, later, later) is NameClash.OTHER_SEGMENT
 
 
 def test_segment_is_stored_in_seconds() -> None:

@@ -16,7 +16,7 @@ from video_features.outputs.file_names import ExtraFiles
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.provenance import OutputMetadata
-from video_features.runner.resume.update_decision import Verb, decide_by_name
+from video_features.runner.resume.update_decision import Verb, WantedOutput
 
 METADATA: dict[str, Any] = {
     "feature": "clip",
@@ -78,7 +78,7 @@ def test_action_for_a_stored_output(
             (folder / "a_clip.json").unlink()
             (folder / "a_end_timestamps_ms.npy").unlink()
     for overwrite, expected in ((False, verb), (True, verb_with_overwrite)):
-        action = decide_by_name(sink, name, provenance, source, overwrite=overwrite)
+        action = WantedOutput(sink, name, provenance, source, overwrite=overwrite).decide()
         assert action.verb is expected
         assert (action.output is not None) == (expected in (Verb.SKIP, Verb.UPDATE))
         assert (action.error is not None) == (expected is Verb.CONFLICT)

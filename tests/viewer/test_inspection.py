@@ -11,7 +11,7 @@ import pytest
 from support.media.ffmpeg_cli import ffmpeg
 from video_features import extract
 from video_features.outputs.readers.layouts import sidecar_outputs
-from video_features.outputs.readers.videos.saved_videos import has_other_content
+from video_features.outputs.readers.videos.saved_videos import SavedVideo
 from video_features.viewer import inspection
 from video_features.viewer.folder_contents import FolderContents
 
@@ -23,7 +23,9 @@ def test_touched_video_is_compared_once(tmp_path: Path, monkeypatch: pytest.Monk
     ffmpeg(VIDEO, video)
     list(extract(video, "quality", output=tmp_path / "out"))
     os.utime(video, (1000, 1000))
-    monkeypatch.setattr(inspection, "has_other_content", compare := Mock(wraps=has_other_content))
+    compare = Mock(wraps=SavedVideo.relate_output)
+    monkeypatch.setattr(SavedVideo, "relate_output", lambda *arguments, **options: compare(*arguments, **options))
+    monkeypatch.setattr("video_features.viewer.folder_contents.INSPECTION_SECONDS", 1000)
     contents = FolderContents(tmp_path / "out")
     contents = FolderContents(tmp_path / "out", contents)
     assert len(contents.features) == 1 and compare.call_count == 1

@@ -243,7 +243,7 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     request = config.with_overrides({}, (), None).to_request([feature], REFERENCE_DEFAULTS)
     if not request.videos and not request.run.retry_failed:
         raise SettingsError("no videos: give video_paths=PATH or file_with_video_paths=FILE")
-    return request
+    return replace(request, is_reference_syntax=True)
 
 
 def _explain_options(option: str, words: Sequence[str]) -> SettingsError:

@@ -7,9 +7,11 @@ macOS and Windows.
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import json
 import logging
+import os
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -21,7 +23,7 @@ from typing import Any
 
 from .._utils.logs import log_and_ignore
 from .._utils.signals import signals_blocked
-from ..errors import OutputError, escape_unprintable, pluralize
+from ..errors import OutputError, WriteError, escape_unprintable, pluralize
 from ..inputs.tables.clip_tables import CLIP_TABLE_NAME, CUT_JOURNAL_NAME
 from ..messages import to_message
 from ..outputs.export.text_files import TEXT_JOURNAL_NAME, open_text_files
@@ -71,9 +73,22 @@ class ClipFolder:
         former: Like `clips`, for the clips that were deleted or changed. Each is remembered while its text file
             exists, because it says which footage that text is about.
         texts: The text files beside the clips.
+
+    Args:
+        write_error: Why the folder is read-only, and so not locked. It is raised if a clip has to be written.
     """
 
-    def __init__(self, path: Path, guard: WriteGuard, texts: ClipTexts, sources: ClipSources) -> None:
+    def __init__(
+        self,
+        path: Path,
+        guard: WriteGuard,
+        texts: ClipTexts,
+        sources: ClipSources,
+        *,
+        overwrite: bool,
+        write_error: WriteError | None,
+    ) -> None:
+        self._write_error = write_error
         self.path = path
         self.texts = texts
         self.clips: dict[str, FileEntry] = {}
@@ -86,12 +101,12 @@ class ClipFolder:
         self._files = OwnedFiles(storage, journal, policy=policy, is_input=guard.is_input, records_times=True)
         self.check_writable(CLIP_TABLE_NAME)
         self._had_metadata = storage.has_entry(CLIP_TABLE_NAME)
-        self._read_clips()
+        self._read_clips(overwrite=overwrite)
         self._names = sources.name_sources(self.clips.values(), with_current=True)
         text_files = [path / name_text_file(name) for name in journal.versions]
         remove_stale_temporaries(path / JOURNAL_NAME, path / TEXT_JOURNAL_NAME, *text_files)
 
-    def _read_clips(self) -> None:
+    def _read_clips(self, *, overwrite: bool) -> None:
         """The journal lists every version of each clip. Keep the latest version that matches the file on disk."""
         entries, present = {}, set()
         for name, versions in self._files.journal.versions.items():
@@ -104,11 +119,14 @@ class ClipFolder:
             if entry is not None or is_broken_link(self.path / name):
                 present.add(name)
             entries[name] = entry or versions[-1]
-        for name, entry in self._sources.locate(entries).items():
+        located = self._sources.locate(entries)
+        for name, entry in self._sources.follow_new_times(located, overwrite=overwrite).items():
             group = self.clips if name in present else self.former
             group[entry.key] = entry
 
     def create_temporary_path(self) -> Path:
+        if self._write_error is not None:
+            raise self._write_error
         return temporary_path(self.path / JOURNAL_NAME)
 
     def check_writable(self, name: str) -> None:
@@ -120,6 +138,7 @@ class ClipFolder:
 
         Texts about other footage go first, so that the new clip is never beside them, even after a kill.
         """
+        entry = self._sources.add_sha256(entry)
         replaced = self.clips.get(entry.key)
         earlier = replaced or self.former.get(entry.key)
         is_same_footage = earlier is not None and earlier.has_same_footage(entry)
@@ -181,7 +200,8 @@ class ClipFolder:
         if entries or self._had_metadata:  # without clips, no new file is created
             entries.append(self._save_metadata(_render_metadata(map(self._apply_edited_text, entries))))
         entries += (self._sources.make_public(entry, names) for entry in former)
-        self._files.journal.rewrite(entries)
+        if self._write_error is None:
+            self._files.journal.rewrite(entries)
 
     def _save_metadata(self, content: bytes) -> FileEntry:
         entry = self._files.find_entry(CLIP_TABLE_NAME)
@@ -209,20 +229,39 @@ class ClipFolder:
 def open_clip_folder(
     path: Path, guard: WriteGuard, sources: ClipSources, *, text_column: str | None, overwrite: bool
 ) -> Iterator[ClipFolder]:
-    """Create and lock a folder. `text_column` and `overwrite` apply to its text files.
+    """Create and lock a folder. A read-only folder opens too, so that a finished run can be repeated.
 
     Raises:
         OutputError: The folder cannot be written, or has a metadata.csv that `cut` did not write.
     """
     warn_if_named_like_a_file(path)
     with ExitStack() as stack:
+        write_error = None
+        try:
+            with translate_write_errors(path):
+                path.mkdir(parents=True, exist_ok=True)
+                lock = file_lock(path / LOCK_NAME, lambda: log.info("Waiting for another `cut` in %s", path))
+                stack.enter_context(lock)
+        except WriteError as error:
+            if not os.path.lexists(path / JOURNAL_NAME) or not _is_read_only(path, error):
+                raise
+            write_error = error
+        if write_error is None and not os.access(path, os.W_OK):  # the lock file may still be writable
+            write_error = WriteError(f"{path}: cannot be written (Permission denied)")
         with translate_write_errors(path):
-            path.mkdir(parents=True, exist_ok=True)
-            stack.enter_context(file_lock(path / LOCK_NAME, lambda: log.info("Waiting for another `cut` in %s", path)))
-            text_files = stack.enter_context(closing(open_text_files(open_storage(path), guard, overwrite=overwrite)))
-            folder = ClipFolder(path, guard, ClipTexts(text_files, text_column), sources)
+            text_files = open_text_files(open_storage(path), guard, overwrite=overwrite)
+            if write_error is None:
+                stack.enter_context(closing(text_files))
+            texts = ClipTexts(text_files, text_column)
+            folder = ClipFolder(path, guard, texts, sources, overwrite=overwrite, write_error=write_error)
         stack.callback(remove_stale_temporaries, path / JOURNAL_NAME)
         yield folder
+
+
+def _is_read_only(folder: Path, error: WriteError) -> bool:
+    """Return whether a failed lock means that nothing can be written, so that no lock is needed."""
+    is_read_only_disk = isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EROFS
+    return is_read_only_disk or not os.access(folder, os.W_OK)
 
 
 def assign_names(tasks: Sequence[ClipTask], folder: ClipFolder) -> None:

@@ -14,6 +14,9 @@ from ..errors import MediaError
 from ..media import Identity, identify
 from ..media.identification.fingerprint import Fingerprint
 from ..media.sources.source_paths import source_exists
+from ..outputs.provenance import SourceMetadata
+from ..outputs.readers.index import describe_paths
+from ..outputs.readers.videos.relation import Relation, compare_contents, relate
 from ..storage.journal import WrittenFile
 from ..storage.paths.locations import canonical_location, is_remote
 from ..storage.paths.spellings import fold_name
@@ -22,6 +25,8 @@ from .source_names import SourceNames, find_hashed_folders, join_source_name
 log = logging.getLogger(__name__)
 
 SOURCE_VERSION = "version of the source"  # the key of [size, modification time] in `FileEntry.inputs`
+SOURCE_SHA256 = "SHA-256 of the source"  # likewise
+MAX_HASHED_BYTES = 1 << 28  # hashing a larger source could take longer than cutting a clip from it
 
 
 @dataclass(frozen=True)
@@ -33,7 +38,7 @@ class FileEntry(WrittenFile):
         source_folder: A hash of the sources' common folder. It is empty in memory once the full path is known, and in
             legacy journals.
         source_digest: The source's `Fingerprint.sample_digest`, if it is known.
-        inputs: The settings that the clip was cut with, and the source's size and modification time.
+        inputs: The settings that the clip was cut with, and the source's size, modification time and SHA-256.
         content: The clip's actual times and number of frames, named as the fields of `Clip`.
         rows: For each table row that led to this clip, its cells other than the path and times.
         text_column: The column that the clip's text file was written from.
@@ -62,13 +67,18 @@ class FileEntry(WrittenFile):
     def with_source(self, source: str, source_folder: str = "") -> FileEntry:
         return replace(self, origin=[source, *self.origin[1:]], source_folder=source_folder)
 
+    def describe_source(self) -> SourceMetadata:
+        size_bytes, modified_ns = self.inputs[SOURCE_VERSION]
+        sha256 = self.inputs.get(SOURCE_SHA256)
+        return SourceMetadata(self.source, size_bytes, modified_ns, sha256=sha256, sample_digest=self.source_digest)
+
     def has_same_footage(self, other: FileEntry) -> bool:
         """Return whether two clips show the same time range of the same video, whatever their settings."""
-        if self.origin[1:] != other.origin[1:] or self.inputs[SOURCE_VERSION][0] != other.inputs[SOURCE_VERSION][0]:
+        if self.origin[1:] != other.origin[1:]:
             return False
-        if self.source_digest is None or other.source_digest is None:
-            return self.source == other.source
-        return self.source_digest == other.source_digest
+        if compare_contents(self.describe_source(), other.describe_source()) is Relation.REPLACED:
+            return self.describe_source().size_bytes is None and self.source == other.source  # a URL without a size
+        return self.source == other.source or None not in (self.source_digest, other.source_digest)
 
 
 class ClipSources:
@@ -88,6 +98,36 @@ class ClipSources:
 
     def get_digest(self, source: str) -> str | None:
         return self._fingerprints[source].sample_digest
+
+    def add_sha256(self, entry: FileEntry) -> FileEntry:
+        """Complete the entry of a new clip, so that a later run can prove that a source has only a new time."""
+        file = self._fingerprints[entry.source]
+        if (file.size_bytes or 0) > MAX_HASHED_BYTES or file.sha256 is None:
+            return entry
+        return replace(entry, inputs={**entry.inputs, SOURCE_SHA256: file.sha256})
+
+    def follow_new_times(self, entries: Mapping[str, FileEntry], *, overwrite: bool) -> dict[str, FileEntry]:
+        """Give the located entries the present modification time of their source, if it has the same content.
+
+        If only the size and the sampled bytes can be compared, a clip is kept too, unless `overwrite` is set.
+        """
+        result = dict(entries)
+        unverified = set[str]()
+        for name, entry in entries.items():
+            file = None if entry.source_folder else self._fingerprints.get(entry.source)
+            if file is None:  # not a source of this run
+                continue
+            relation = relate(entry.describe_source(), entry.source, file)
+            is_probably_same = relation is Relation.UNVERIFIED and entry.source_digest is not None and not overwrite
+            if is_probably_same:
+                unverified.add(entry.source)
+            if is_probably_same or (relation.has_same_content and file.modified_ns is not None):
+                version = [file.size_bytes, file.modified_ns]
+                result[name] = replace(entry, inputs={**entry.inputs, SOURCE_VERSION: version})
+        if unverified:
+            cause = "%s: has a new modification time, but the same size and sampled bytes, so its clips are kept"
+            log.warning(f"{cause}; if you have edited it, delete them", describe_paths(unverified))
+        return result
 
     def locate(self, entries: Mapping[str, FileEntry]) -> dict[str, FileEntry]:
         """Give each entry the present location of its source, as far as that can be found."""

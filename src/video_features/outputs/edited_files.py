@@ -10,6 +10,7 @@ Before a command replaces or removes such a file, it renames the file to `NAME.e
 
 from __future__ import annotations
 
+import io
 import json
 import zipfile
 from pathlib import PurePosixPath
@@ -63,8 +64,10 @@ def is_edited(storage: Storage, name: str, *versions: OutputMetadata) -> bool:
     if not listing or storage.size(name) is None:
         return False
     with translate_read_errors(storage, name), storage.open(name) as file:
-        checksum = checksum_file(file)
-        size = file.tell()
+        is_text = name.endswith(".jsonl")  # which a checkout on Windows gives other line ends
+        content = io.BytesIO(file.read().replace(b"\r\n", b"\n")) if is_text else file
+        checksum = checksum_file(content)
+        size = content.tell()
     for metadata in listing:
         has_size = (metadata.bytes or {})[file_name] == size
         if has_size and (metadata.checksums is None or metadata.checksums.get(file_name) == checksum):

@@ -21,7 +21,6 @@ import numpy.typing as npt
 from .._utils.logs import log_and_ignore
 from ..errors import OutputError, SettingsError, is_access_error, missing_extra_message, pluralize
 from ..extraction import ExtractorCore
-from ..media.identification.fingerprint import may_be_same_content
 from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
 from ..models.registry import is_restorable
@@ -36,7 +35,8 @@ from ..outputs.readers.index import OutputIndex, describe_paths
 from ..outputs.readers.layouts.discovery import iter_outputs
 from ..outputs.readers.omissions import Omissions
 from ..outputs.readers.videos.name_origins import find_given_id
-from ..outputs.readers.videos.saved_videos import FileState, SavedSource, get_file_state, locate_video
+from ..outputs.readers.videos.relation import Relation, compare_contents, relate
+from ..outputs.readers.videos.saved_videos import SavedSource, locate_video
 from ..outputs.run_log import CONFIGS_FOLDER
 from ..results import Features
 from ..results.time_ranges import ROUNDING_TOLERANCE_SECONDS
@@ -228,40 +228,34 @@ def _warn_about_changes(changes: Iterable[_Change]) -> None:
 def _find_changes(index: OutputIndex) -> dict[SavedOutput, _Change]:
     """Return the outputs whose video has, or may have, other content now."""
     sources_by_place = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
-    replaced = set[SavedSource]()
+    relations: dict[SavedSource, Relation] = {}
     for video in index.videos:
         for source in video.sources:
             location = locate_video(source.metadata, source.outputs[0].local_folder, in_full=True)
-            path, state = location.path, location.state
-            if state is FileState.MISSING:  # the index may have found it under another path
-                path, state = source.path, source.verified_state
+            path, relations[source] = location.path, location.relation
+            if location.relation is Relation.MISSING:  # the index may have found it under another path
+                path, relations[source] = source.path, source.verified_relation
             sources_by_place[path, source.metadata.segment].append(source)
-            if state is FileState.REPLACED:
-                replaced.add(source)
     changes = {}
     for (path, _), sources in sources_by_place.items():
         for source in sources:
-            if source not in replaced:
+            if not relations[source].may_have_changed:
                 continue
-            is_reused_path = any(_is_other_video(source, other) for other in sources)
+            # A program may write one video after another to the same path, and extract each under its own ID.
+            others = (other.metadata for other in sources if other.outputs[0].name != source.outputs[0].name)
+            is_reused_path = any(compare_contents(source.metadata, other) is Relation.REPLACED for other in others)
             for output in source.outputs:
                 if not is_reused_path or find_given_id(output) is None:
-                    changes[output] = _describe_change(source, path)
+                    changes[output] = _describe_change(source, path, relations[source])
     return changes
 
 
-def _is_other_video(source: SavedSource, other: SavedSource) -> bool:
-    """A program may write one video after another to the same path, and extract each under its own ID."""
-    has_other_name = source.outputs[0].name != other.outputs[0].name
-    return has_other_name and not may_be_same_content(source.metadata, other.metadata)
-
-
-def _describe_change(source: SavedSource, path: str) -> _Change:
+def _describe_change(source: SavedSource, path: str, relation: Relation) -> _Change:
     """Explain why the file at `path` does not match a source."""
     recorded = source.metadata
-    if recorded.sha256 is None and get_file_state(path, recorded) is FileState.PRESENT:
+    if relation is Relation.UNVERIFIED and recorded.sample_digest is not None:
         return _Change(path, "has a new modification time, and cannot be verified because it was only partly read")
-    if path != recorded.path and get_file_state(recorded.path, recorded) is FileState.PRESENT:
+    if path != recorded.path and relate(recorded, recorded.path, in_full=False).has_same_content:
         cause = "is unchanged, but its outputs were copied or moved beside a different file at the same relative path"
         return _Change(recorded.path, cause)
     return _Change(path, "changed since extraction")

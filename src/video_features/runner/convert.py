@@ -29,6 +29,8 @@ from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.guard_inputs import folder_inputs
 from ..outputs.readers.index import OutputIndex, open_index
+from ..outputs.readers.replaced_videos import ReplacedVideos
+from ..outputs.readers.videos.relation import Relation
 from ..outputs.set_aside import ReplacedOutputs, list_replaced_folders, lock_model_folder, set_aside
 from ..outputs.sink_factory import create_sink
 from ..results import Outcome
@@ -36,12 +38,13 @@ from ..results.selectors import name_models
 from ..results.vectors import is_flow
 from ..settings import RunSettings
 from ..settings.parsing import check_not_empty
+from ..storage.atomic_write import remove_stale_temporaries
 from ..storage.paths.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard, warn_if_named_like_a_file
 from .lazy_run import Run
-from .resume.conflicts import SourceMatch
 from .resume.known_videos import list_permitted_outputs
-from .resume.update_decision import Verb, decide_by_name
+from .resume.missing_namesakes import is_of_missing_namesake
+from .resume.update_decision import Verb, WantedOutput
 
 log = logging.getLogger(__name__)
 
@@ -63,7 +66,8 @@ def convert(
     or does not match its checksum, fails without stopping the others.
 
     If a video's recorded path has changed since the last conversion, the path in the copy is updated. Outputs that are
-    saved under a video's former name are converted too, but an export of segments lists each video only once.
+    saved under a video's former name are converted too, but an export of segments lists each video only once. An export
+    leaves out the videos that have been replaced since their extraction.
 
     Examples:
         ```python
@@ -105,15 +109,19 @@ def convert(
     index = open_index(source)
     index.warn_about_unfinished()
     index.warn_about_missing()
-    index.warn_about_changed()
     outputs = [output for output in index.outputs if output.matches(feature)]
     if feature is not None and not outputs:
         hints = [Hint("use {}", name_choices("feature", name_models(index.features)))] if index.features else []
         raise SettingsError(f"{index.name} has no feature {feature!r}", hints=hints)
     if is_export:
         guard = WriteGuard(folder_inputs(source))
-        outcomes = export_segments(outputs, format, target, guard, per=per, overwrite=overwrite, feature=feature)
+        replaced = ReplacedVideos(index, expects_all=True)
+        outcomes = export_segments(
+            outputs, format, target, guard, replaced, per=per, overwrite=overwrite, feature=feature
+        )
+        replaced.warn("not exported")
         return _as_run(outcomes, target)
+    index.warn_about_changed()  # each copy says which content it was extracted from
     if format == "print":
         format = "save_print"  # printing is no conversion, so let it be reported as an unknown format
     on_extraction = normalize_format(format)
@@ -146,7 +154,7 @@ def _list_fitting_former_outputs(index: OutputIndex, outputs: Sequence[SavedOutp
 
 
 def _list_differing_in_target(outputs: Sequence[SavedOutput], source: str, run: RunSettings) -> list[SavedOutput]:
-    """Return the target's outputs of another kind, which `overwrite` replaces. Raises OutputError for any others."""
+    """Return the target's outputs that `overwrite` sets aside. Raises OutputError if another kind would remain."""
     assert run.output_path is not None
     by_label = _group_by_label(outputs)
     saved, _ = list_permitted_outputs(run, [get_model_folder(copied[0].provenance) for copied in by_label.values()])
@@ -161,7 +169,11 @@ def _list_differing_in_target(outputs: Sequence[SavedOutput], source: str, run: 
         )
         comparer = ExampleComparer(check_one_kind(copied, source), COMBINE)
         replaced = (one for one in in_target if one.name in names and one.provenance.is_known)
-        differing += [one for one in replaced if comparer.find_conflict(Example.from_output(one)) is not None]
+        sources = {output.name: output.metadata.source for output in copied if output.name in names}
+        for one in replaced:
+            is_other_kind = comparer.find_conflict(Example.from_output(one)) is not None
+            if is_other_kind or is_of_missing_namesake(one, sources[one.name], sources[one.name]):
+                differing.append(one)
     return differing
 
 
@@ -176,6 +188,8 @@ def _replace_all(
         model_folder = get_model_folder(of_model[0].provenance)
         with lock_model_folder(storage, model_folder, run.claim_seconds):
             own_folders.add(set_aside(storage, model_folder, of_model, {}))
+    sidecars = (storage.local_path(sink.get_marker_name(output.name, output.provenance)) for output in outputs)
+    remove_stale_temporaries(*filter(None, sidecars))
     dated_folders = list_replaced_folders(storage)
     replaced = {
         label: [
@@ -242,15 +256,15 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
     location = output.source
     try:
         # Compare with what the sink already has under this name. A conflict is returned as `action.error`.
-        action = decide_by_name(sink, output.name, metadata.provenance, metadata.source, overwrite=overwrite)
+        action = WantedOutput(sink, output.name, metadata.provenance, metadata.source, overwrite=overwrite).decide()
         if action.error is not None:
             raise action.error
         reason = "already converted"
         if action.verb is Verb.UPDATE:  # the copy exists, but its metadata about the video is outdated
-            if action.match is not SourceMatch.SAME:
+            if action.match is not Relation.SAME:
                 reason += "; updated the path and the modification time of the video"
             sink.update_source(output.name, metadata.provenance, metadata.source)
-            action = decide_by_name(sink, output.name, metadata.provenance, metadata.source)
+            action = WantedOutput(sink, output.name, metadata.provenance, metadata.source).decide()
         # The sink already has an up-to-date copy.
         if action.output is not None:
             return Outcome(location, output.feature, "skipped", reason, action.output.features, action.output.files)

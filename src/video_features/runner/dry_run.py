@@ -49,15 +49,12 @@ from .resume.folder_guard import FolderGuard
 from .resume.known_videos import count_missing
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
+from .resume.removals import Removal, count_removed_videos, decide_duplicate_removals, decide_removals
 from .resume.replaced_removals import decide_replaced_removals
 from .resume.saved_episodes import SurplusOutputs, keep_saved_ranges, list_datasets
 from .resume.unverified_outputs import UnverifiedOutputsNotice
 from .resume.update_decision import (
-    Removal,
     Verb,
-    count_removed_videos,
-    decide_duplicate_removals,
-    decide_removals,
 )
 
 log = logging.getLogger(__name__)

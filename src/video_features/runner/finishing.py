@@ -13,14 +13,9 @@ from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
 from .resume.known_videos import count_missing, open_run_index
 from .resume.prune_scope import PruneScope
+from .resume.removals import Removal, count_removed_videos, decide_duplicate_removals, decide_removals
 from .resume.replaced_removals import decide_replaced_removals
 from .resume.saved_episodes import SurplusOutputs
-from .resume.update_decision import (
-    Removal,
-    count_removed_videos,
-    decide_duplicate_removals,
-    decide_removals,
-)
 
 log = logging.getLogger(__name__)
 

@@ -26,7 +26,7 @@ from ..storage.locks.claims import ClaimManager
 from ..storage.locks.folder_lock import folder_lock
 from ..storage.owned_files import set_aside_edited
 from ..storage.paths.locations import URL_PREFIX, Location, absolute_path, relative_parent
-from .resume.update_decision import Removal
+from .resume.removals import Removal
 
 log = logging.getLogger(__name__)
 

@@ -56,12 +56,33 @@ def temporary_path(path: Path) -> Path:
 
 def remove_stale_temporaries(*paths: Path) -> None:
     """Remove the temporary files that a killed process left for these paths, listing each folder once."""
-    prefixes: defaultdict[Path, set[str]] = defaultdict(set)
+    temporaries = StaleTemporaries()
     for path in paths:
-        prefixes[path.parent] |= {_temporary_prefix(path), f".{path.name}.tmp"}  # the second is the legacy form
-    for folder, folder_prefixes in prefixes.items():
-        for temporary in folder.glob(".*.tmp"):
-            if temporary.name.partition("-")[0] in folder_prefixes:
+        temporaries.remove(path)
+
+
+class StaleTemporaries:
+    """The temporary files that were in a folder when it was first listed. Those of later writes are never removed."""
+
+    def __init__(self) -> None:
+        self._by_folder: dict[Path, dict[str, list[Path]]] = {}
+
+    def list_folder(self, folder: Path) -> dict[str, list[Path]]:
+        """Return a folder's temporary files by their prefix."""
+        if folder not in self._by_folder:
+            by_prefix = defaultdict[str, list[Path]](list)
+            for temporary in folder.glob(".*.tmp"):
+                by_prefix[temporary.name.partition("-")[0]].append(temporary)
+            self._by_folder[folder] = by_prefix
+        return self._by_folder[folder]
+
+    def remove(self, path: Path) -> None:
+        """Remove the temporary files that were meant to become `path`."""
+        by_prefix = self.list_folder(path.parent)
+        if not by_prefix:
+            return
+        for prefix in (_temporary_prefix(path), f".{path.name}.tmp"):  # the second is the legacy form
+            for temporary in by_prefix.pop(prefix, ()):
                 remove_temporary(temporary)
 
 

@@ -9,9 +9,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from functools import cached_property
+from pathlib import Path
 
 from .._utils.logs import log_and_ignore
-from ..errors import OutputError, describe_os_error
+from ..errors import OutputError, describe_os_error, iter_causes
 from .atomic_write import fsync_path, short_hash, translate_write_errors
 from .base import Storage
 from .links import open_log
@@ -57,6 +58,10 @@ class Journal[Entry: WrittenFile]:
         self._name = name
         self._changed: dict[str, None] = {}  # the names whose entries `compact` has to save, in order
 
+    @property
+    def local_path(self) -> Path | None:
+        return self._storage.local_path(self._name) if self._name else None
+
     @cached_property
     def versions(self) -> dict[str, list[Entry]]:
         """{file name: its entries, oldest first}. A file has one entry for each time that it was written."""
@@ -71,6 +76,14 @@ class Journal[Entry: WrittenFile]:
         """Add an entry that a rerun can restore from the file, so that it need not be saved before `compact`."""
         self.versions.setdefault(entry.file, []).append(entry)
         self._changed[entry.file] = None
+
+    def retract(self, entry: Entry) -> None:
+        """Drop the latest entry after its write has failed, so that `compact` keeps the one of the existing file."""
+        versions = self.versions.get(entry.file, [])
+        if versions and versions[-1] is entry:
+            versions.pop()
+            if not versions:
+                del self.versions[entry.file]
 
     def forget(self, name: str) -> None:
         """Drop the entries of a file that is gone. `compact` saves this."""
@@ -127,7 +140,8 @@ class SingleFileJournal(Journal[WrittenFile]):
     """The journal of one file that the user has named: `.keep.csv.written`, beside `keep.csv`.
 
     It moves with its project and needs no cache. Parallel jobs that write into one folder share no journal, and so
-    need no lock. If the journal is inaccessible, the file is still written, and later counts as somebody else's.
+    need no lock. If the journal is forbidden, the file is still written, and later counts as somebody else's. If it
+    cannot be saved for another reason, such as a full disk, the old file stays.
     """
 
     def __init__(self, storage: Storage, file: str) -> None:
@@ -141,8 +155,13 @@ class SingleFileJournal(Journal[WrittenFile]):
 
     def _save_added(self, entries: Iterable[WrittenFile]) -> None:
         # Renaming also works if the journal is a read-only link, or belongs to another user of a shared folder.
-        with log_and_ignore(OutputError, log, "Cannot save %s", self._name):
+        try:
             self._save_changes(MAX_VERSIONS)
+        except OutputError as error:
+            is_forbidden = any(isinstance(cause, PermissionError) for cause in iter_causes(error))
+            if not is_forbidden or self._read():  # the old entries would make the new file look edited
+                raise
+            log.debug("Cannot save %s: %s", self._name, error)
 
 
 class UnsavedJournal(Journal[WrittenFile]):

@@ -6,25 +6,27 @@
     edited: we wrote it, and it changed     is refused
     foreign: any other file                 renames it to NAME.edited first
 
-A `Policy` can change the last two rows.
+A `Policy` can change the last two rows. Other line ends in a text file are no change.
 """
 
 from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from pathlib import Path
 from posixpath import basename
+from typing import IO
 
 from ..errors import OutputError, WriteError, describe_os_error
 from ..messages import Hint
-from .atomic_write import HASH_BLOCK_BYTES, hash_files, remove_file, translate_write_errors
+from .atomic_write import HASH_BLOCK_BYTES, StaleTemporaries, hash_files, remove_file, translate_write_errors
 from .base import Storage
 from .journal import Journal, WrittenFile
+from .line_ends import hash_with_each_line_end, may_differ_in_line_ends
 from .paths.locations import Location, display_location, why_not_a_file
 
 log = logging.getLogger(__name__)
@@ -86,6 +88,7 @@ class OwnedFiles[Entry: WrittenFile]:
         self._policy = policy
         self._is_input = is_input
         self._records_times = records_times
+        self._temporaries = StaleTemporaries()
 
     def classify(self, name: str) -> Ownership:
         """Return whose a file is, by its content. Raises OutputError if that cannot be read."""
@@ -107,16 +110,27 @@ class OwnedFiles[Entry: WrittenFile]:
             with suppress(OSError):  # the slower comparison reports the cause
                 if versions[-1].has_size_and_time(path.stat()):
                     return versions[-1]
+        return self._find_content(name, versions[::-1])
+
+    def _find_content[Version: WrittenFile](self, name: str, entries: Sequence[Version]) -> Version | None:
+        """Return the first entry that has a file's content or, if none has, its content with other line ends."""
         size = self._get_size(name)
-        candidates = [entry for entry in reversed(versions) if entry.size_bytes == size]
-        if not candidates:
+        if size is None:
             return None
-        digest = self._hash(name)
-        return next((entry for entry in candidates if entry.sha256 == digest), None)
+        if any(entry.size_bytes == size for entry in entries):
+            digest = self._hash(name)
+            exact = next((entry for entry in entries if entry.sha256 == digest), None)
+            if exact is not None:
+                return exact
+        if not any(may_differ_in_line_ends(name, size, entry.size_bytes) for entry in entries):
+            return None
+        with self._open(name) as file:
+            digests = hash_with_each_line_end(file)
+        return next((entry for entry in entries if entry.sha256 in digests), None)
 
     def holds(self, entry: WrittenFile) -> bool:
         """Return whether the file of an entry exists with that content, whoever wrote it."""
-        return self._get_size(entry.file) == entry.size_bytes and self._hash(entry.file) == entry.sha256
+        return self._find_content(entry.file, [entry]) is not None
 
     def describe(self, entry: Entry, content: Path) -> Entry:
         """Return an entry with the size, time and digest of the local file `content`."""
@@ -136,9 +150,31 @@ class OwnedFiles[Entry: WrittenFile]:
     def write(self, name: str, policy: Policy | None = None) -> Iterator[Path]:
         """Yield a temporary path, and rename it to `name` if the block succeeds and the existing file may go."""
         self._check_destination(name)
-        with self.storage.atomic_write(name) as temporary:
-            yield temporary
-            self._make_way(self.describe(self.journal.entry_type(name), temporary), policy or self._policy)
+        self.remove_temporaries(name)
+        entry = None
+        try:
+            with self.storage.atomic_write(name) as temporary:
+                yield temporary
+                entry = self.describe(self.journal.entry_type(name), temporary)
+                self._make_way(entry, policy or self._policy)
+        except OutputError:
+            if entry is not None:
+                self.journal.retract(entry)
+            raise
+        self._remove_journals_temporaries()
+
+    def remove_temporaries(self, name: str) -> None:
+        """Remove what a killed command has left of its attempt to write a file."""
+        path = self.storage.local_path(name)
+        if path is not None:
+            self._temporaries.remove(path)
+        if self.journal.local_path is not None:
+            self._temporaries.list_folder(self.journal.local_path.parent)
+
+    def _remove_journals_temporaries(self) -> None:
+        """Call this well after the folder was listed. By then, another job has finished saving the same journal."""
+        if self.journal.local_path is not None:
+            self._temporaries.remove(self.journal.local_path)
 
     def write_bytes(self, name: str, content: bytes) -> None:
         with self.write(name) as temporary:
@@ -169,6 +205,7 @@ class OwnedFiles[Entry: WrittenFile]:
     def close(self) -> None:
         """Compact the journal. In object storage, this also saves the entries of a folder with many files."""
         self.journal.compact()
+        self._remove_journals_temporaries()
 
     def _make_way(self, new: Entry, policy: Policy) -> None:
         """Apply the policy to the existing file, and record the new one, which the caller then renames into place."""
@@ -236,14 +273,19 @@ class OwnedFiles[Entry: WrittenFile]:
 
     def _hash(self, name: str) -> str:
         digest = hashlib.sha256()
+        with self._open(name) as file:
+            while block := file.read(HASH_BLOCK_BYTES):
+                digest.update(block)
+        return digest.hexdigest()
+
+    @contextmanager
+    def _open(self, name: str) -> Iterator[IO[bytes]]:
         try:
             with self.storage.open(name) as file:
-                while block := file.read(HASH_BLOCK_BYTES):
-                    digest.update(block)
+                yield file
         except OSError as error:
             location = display_location(self.storage.location(name))
             raise OutputError(f"{location}: cannot be read ({describe_os_error(error)})") from error
-        return digest.hexdigest()
 
 
 def describe_input(location: Location) -> str:

@@ -33,7 +33,7 @@ from ..results.selectors import format_model_title
 from ..runner.resume.pending import iter_unfinished
 from ..storage.caches.index_cache import IndexCache
 from ..storage.paths.locations import Location, get_address, parse_location
-from .inspection import Inspector
+from .inspection import INSPECTION_SECONDS, Inspector
 
 log = logging.getLogger(__name__)
 
@@ -110,8 +110,13 @@ class FolderContents:
     def _drop_features_of_replaced_videos(self) -> None:
         """Leave out the features that describe a file's former content, and note that in the video."""
         candidates = dict.fromkeys(map(self.get_video_for, self.index.listing.iter_possibly_changed_videos()))
+        deadline = time.monotonic() + INSPECTION_SECONDS
         for video in candidates:
-            outdated = list(filter(self.inspector.is_of_replaced_video, video.features))
+            outdated = [
+                item
+                for item in video.features
+                if self.inspector.is_of_replaced_video(item, self.index.get_video(item.output), deadline)
+            ]
             if not outdated:
                 continue
             self._outdated.update(outdated)
@@ -171,6 +176,12 @@ class FolderContents:
         if id not in self.videos:
             raise SettingsError(f"unknown video id {id}; reload the page")
         return self.videos[id]
+
+    def is_replaced(self, video: VideoItem) -> bool:
+        """Return whether a video's features describe former content, even if it was replaced after this snapshot."""
+        if not video.features:
+            return REPLACED_VIDEO in video.unusable.values()
+        return any(self.inspector.is_of_replaced_video(item, self._saved_videos[item]) for item in video.features)
 
     def get_video_for(self, video: SavedVideo) -> VideoItem:
         return self._by_key[video.file_key]

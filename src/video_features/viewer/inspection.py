@@ -15,7 +15,8 @@ from ..errors import DamagedError, MediaError, OutputError
 from ..media import open_source
 from ..media.source import PLAYBACK_READ_OPTIONS
 from ..media.sources.source_paths import stat_source
-from ..outputs.readers.videos.saved_videos import has_other_content
+from ..outputs.readers.videos.relation import Relation
+from ..outputs.readers.videos.saved_videos import SavedVideo
 from ..results.lanes import LaneBuilder
 from ..storage.atomic_write import short_hash
 from .transcoding import IMAGE_FOLDER_FPS
@@ -24,6 +25,7 @@ log = logging.getLogger(__name__)
 
 DAMAGED_OUTPUT = "damaged; to repair it, repeat its run with `video-features extract --verify`"
 INSPECTION_SECONDS = 0.3  # per snapshot; later snapshots inspect the rest of a large folder
+MAX_HASHED_BYTES = 1 << 28  # a snapshot cannot wait until a larger video is hashed
 MAX_LOADED_VALUES = 1 << 20  # a larger output is loaded only if it is memory-mapped
 
 
@@ -33,7 +35,8 @@ class Inspector:
     def __init__(self) -> None:
         self._damage: dict[str, str] = {}  # by the output's version; "" if it is intact
         self._seconds: dict[tuple[str, str], float] = {}  # by the video's location and file version
-        self._is_replaced: dict[tuple[str, str, str], bool] = {}  # by the output's version, the location and its stat
+        # By the output's version, the file, its size and time, and whether it was hashed in full.
+        self._relations: dict[tuple[str, str, str, bool], Relation] = {}
         self._measuring = threading.Lock()  # held while all durations are measured
 
     def get_damage(self, item: FeatureItem) -> str:
@@ -80,15 +83,22 @@ class Inspector:
         if key not in self._seconds:
             self._seconds[key] = _measure_seconds(video)
 
-    def is_of_replaced_video(self, item: FeatureItem) -> bool:
-        """Return whether an output's video has been replaced. The file is read again only after it has changed."""
+    def is_of_replaced_video(self, item: FeatureItem, video: SavedVideo, deadline: float | None = None) -> bool:
+        """Return whether an output's video has been replaced. The file is read again only after it has changed.
+
+        With a `deadline`, only samples of a large file are compared, and those of any file once it has passed.
+        """
         if item.metadata is None:
             return False
-        location = item.video.location
-        key = item.version, location, _stat_file_version(location)
-        if key not in self._is_replaced:  # a request cannot wait until a large file is hashed
-            self._is_replaced[key] = has_other_content(location, item.metadata.source, in_full=False)
-        return self._is_replaced[key]
+        path = video.sources[0].replaced_copy or video.path
+        version = item.version, path, _stat_file_version(path)
+        in_full = deadline is None or (*version, True) in self._relations
+        if deadline is not None and time.monotonic() < deadline:
+            in_full |= (item.metadata.source.size_bytes or 0) <= MAX_HASHED_BYTES
+        key = *version, in_full
+        if key not in self._relations:
+            self._relations[key] = video.relate_output(item.output, path, in_full=in_full)
+        return self._relations[key] is Relation.REPLACED
 
 
 def _needs_measuring(video: VideoItem) -> bool:

@@ -15,7 +15,8 @@ from ...inputs.scanning.globbing import walk_files
 from ...inputs.tables.cells import path_exists
 from ...messages import Hint, either
 from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.videos.saved_videos import FileState, SavedVideo, get_file_state, split_path
+from ...outputs.readers.videos.relation import relate
+from ...outputs.readers.videos.saved_videos import SavedVideo, split_path
 from ...storage.paths.locations import (
     Location,
     canonical_location,
@@ -196,7 +197,7 @@ def _find_moved_files(videos: Sequence[SavedVideo], root: Path) -> dict[SavedVid
     for video in gone:
         metadata = video.sources[0].metadata
         candidates = by_size[metadata.size_bytes]
-        paths = [path for path in candidates if get_file_state(path, metadata) is FileState.PRESENT]
+        paths = [path for path in candidates if relate(metadata, path, in_full=False).has_same_content]
         if not paths and video.is_missing:  # the folder was moved or copied, and the content cannot be compared
             paths = _find_by_ending(video, root)
         if paths or video.is_missing:

@@ -7,7 +7,7 @@ import json
 import logging
 import os
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from itertools import pairwise
 
 import numpy as np
@@ -64,6 +64,18 @@ class Classifier:
     smooth_seconds: float
     training_videos: Sequence[str] = ()
 
+    def restore_paths(self, feature_sets: Iterable[FeatureSet]) -> Classifier:
+        """Complete the paths in the settings, of which `save` has kept only the last part, from its model's outputs."""
+        for feature_set in feature_sets:
+            settings = dict(self.provenance.settings)
+            for name, value in feature_set.provenance.settings.items():
+                if name in settings and to_public_json(value, PublicPaths([])) == settings[name]:
+                    settings[name] = value
+            provenance = replace(self.provenance, settings=settings)
+            if provenance.model_label == feature_set.provenance.model_label:
+                return replace(self, provenance=provenance)
+        return self
+
     def check_features(self, feature_set: FeatureSet) -> None:
         """Raise OutputError unless all videos were extracted like the training videos."""
         feature_set.check_one_kind()
@@ -83,9 +95,8 @@ class Classifier:
             )
 
     def save(self, location: str | os.PathLike[str], guard: WriteGuard | None = None) -> None:
-        provenance = self.provenance.as_json()
-        # A classifier is passed on, and checkpoints are compared by their hashes, so their folders are left out.
-        provenance["weights"] = to_public_json(provenance["weights"], PublicPaths([]))
+        # A classifier is passed on, so it names files and folders without the folders above them.
+        provenance = to_public_json(self.provenance.as_json(), PublicPaths([]))
         description = {name: value for name, value in vars(self).items() if name != "parameters"} | {
             "version": FILE_VERSION,
             "method": next(name for name, kind in METHODS.items() if isinstance(self.method, kind)),

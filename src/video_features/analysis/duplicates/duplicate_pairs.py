@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import astuple, dataclass
+from dataclasses import astuple, dataclass, field
 from pathlib import PurePath
 from typing import Any
 
@@ -21,6 +21,8 @@ REPORT_FORMATS = ("csv", "parquet")
 # The columns of the table of pairs, in the order of the fields of `Pair`.
 PAIR_RANGE = ("video", "start", "end")
 PAIR_COLUMNS = {"twin": str, "twin_start": float, "twin_end": float, "similarity": float, "group": int}
+# What was compared: the `SavedOutput.digest` and the output folder of the duplicate and of its original.
+EVIDENCE_COLUMNS = dict.fromkeys(("digest", "twin_digest", "folder", "twin_folder"), str)
 KEEP_FILE = "keep.csv"
 KEEP_COLUMNS = ("id",)
 
@@ -96,6 +98,7 @@ class Duplicates:
     warnings: tuple[str, ...]
     videos: tuple[int, int] = (0, 0)
     shots: int | None = None
+    _evidence: tuple[tuple[str, ...], ...] = field(default=(), compare=False)  # the EVIDENCE_COLUMNS of each pair
 
     def __post_init__(self) -> None:
         make_plain(self, "warnings")
@@ -117,7 +120,7 @@ class Duplicates:
     def as_json(self) -> dict[str, Any]:
         """Return the result as a JSON-serializable dict."""
         return {
-            **vars(self),
+            **{name: value for name, value in vars(self).items() if name != "_evidence"},
             "warnings": tuple(map(render, self.warnings)),
             "samples": [{**vars(sample), "pairs": _to_dicts(sample.pairs)} for sample in self.samples],
             "pairs": _to_dicts(self.pairs),
@@ -143,10 +146,13 @@ def open_report_folder(root: PathLike, format: str, guard: WriteGuard) -> OwnedF
 def write_report(result: Duplicates, folder: OwnedFiles[WrittenFile], format: str) -> tuple[str, ...]:
     """Write the table of pairs and the keep list, and return their locations."""
     pairs_file = f"pairs.{format}"
-    pairs = (SegmentRow(pair.path, pair.start_seconds, pair.end_seconds, pair.to_columns()) for pair in result.pairs)
+    pairs = []
+    for pair, evidence in zip(result.pairs, result._evidence, strict=True):
+        cells = pair.to_columns() | dict(zip(EVIDENCE_COLUMNS, evidence, strict=True))
+        pairs.append(SegmentRow(pair.path, pair.start_seconds, pair.end_seconds, cells))
     kept = (SegmentRow(video.path, video.start_seconds, video.end_seconds, {"id": video.id}) for video in result.keep)
     with folder.write(KEEP_FILE) as keep_path, folder.write(pairs_file) as pairs_path:
-        write_segments(pairs, pairs_path, PAIR_COLUMNS, format=format, range_names=PAIR_RANGE)
+        write_segments(pairs, pairs_path, PAIR_COLUMNS | EVIDENCE_COLUMNS, format=format, range_names=PAIR_RANGE)
         write_segments(kept, keep_path, KEEP_COLUMNS, format="csv")
     return tuple(display_location(folder.storage.location(name)) for name in (pairs_file, KEEP_FILE))
 

@@ -7,6 +7,8 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import cache
+from operator import attrgetter
 from os import PathLike, fspath
 from pathlib import PurePosixPath, PureWindowsPath
 from typing import Literal
@@ -15,14 +17,15 @@ import numpy as np
 
 from ..._utils.data_frames import COLUMN_HINT, reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
-from ...errors import SettingsError, VideoFeaturesError, pluralize, short_repr
+from ...errors import OutputError, SettingsError, VideoFeaturesError, pluralize, short_repr
 from ...media.video_spec import Video
 from ...messages import Message, Setting
 from ...outputs.formats import find_dataset_format
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet, describe_default_key, get_single_feature_set
 from ...outputs.readers.guard_inputs import folder_inputs
-from ...outputs.readers.index import load_index
+from ...outputs.readers.index import OutputIndex, load_index
+from ...outputs.readers.replaced_videos import ReplacedVideos
 from ...results.vectors import Vectors
 from ...settings import unknown_name_message
 from ...settings.parsing import check_not_empty
@@ -186,7 +189,18 @@ def find_duplicates_in(
         warnings=tuple(warnings),
         videos=(len(feature_set.videos), len(against_videos)),
         shots=sum(video.num_steps for video in feature_set.videos) if by_shot else None,
+        _evidence=tuple(_iter_evidence(matches, videos, feature_set.root, (against or feature_set).root)),
     )
+
+
+def _iter_evidence(
+    matches: Sequence[Match], videos: Sequence[StoredVideo], root: Location, original_root: Location
+) -> Iterator[tuple[str, ...]]:
+    """Yield the `EVIDENCE_COLUMNS`, in the order of `_to_pairs`."""
+    folders = [display_location(canonical_location(str(one))) for one in (root, original_root)]
+    get_digest = cache(attrgetter("digest"))  # an output may have many shots and many duplicates
+    for match in sorted(matches, key=lambda match: match.original):
+        yield get_digest(videos[match.video].output), get_digest(videos[match.original].output), *folders
 
 
 def _get_blank_embeddings(feature_set: FeatureSet, key: str, warnings: list[str], *, with_flat: bool) -> Vectors:
@@ -236,9 +250,8 @@ def _open_sets(
     index = load_index(path).without_stray_arrays()
     checked_sets = index.select_embeddings(feature, key)
     index.warn_about_missing()
-    index.warn_about_changed()
     if against is None:
-        return get_single_feature_set(checked_sets), None
+        return _drop_replaced(index, get_single_feature_set(checked_sets)), None
     check_not_empty(Setting("against"), fspath(against))
     other_index = load_index(against).without_stray_arrays()
     against_sets = other_index.select_embeddings(feature, key)
@@ -246,7 +259,17 @@ def _open_sets(
     # If a folder has several models, prefer the model that both folders have.
     checked_set = get_single_feature_set(checked_sets, among=against_sets)
     against_set = get_single_feature_set(against_sets, among=checked_sets)
-    return checked_set, against_set
+    return _drop_replaced(index, checked_set), _drop_replaced(other_index, against_set)
+
+
+def _drop_replaced(index: OutputIndex, feature_set: FeatureSet) -> FeatureSet:
+    """Leave out the videos whose features describe former content. Raises OutputError if no video remains."""
+    replaced = ReplacedVideos(index, expects_all=True)
+    current = replaced.drop(feature_set.videos)
+    replaced.warn("neither compared nor in the keep list")
+    if not current:
+        raise OutputError(f"{index.name}: all videos have changed since extraction; run `extract --overwrite` on them")
+    return replace(feature_set, videos=current)
 
 
 def _describe_omissions(checked: FeatureSet, against: FeatureSet | None, videos: list[StoredVideo]) -> Iterator[str]:

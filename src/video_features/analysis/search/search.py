@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,6 +17,7 @@ from ...errors import OutputError, SettingsError, escape_unprintable
 from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, load_index
+from ...outputs.readers.replaced_videos import ReplacedVideos
 from ...outputs.segments import SegmentTable, check_segment_path, protect_inputs, save_segments
 from ...results.vectors import BOX, Vectors
 from ...settings import unknown_name_message
@@ -53,7 +54,6 @@ from .query_parsing import (
     read_queries,
 )
 from .ranking import SearchHit, rank_hits
-from .replaced_videos import ReplacedVideos
 from .spoken_words import TEXT_CHUNK, compile_phrase, find_phrase_in_all, load_folded_text
 from .video_ranking import MEAN_CHUNK, cache_mean, rank_videos
 
@@ -236,6 +236,17 @@ def _warn_about_unmatched(queries: Sequence[Query], rows: dict[Query, list[Hit]]
         log.warning("no hits for %s", ", ".join(f'"{escape_unprintable(label)}"' for label in unmatched))
 
 
+def _drop_replaced(replaced: ReplacedVideos, hits: Iterable[SearchHit], models: Container[str]) -> Iterator[SearchHit]:
+    """Yield the hits that still point at their footage. `models` are the labels of the searched models."""
+    for hit in hits:
+        if hit.source is None:
+            searched = [item for item in hit.video.features if item.is_chosen and item.model in models]
+        else:
+            searched = [hit.source]
+        if not any(replaced.includes(item.output) for item in searched):
+            yield hit
+
+
 def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Options) -> dict[Query, list[Hit]]:
     """Return the hits of each query. Warns about failed and missing videos, and about replaced ones, which get none."""
     check_outputs(items)
@@ -259,7 +270,7 @@ def _search_folder(items: FolderItems, queries: Sequence[Query], options: _Optio
             hits_by_query.update(_search_embeddings(index, selected, embedded, cache, options, replaced))
     index.warn_about_unfinished(searched_models)
     index.warn_about_missing()
-    replaced.warn()
+    replaced.warn("not searched")
     return hits_by_query
 
 
@@ -277,7 +288,9 @@ def _search_transcripts(
     add_to_cache = partial(load_folded_text, cache=cache)
     readable = _index_readable(index.root, outputs, uncached, add_to_cache, options.progress)
     for query, pattern in zip(queries, patterns, strict=True):
-        found = replaced.drop_hits(find_phrase_in_all(readable, pattern, cache), {saved.model for saved in outputs})
+        found = _drop_replaced(
+            replaced, find_phrase_in_all(readable, pattern, cache), {saved.model for saved in outputs}
+        )
         hits = islice((hit for hit in found if hit.score >= options.min_score), options.top)
         yield query, [_to_said_row(query, rank, hit, options) for rank, hit in enumerate(hits, 1)]
 
@@ -310,7 +323,7 @@ def _search_embeddings(
     outputs = [ListedOutput(space.items, position, cache) for position in space.positions]
     for query, ranked in zip(queries, _rank(index, outputs, vectors, cache, options), strict=True):
         good_enough = takewhile(lambda hit: hit.score >= options.min_score, ranked)
-        hits = islice(replaced.drop_hits(good_enough, {space.first.model}), options.top or DEFAULT_TOP)
+        hits = islice(_drop_replaced(replaced, good_enough, {space.first.model}), options.top or DEFAULT_TOP)
         if isinstance(query, TextQuery) and to_probability is not None:
             yield query, _to_probable_rows(query, hits, to_probability, options)
         else:

@@ -15,6 +15,7 @@ from ...media.timeline.segments import is_empty_range
 from ...messages import Hint, Message, name_choices, shell_quote
 from ...model_info.feature_traits import get_traits
 from ...outputs.readers.index import OutputIndex
+from ...outputs.readers.replaced_videos import ReplacedVideos
 from ...outputs.readers.videos.saved_videos import SavedVideo
 from ...outputs.segments import SegmentRow, SegmentTable
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
@@ -158,16 +159,19 @@ class TableBuilder:
         """Yield one row per given segment, per video, or per time step of the feature `_rows_label`."""
         self._run.index.warn_about_unfinished(self._run.reported_labels)
         self._run.index.warn_about_missing()
-        self._run.index.warn_about_changed()
+        replaced = ReplacedVideos(self._run.index, expects_all=True)
         if self._segments is not None:
-            yield from self._annotate_segments(self._segments, progress)
-            return
-        for saved in with_progress_bar(self._run.index.videos, "Videos", progress):
-            video = LoadedVideo(saved)
-            if self._rows_label is None:
-                yield from self._iter_video_row(video)
-            else:
-                yield from self._iter_step_rows(video, self._rows_label)
+            yield from self._annotate_segments(self._segments, replaced, progress)
+        else:
+            for saved in with_progress_bar(self._run.index.videos, "Videos", progress):
+                video = _open_unless_replaced(saved, replaced)
+                if video is None:
+                    continue
+                if self._rows_label is None:
+                    yield from self._iter_video_row(video)
+                else:
+                    yield from self._iter_step_rows(video, self._rows_label)
+        replaced.warn("left out")
 
     def _iter_video_row(self, video: LoadedVideo) -> Iterator[SegmentRow]:
         segment = video.saved_video.segment
@@ -190,17 +194,23 @@ class TableBuilder:
             else:
                 yield SegmentRow(video.saved_video.path, round(start, 6), round(end, 6), cells)
 
-    def _annotate_segments(self, segments: SegmentTable, progress: bool) -> list[SegmentRow]:
+    def _annotate_segments(self, segments: SegmentTable, replaced: ReplacedVideos, progress: bool) -> list[SegmentRow]:
         """Add the computed columns to the user's rows.
 
         Rows are processed by video, but returned in their given order.
         """
         rows = [_rename_columns(row, self._user_column_names) for row in segments]
+        left_out = set[int]()
         for saved, numbers in with_progress_bar(_assign_rows(self._run.index, rows).items(), "Videos", progress):
-            annotated = self._annotate(LoadedVideo(saved), [rows[number] for number in numbers])
+            video = _open_unless_replaced(saved, replaced)
+            if video is None:
+                left_out.update(numbers)
+                continue
+            annotated = self._annotate(video, [rows[number] for number in numbers])
             for number, row in zip(numbers, annotated, strict=True):
                 rows[number] = row
-        return [replace(row, columns=dict.fromkeys(self.columns) | dict(row.columns)) for row in rows]
+        kept = (row for number, row in enumerate(rows) if number not in left_out)
+        return [replace(row, columns=dict.fromkeys(self.columns) | dict(row.columns)) for row in kept]
 
     def _annotate(self, video: LoadedVideo, rows: Sequence[SegmentRow]) -> Iterator[SegmentRow]:
         """Add the computed columns to rows of one video. Time beyond the end of the video is ignored."""
@@ -219,6 +229,14 @@ class TableBuilder:
             columns.update(dict.fromkeys(group.types, [None] * len(ranges.starts)))
             columns.update(group.compute(video, ranges))
         return (dict(zip(columns, cells, strict=True)) for cells in zip(*columns.values(), strict=True))
+
+
+def _open_unless_replaced(video: SavedVideo, replaced: ReplacedVideos) -> LoadedVideo | None:
+    """Return a video with the outputs that describe its file, or None if all of them describe former content."""
+    current = {label: output for label, output in video.outputs.items() if not replaced.includes(output)}
+    if not current:
+        return None
+    return LoadedVideo(video if len(current) == len(video.outputs) else replace(video, outputs=current))
 
 
 def _rename_columns(row: SegmentRow, names: dict[str, str]) -> SegmentRow:

@@ -24,7 +24,8 @@ from ...errors import MediaError, escape_unprintable, pluralize
 from ...media.archives.archive import open_archive
 from ...media.file_kinds import AUDIO_SUFFIXES, IMAGE_SUFFIXES, VIDEO_SUFFIXES
 from ...media.video_spec import Video
-from ...outputs.readers.videos.saved_videos import get_fingerprint, split_path
+from ...outputs.readers.videos.relation import get_fingerprint
+from ...outputs.readers.videos.saved_videos import split_path
 from ...outputs.readers.videos.video_names import VideoNames, describe_file
 from ...storage.paths.locations import absolute_path, is_remote
 from ...storage.paths.member_paths import (

@@ -28,7 +28,6 @@ from ...results.transcript import Phrase, get_words, make_phrase, split_cues, sp
 from ...results.vectors import CAPTION, SHOTS, SPEECH, TRUNCATED_MEASURE
 from ...settings import unknown_name_message
 from ...storage import Storage
-from ...storage.atomic_write import remove_stale_temporaries
 from ...storage.journal import WrittenFile
 from ...storage.owned_files import OwnedFiles
 from ...storage.paths.locations import Location, display_location
@@ -39,6 +38,7 @@ from ..comparison.policies import INTERCHANGE
 from ..formats import SEGMENT_FORMATS, SUBTITLE_FORMATS, TABLE_FORMATS, TEXT_FORMATS, TIMELINE_FORMATS
 from ..readers.base import SavedOutput
 from ..readers.feature_set import name_text_models, report_other_texts
+from ..readers.replaced_videos import ReplacedVideos
 from ..readers.videos.saved_videos import get_file_key
 from ..segments import SegmentRow, render_segments, write_segments
 from ..segments.edl import MAX_EDL_EVENTS, render_edls
@@ -110,6 +110,7 @@ def export_segments(
     format: str,
     target: Location,
     guard: WriteGuard,
+    replaced: ReplacedVideos,
     *,
     per: str | None,
     overwrite: bool,
@@ -127,7 +128,7 @@ def export_segments(
     with_texts = _choose_model_texts(all_outputs, outputs, feature) if _takes_model_texts(format, per) else []
     if not outputs and not with_texts:
         raise _nothing_to_export_error(format, per, features, feature)
-    start = partial(_start_export, format=format, target=target, guard=guard, overwrite=overwrite)
+    start = partial(_start_export, format=format, target=target, guard=guard, replaced=replaced, overwrite=overwrite)
     if not with_texts:
         return start(outputs, units)
     name = with_texts[0].feature
@@ -152,6 +153,7 @@ def _start_export(
     format: str,
     target: Location,
     guard: WriteGuard,
+    replaced: ReplacedVideos,
     overwrite: bool,
 ) -> Iterator[Outcome]:
     """Check that the outputs can be exported, and return an iterator that writes their files."""
@@ -161,8 +163,9 @@ def _start_export(
         saved_features = {output.feature for output in outputs}
         units = [unit for unit in units if unit.feature in saved_features]
         folder.check(*(f"{unit.name}.{format}" for unit in units))
-        return _write_tables(outputs, units, format, folder)
+        return _write_tables(replaced.drop(outputs), units, format, folder)
     groups = _group_by(outputs, lambda output: _name_text_file(output, target) if format == "txt" else output.name)
+    groups = {stem: replaced.drop(group) for stem, group in groups.items()}
     if format not in TEXT_FORMATS:
         return _write_video_files(groups, units[0], format, folder)
     if format == "txt":
@@ -328,12 +331,18 @@ def _write_tables(
 def _write_video_files(
     outputs_by_stem: Mapping[str, Sequence[SavedOutput]], unit: _Unit, format: str, folder: OwnedFiles[WrittenFile]
 ) -> Iterator[Outcome]:
-    """Write separate subtitle, text or timeline files for each video, and yield each output's outcome."""
-    paths = (folder.storage.local_path(f"{stem}.{format}") for stem in outputs_by_stem)
-    remove_stale_temporaries(*filter(None, paths))
+    """Write separate subtitle, text or timeline files for each video, and yield each output's outcome.
+
+    A stem without outputs is that of a replaced video. Its file from an earlier export is removed, unless it is edited.
+    """
     cut_off = CutOffCaptions()
     with closing(folder):
         for stem, group in outputs_by_stem.items():
+            folder.remove_temporaries(f"{stem}.{format}")
+            if not group:
+                with log_and_ignore(OutputError, log, "Cannot remove the file of %s", stem):
+                    folder.remove_if_ours(f"{stem}.{format}")
+                continue
             errors: dict[SavedOutput, VideoFeaturesError] = {}  # filled by `_load_rows`
             rows = _load_rows(group, unit, errors)
             names: list[str] = []

@@ -38,7 +38,8 @@ from .videos.expected_videos import RunGroup, list_run_groups
 from .videos.name_origins import find_output_root
 from .videos.output_listing import OutputListing
 from .videos.project_copies import find_deleted_from_copy
-from .videos.saved_videos import FileState, SavedVideo, get_fingerprint, locate_video
+from .videos.relation import get_fingerprint
+from .videos.saved_videos import SavedVideo, locate_video
 from .videos.video_names import Match, VideoNames, list_lookup_names
 
 log = logging.getLogger(__name__)
@@ -442,14 +443,12 @@ class OutputIndex:
                 escape_unprintable(originals[min(originals)]),
             )
 
-    def warn_about_changed(self, videos: Collection[SavedVideo] | None = None) -> None:
-        """Log one warning if videos have changed since extraction.
+    def warn_about_changed(self) -> None:
+        """Log one warning if a quick check shows that videos have changed since extraction.
 
-        By default, all videos get a quick check. The given `videos` are hashed in full if their modification time
-        differs.
+        This is for results that consist of the features. One that points at the files uses `ReplacedVideos`.
         """
-        candidates = self.listing.iter_possibly_changed_videos() if videos is None else videos
-        changed = (video.find_changed_path(in_full=videos is not None) for video in candidates)
+        changed = (video.find_changed_path(in_full=False) for video in self.listing.iter_possibly_changed_videos())
         paths = {path for path in changed if path is not None}
         if paths:
             log.warning(CHANGED_WARNING, describe_paths(paths))
@@ -529,7 +528,7 @@ def warn_if_changed(output: SavedOutput) -> None:
     """Warn if an output's video has changed. Warns only once, because a program may load it in every epoch."""
     if output.stored_metadata is not None:
         location = locate_video(output.stored_metadata.source, output.local_folder, in_full=False)
-        if location.state is FileState.REPLACED:
+        if location.relation.may_have_changed:
             _warn_once(CHANGED_WARNING % location.path)
 
 

@@ -42,6 +42,7 @@ from ...settings.shared import Effect
 from ...storage.paths.locations import display_location, is_remote
 from .folder_refusal import explain_refusal
 from .folder_survey import DifferingOutput, FolderSurvey, ModelFolder, is_finished
+from .missing_namesakes import iter_missing_namesakes
 from .run_inputs import RunInputs
 from .settings_check import SettingsCheck
 from .update_decision import UpdateDecider, Verb
@@ -70,7 +71,7 @@ class FolderGuard:
 
     Args:
         inputs: None if the list of videos is streamed.
-        read_ahead: Reads a streamed list to its end. It is called only if `overwrite` has outputs to set aside.
+        read_ahead: Reads a streamed list to its end. It is called only if `overwrite` may have outputs to set aside.
     """
 
     def __init__(
@@ -102,7 +103,7 @@ class FolderGuard:
         try:
             findings = self._survey(is_first=True)
             if findings.is_mixing and self._run.overwrite and self._read_ahead is not None:
-                self._inputs = self._read_ahead()
+                self._get_inputs()
             self._refuse_unless_replaceable(findings)
         except OutputError:
             if self._only_skips():
@@ -208,10 +209,27 @@ class FolderGuard:
         try:
             models = [self._list_model(extractor, survey, is_first=is_first) for extractor in self._context.extractors]
             differing = survey.find_differing(models)
+            if self._run.overwrite:
+                differing += self._find_missing_namesakes(models, {one.output for one in differing})
         finally:
             self._decider.verdicts.save()
         leftovers = {model: self._list_leftovers(model, differing) for model in models}
         return _Findings(models, differing, leftovers)
+
+    def _find_missing_namesakes(self, models: Sequence[ModelFolder], found: set[SavedOutput]) -> list[DifferingOutput]:
+        reason = Message("belongs to a missing video, whose name another video takes")
+        namesakes = []
+        for model in models:
+            outputs = (output for output in model.with_metadata if is_finished(output) and output not in found)
+            for output in iter_missing_namesakes(outputs, self._get_inputs, self._decider):
+                namesakes.append(DifferingOutput(model, output, reason))
+        return namesakes
+
+    def _get_inputs(self) -> RunInputs:
+        if self._inputs is None:
+            assert self._read_ahead is not None
+            self._inputs = self._read_ahead()
+        return self._inputs
 
     def _create_model(self, extractor: ExtractorCore, outputs: Sequence[SavedOutput]) -> ModelFolder:
         own = self._decider.settings_checks[extractor.name]

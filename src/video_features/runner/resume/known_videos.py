@@ -12,11 +12,11 @@ from pathlib import Path
 
 from ...errors import OutputError, VideoFeaturesError, is_access_error, iter_causes
 from ...inputs.tasks import Task
-from ...media.identification.fingerprint import Content, is_same_content
+from ...media.identification.fingerprint import Content
 from ...media.timeline.segments import Segment
 from ...messages import Hint, either
 from ...models import registry
-from ...outputs.file_names import DIGEST_DIGITS
+from ...outputs.file_names import DIGEST_DIGITS, get_model_folder
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.caching.catalog_entry import CatalogEntry, get_segment_key
@@ -24,9 +24,11 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.layouts.discovery import is_folder, list_outputs
 from ...outputs.readers.layouts.sidecar_outputs import UnreadableSidecarError
 from ...outputs.readers.videos.name_origins import get_relative_location, is_users_copy
-from ...outputs.readers.videos.saved_videos import FileState, SavedSource, SavedVideo
+from ...outputs.readers.videos.relation import Relation, compare_contents
+from ...outputs.readers.videos.saved_videos import SavedSource, SavedVideo
 from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
+from ...storage.paths.locations import is_http_url
 from ...storage.paths.spellings import StoredSpellings, fold_name
 
 log = logging.getLogger(__name__)
@@ -182,6 +184,13 @@ class KnownVideos:
         exact = [source for source in sources if source.path == path]
         return exact or [source for source in sources if self._spellings.is_same_path(source.path, path)]
 
+    def list_former_paths(self, task: Task) -> list[str]:
+        """Return the paths from which the task's video has moved, according to all of its outputs."""
+        videos = self._get_nearby_sources(task.fingerprint.identity.address).video_by_source
+        sources = [source for source in self.list_sources_at(task) if not source.is_gone and source in videos]
+        former = (other for source in sources for other in videos[source].sources if other.is_former)
+        return [path for source in former for path in source.metadata.known_paths]
+
     def list_unchanged_names(self, task: Task) -> list[str]:
         """Return the names of the outputs that recorded the task's path, file size, mtime and time range."""
         assert task.identity is not None
@@ -225,16 +234,23 @@ class KnownVideos:
         Returns None if the path also has outputs named `a`. With `only_if_changed`, only the outputs of a file that has
         since been replaced count.
         """
-        # Skip remote files, files whose name is fixed by an ID or `input_root`, and tasks that have fallback names.
-        if not task.is_local or task.video.id is not None or task.spare_names or self._run.input_root is not None:
+        # An ID or `input_root` fixes the name, and a task with fallback names has been given its existing name.
+        if task.identity is None or task.video.id is not None or task.spare_names or self._run.input_root is not None:
+            return None
+        # Only their names identify arrays and HTTP URLs. A streamed list of URLs is run without listing the folder.
+        if not task.is_local and (task.video.is_in_memory or is_http_url(task.video.path) or self._run.streams_list):
             return None
         if self._run.overwrite:  # without its longer name, the video would replace the outputs of a namesake
             self.check_complete()
         # The videos that were extracted from this path, except for videos that have since moved away.
         sources = [source for source in self.list_sources_at(task) if not source.is_former]
         if only_if_changed:
-            sources = [source for source in sources if source.verified_state is FileState.REPLACED]
-        names = [output.name for source in sources for output in source.outputs if not is_users_copy(output)]
+            sources = [source for source in sources if source.verified_relation.may_have_changed]
+        outputs = [output for source in sources for output in source.outputs if not is_users_copy(output)]
+        of_own_models = [output for output in outputs if get_model_folder(output.provenance) in self._model_folders]
+        names = [output.name for output in of_own_models or outputs]
+        if not names and not only_if_changed:
+            names = self.list_names_copied_with(task)
         if task.name in names:
             return None
         # Match the task's name with optional parent folders, file suffix and hash, as `OutputNames` adds them.
@@ -249,7 +265,8 @@ class KnownVideos:
         if not self.list_outputs().listing.lookup.find_sample(fingerprint.sample_digest):
             return None
         for source in self.list_sources_at(task):  # the videos that were extracted from the task's path
-            if source.path != fingerprint.identity.address and is_same_content(source.metadata, fingerprint):
+            is_respelled = source.path != fingerprint.identity.address
+            if is_respelled and compare_contents(source.metadata, fingerprint) is Relation.SAME:
                 # Only the letter case has changed. On a case-insensitive file system, the old path still exists.
                 return source
             is_recorded_here = source.metadata.path == fingerprint.identity.address
@@ -360,8 +377,10 @@ class _SourceTables:
     def __init__(self, videos: Iterable[SavedVideo]) -> None:
         self.by_path = defaultdict[tuple[str, Segment | None], list[SavedSource]](list)
         self.by_name = defaultdict[str, list[tuple[str, SavedSource]]](list)
+        self.video_by_source: dict[SavedSource, SavedVideo] = {}
         for video in videos:
             for source in video.sources:
+                self.video_by_source[source] = video
                 self.by_path[fold_name(source.path), source.metadata.segment].append(source)
                 for name in {output.name for output in source.outputs}:
                     self.by_name[name.casefold()].append((name, source))

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
+import os
 import posixpath
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -13,13 +14,14 @@ from pathlib import Path, PurePosixPath, PureWindowsPath
 
 from ...errors import escape_unprintable
 from ...inputs.tasks import Task, get_output_name, list_member_names
-from ...media.identification.fingerprint import is_same_content
+from ...media.identification.identity import get_stem
 from ...media.sources.image_folders import is_series_path
 from ...media.sources.image_series import NUMBER_FIELD
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either
 from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names, qualify_name
 from ...outputs.readers.videos.name_origins import find_given_id
+from ...outputs.readers.videos.relation import Relation, compare_contents
 from ...outputs.readers.videos.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.atomic_write import short_hash
@@ -46,6 +48,7 @@ class OutputNames:
         folders: The folders among the run's inputs.
         videos: The run's videos, used to detect repeated file names. An iterator is ignored, so as not to consume it.
         is_list: Whether the videos come from a list file, in which file names may repeat across folders.
+        may_qualify: Whether other inputs are named as in a list file, if their file names repeat across folders.
         warns: Whether to warn, once, if a video from a list file gets a longer name because its own name is taken.
     """
 
@@ -57,6 +60,7 @@ class OutputNames:
         videos: Iterable[Video] = (),
         *,
         is_list: bool = False,
+        may_qualify: bool = True,
         warns: bool = False,
     ) -> None:
         self._known = known
@@ -64,10 +68,24 @@ class OutputNames:
         self._folders = folders
         self._videos = videos if isinstance(videos, Sequence) else ()
         self._warns = warns
-        # Videos from a list file get longer names if their file names collide. This is not done for a streamed list, or
-        # with `input_root`, where the relative path is already the name.
-        self._may_lengthen_names = is_list and not run.streams_list and run.input_root is None
+        # A streamed list cannot be searched for repeats. With `input_root`, the relative path is already the name.
+        self._may_lengthen_names = False
+        if not run.streams_list and run.input_root is None:
+            self._may_lengthen_names = is_list or (may_qualify and self._has_namesakes())
         self._assigned_names = set[str]()
+
+    def _has_namesakes(self) -> bool:
+        """Return whether files in different folders would get one name, which `recursive` does not already prevent."""
+        by_name = defaultdict[str, list[Video]](list)
+        for video in self._videos:
+            by_name[video.named(get_stem(os.path.basename(video.path)))].append(video)  # noqa: PTH119  # a Path is slower
+        for videos in by_name.values():
+            files = list(filter(_is_named_after_file, videos)) if len(videos) > 1 else []
+            if self._run.recursive and all(self._find_parent(video.path) is not None for video in files):
+                continue
+            if len({_split_folder(canonical_location(video.path)) for video in files}) > 1:
+                return True
+        return False
 
     def choose_name(self, task: Task) -> Task:
         """Return the task with the name of its existing outputs, or else with the first free candidate name.
@@ -140,10 +158,7 @@ class OutputNames:
 
     @cached_property
     def _listed_files(self) -> list[Video]:
-        """The listed videos that are named after their files."""
-        videos = [video for video in self._videos if video.id is None and not video.is_in_memory]
-        videos = [video for video in videos if not is_http_url(video.path) and not is_series_path(video.path)]
-        return [video for video in videos if get_holding_file(video.path) == video.path]
+        return list(filter(_is_named_after_file, self._videos))
 
     @cached_property
     def _num_common_folders(self) -> int:
@@ -317,10 +332,11 @@ class OutputNames:
         if not holders:
             return not any(map(self._known.list_holders, get_colliding_names(folded)))
         # A name that has outputs is available only to the same video, after it was moved or copied.
-        return all(
-            stored_name == name and self._may_leave_name(source) and _may_have_content(task, source)
-            for stored_name, source in holders
-        )
+        if not all(stored_name == name and self._may_leave_name(source) for stored_name, source in holders):
+            return False
+        # If the file cannot be read now, the update decision checks it again.
+        relations = (compare_contents(source.metadata, task.fingerprint) for _, source in holders)
+        return all(relation in (Relation.SAME, Relation.UNKNOWN) for relation in relations)
 
     def _may_leave_name(self, source: SavedSource) -> bool:
         """Return whether a copy may take over a source's output name: the source is gone, or outside the inputs.
@@ -334,11 +350,12 @@ class OutputNames:
         return [folder.resolve() for folder in self._folders if isinstance(folder, Path)]
 
 
+def _is_named_after_file(video: Video) -> bool:
+    if video.id is not None or video.is_in_memory or is_http_url(video.path) or is_series_path(video.path):
+        return False
+    return get_holding_file(video.path) == video.path
+
+
 def _split_folder(address: str) -> tuple[str, ...]:
     """Return the folders of a path or URL that `qualify_name` can use."""
     return PureWindowsPath(address).parts[1:-1]
-
-
-def _may_have_content(task: Task, source: SavedSource) -> bool:
-    """Return whether a task's file has a source's content, or cannot be read now. The update decision checks again."""
-    return is_same_content(source.metadata, task.fingerprint) or task.fingerprint.error is not None

@@ -18,10 +18,10 @@ from ...outputs.base import write_copy
 from ...outputs.file_names import OutputPaths
 from ...outputs.kind_marker import FolderTakenError
 from ...outputs.provenance import OutputMetadata, SourceMetadata
+from ...outputs.readers.videos.relation import Relation
 from ...results import Outcome
 from ...results.vectors import SEGMENTING_FEATURES
 from ..run_context import RunContext
-from .conflicts import SourceMatch
 from .update_decision import Action, Decision, UpdateDecider, Verb
 
 log = logging.getLogger(__name__)
@@ -84,7 +84,7 @@ class OutputUpdater:
         assert action.output is not None
         metadata = OutputMetadata.from_json(action.output.features.record)
         source = metadata.source
-        if action.match is not SourceMatch.SAME:
+        if action.match is not Relation.SAME:
             source = self._describe_source(task, metadata, source.known_paths)
         self._sink.update_source(task.name, self._context.provenance[name], source)
         updated = self._decider.look_up(task).actions[name]

@@ -19,13 +19,8 @@ from ...media.file_kinds import IMAGE_SUFFIXES
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import get_relative_location
-from ...outputs.readers.videos.saved_videos import (
-    FileState,
-    SavedSource,
-    get_file_state,
-    get_fingerprint,
-    split_path,
-)
+from ...outputs.readers.videos.relation import get_fingerprint, relate
+from ...outputs.readers.videos.saved_videos import SavedSource, split_path
 from ...settings import RunSettings
 from ...storage.paths.locations import Location, is_system_file
 from ...storage.paths.member_paths import get_holding_file, is_archive, split_member_path, without_later_parts
@@ -47,11 +42,11 @@ def is_file_gone(source: SavedSource) -> bool:
     # Never prune a member of an archive that still exists: the archive may be only partly copied.
     if member is not None and os.path.lexists(member.archive):
         return False
-    state = get_file_state(source.path, source.metadata)
-    if state is FileState.PRESENT:
+    relation = relate(source.metadata, source.path, in_full=False)
+    if relation.has_same_content:
         # On a case-insensitive file system, the old path still opens a file whose name has only changed case.
         return source.is_former and StoredSpellings().get(source.path) != source.path
-    return state is not FileState.UNKNOWN
+    return relation.is_gone
 
 
 def has_left_its_folder(source: SavedSource) -> bool:

@@ -11,7 +11,7 @@ from ...storage import open_storage
 from ...storage.paths.locations import Location
 from .known_videos import open_run_index
 from .prune_scope import PruneScope
-from .update_decision import Removal, decide_removals
+from .removals import Removal, decide_removals
 
 
 def decide_replaced_removals(

@@ -14,13 +14,12 @@ from ...errors import MediaError
 from ...inputs.tasks import ArchiveTasks, Task, iter_tasks
 from ...media import identify
 from ...media.file_kinds import VIDEO_SUFFIXES
-from ...media.identification.fingerprint import may_be_same_content
 from ...media.video_spec import Video
 from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
-from ...outputs.readers.videos.saved_videos import FileState, locate_video
+from ...outputs.readers.videos.relation import relate
+from ...outputs.readers.videos.saved_videos import locate_video
 from ...settings import RunSettings
-from ...storage.file_versions import is_unchanged
 from ...storage.paths.locations import Location, is_redacted, is_remote
 from ...storage.paths.member_paths import get_holding_file
 
@@ -83,7 +82,7 @@ class RunInputs:
                 return False
         if not source.is_local:
             return is_remote(source.path) and self._may_be_online(source.path)  # an array is gone with its process
-        return location.unchanged_path is not None or location.state is FileState.REPLACED
+        return location.unchanged_path is not None or location.relation.may_have_changed
 
     @cached_property
     def _stems_beside_inputs(self) -> set[str]:
@@ -140,8 +139,4 @@ def _has_content(task: Task, source: SourceMetadata) -> bool:
         return False
     if not task.is_local:
         return task.identity.address == source.path and task.identity.size_bytes == source.size_bytes
-    if is_unchanged(task.identity, source) and task.identity.address == source.path:
-        return True
-    if source.sample_digest is None:  # legacy metadata
-        return is_unchanged(task.identity, source)
-    return may_be_same_content(source, task.fingerprint)
+    return relate(source, task.identity.address, task.fingerprint, in_full=False).has_same_content

@@ -22,12 +22,13 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.caching.catalog_entry import get_segment_key
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import may_have_default_name
-from ...outputs.readers.videos.saved_videos import SavedSource, get_fingerprint
+from ...outputs.readers.videos.relation import get_fingerprint
+from ...outputs.readers.videos.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.paths.locations import absolute_path, is_remote
 from ..run_context import RunContext
 from .prune_scope import PruneScope
-from .update_decision import Removal, add_replaceable_outputs
+from .removals import Removal, add_replaceable_outputs
 
 log = logging.getLogger(__name__)
 

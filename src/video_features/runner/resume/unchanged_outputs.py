@@ -1,7 +1,7 @@
 """The fast path of the update decision for unchanged videos, which make up nearly all of a rerun.
 
 The output folder's catalog caches the metadata of saved outputs, so checking an unchanged video costs one `stat` call
-per file. All other videos go through `decide_by_name`.
+per file. All other videos go through `WantedOutput`.
 """
 
 from __future__ import annotations

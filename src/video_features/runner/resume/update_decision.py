@@ -1,4 +1,4 @@
-"""The update decision: what a run does about one feature of one video, or about one saved output, and why.
+"""The update decision: what a run does about one feature of one video, and why.
 
     stored under the video's output name                   action      with `overwrite`
     -----------------------------------------------------  ----------  ----------------
@@ -20,12 +20,11 @@ whose values would differ in kind from the saved ones or, with `overwrite`, sets
 `counts_as` is the metadata that marks an edited version of a user's model as equivalent to an earlier version. "Cells"
 are the values that a model reads from the video's row in an input table.
 
-If a video's output name belongs to another video, the video takes its next candidate name, if there is any. EXTRACT
-becomes COPY if an output under another name has the video's SHA-256 and the run's settings. If a user's model may be
-random, only the video's own output from before a rename is copied. With a segment table, no output is ever
-copied. With `prune`, an output is removed if its video file is gone and no existing file needs the output.
-A rename never removes an output that the user has named or copied. In a copy of a project, an output belongs to the
-file at its relative path, and `prune` also removes the stale duplicates of the run's models and inputs.
+A video that has outputs under a longer name keeps that name. If its output name belongs to another video, it takes its
+next candidate name, if there is any. EXTRACT becomes COPY if an output under another name has the video's SHA-256 and
+the run's settings. If a user's model may be random, only the video's own output from before a rename is copied. With a
+segment table, no output is ever copied. In a copy of a project, an output belongs to the file at its relative path.
+`removals.py` has the rules of `prune`.
 
 Deciding changes nothing. `--dry-run` prints the actions, `status` counts them, and `extract` claims the output, decides
 again, and carries them out. These invariants hold:
@@ -40,10 +39,9 @@ again, and carries them out. These invariants hold:
 from __future__ import annotations
 
 import logging
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from enum import Enum
 from functools import cached_property, partial
 from pathlib import PurePath
@@ -61,8 +59,7 @@ from ...errors import (
 from ...extraction import ExtractorCore
 from ...inputs.row_columns import FILE_CELLS, add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
-from ...media.identification.fingerprint import Content, Fingerprint, may_be_same_content
-from ...media.video_spec import Video
+from ...media.identification.fingerprint import Content, Fingerprint
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult
 from ...outputs.comparison.decoding import OpenVideo
@@ -71,31 +68,26 @@ from ...outputs.comparison.explain import CONFLICT_HINTS
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance, SourceMetadata
-from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
-from ...outputs.readers.index import OutputIndex
-from ...outputs.readers.videos.name_origins import may_have_default_name
+from ...outputs.readers.videos.relation import Relation
 from ...outputs.readers.videos.saved_videos import (
-    FileState,
     SavedSource,
-    can_replace,
 )
 from ...outputs.sink_factory import create_sink
 from ...outputs.verdict_log import VerdictLog
 from ...results import Change, Features, Outcome
 from ...settings.reference_config import IGNORE_CLONE_HINT
-from ...storage.paths.locations import Location, display_location, is_remote, local_address, to_local_path
-from ...storage.paths.member_paths import get_holding_file
+from ...storage.paths.locations import display_location
 from ..corrections import DefectChecker, SharedSource, VideoProbe
 from ..run_context import RunContext
 from .bare_arrays import describe_other_inputs, find_foreign_setting, find_mismatch
 from .conflicts import (
-    SourceMatch,
+    NameClash,
     compare_sources,
     describe_source_conflict,
     find_displaced_video,
 )
-from .prune_scope import PruneScope
+from .known_videos import KnownVideos
 from .resume_options import RequestedSettings
 from .settings_check import SettingsCheck
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
@@ -107,7 +99,6 @@ SKIPPED_WITHOUT_METADATA = Message(
 )
 NO_OUTPUTS = "no outputs yet"
 NO_EXTRAS = ExtraFiles()
-SAME_CONTENT = (SourceMatch.SAME, SourceMatch.TOUCHED, SourceMatch.MOVED)
 
 
 class Verb(Enum):
@@ -125,7 +116,7 @@ class Action:
     Attributes:
         output: For SKIP and UPDATE, the video's own output. For COPY, the output named `original_name`.
         error: For CONFLICT, why the output must not be written.
-        match: How the video compares with the source of the stored output. None if nothing is stored.
+        match: The video's relation to the stored output, or whose output that is instead. None if nothing is stored.
         damage: The location and cause of the damage, if any was found.
         lacks_metadata: Whether the action refers to arrays without metadata.
         known_paths: For EXTRACT, the paths that the stored output has recorded for this video, oldest first.
@@ -137,7 +128,7 @@ class Action:
     reason: str
     output: SinkResult | None = None
     error: Exception | None = None
-    match: SourceMatch | None = None
+    match: Relation | NameClash | None = None
     original_name: str = ""
     damage: str | None = None
     lacks_metadata: bool = False
@@ -150,9 +141,17 @@ class Action:
         return cls(Verb.CONFLICT, to_message(error), error=error, **details)
 
     @property
+    def is_moved(self) -> bool:
+        return isinstance(self.match, Relation) and self.match.is_at_new_path
+
+    @property
+    def is_changed(self) -> bool:
+        return isinstance(self.match, Relation) and self.match.may_have_changed
+
+    @property
     def label(self) -> str:
         """The action's name in a dry run. An UPDATE of an unchanged video only edits metadata, and shows as a skip."""
-        is_only_linked = self.verb is Verb.UPDATE and self.match is SourceMatch.SAME
+        is_only_linked = self.verb is Verb.UPDATE and self.match is Relation.SAME
         return Verb.SKIP.value if is_only_linked else self.verb.value
 
     @property
@@ -181,21 +180,21 @@ class Decision:
     def has(self, verb: Verb) -> bool:
         return any(action.verb is verb for action in self.actions.values())
 
-    def has_match(self, match: SourceMatch) -> bool:
+    def has_match(self, match: Relation | NameClash) -> bool:
         return any(action.match is match for action in self.actions.values())
 
     def get_change(self, name: str) -> Change:
         """Return the `Outcome.change` for the extractor `name`: "new", "moved", "changed" or an empty string."""
         action = self.actions[name]
         if action.verb is Verb.UPDATE:
-            return "moved" if action.match is SourceMatch.MOVED else ""
+            return "moved" if action.is_moved else ""
         if action.verb in (Verb.SKIP, Verb.CONFLICT):
-            return "changed" if action.match is SourceMatch.CHANGED else ""
-        if self.origin is not None or self.has_match(SourceMatch.MOVED):
+            return "changed" if action.is_changed else ""
+        if self.origin is not None or any(one.is_moved for one in self.actions.values()):
             return "moved"
-        if self.has_match(SourceMatch.CHANGED):
+        if any(one.is_changed for one in self.actions.values()):
             return "changed"
-        has_outputs = self.has_match(SourceMatch.SAME) or self.has_match(SourceMatch.TOUCHED)
+        has_outputs = self.has_match(Relation.SAME) or self.has_match(Relation.TOUCHED)
         return "" if has_outputs else "new"
 
 
@@ -226,7 +225,7 @@ class UpdateDecider:
 
     def decide(self, task: Task) -> Decision:
         decision = self.avoid_taken_name(self.look_up(task))
-        return _keep_former_paths(self._reuse_other_outputs(decision))
+        return _keep_former_paths(self._reuse_other_outputs(decision), self.context.known)
 
     def look_up(self, task: Task) -> Decision:
         """The first step of `decide`: judge by the outputs under the task's name. Any thread may call this."""
@@ -240,7 +239,7 @@ class UpdateDecider:
         actions = {}
         for extractor in self.context.extractors:
             probe = self.defects.create_probe(task, extractor, video)
-            actions[extractor.name] = decide_by_name(
+            actions[extractor.name] = WantedOutput(
                 self.context.sink,
                 task.name,
                 self.context.provenance[extractor.name],
@@ -255,7 +254,7 @@ class UpdateDecider:
                 fingerprints=self.fingerprints,
                 cells=add_file_cells(task.video.columns, task.fingerprint.identity),
                 has_id=task.video.id is not None and not task.video.is_in_memory,
-            )
+            ).decide()
             old = self.set_aside.get((extractor.name, task.name))
             if old is not None and actions[extractor.name].reason == NO_OUTPUTS:
                 actions[extractor.name] = self._continue_set_aside(actions[extractor.name], old, task, source)
@@ -265,10 +264,10 @@ class UpdateDecider:
         """Give an EXTRACT the history of the video's output that was set aside."""
         saved = self.fingerprints.complete(old.to_metadata().source)
         match = compare_sources(saved, source, task.fingerprint)
-        if match not in (*SAME_CONTENT, SourceMatch.CHANGED):
+        if isinstance(match, NameClash):
             return action
         action = replace(action, reason="overwriting: its output has other values", match=match)
-        return _with_known_paths(action, saved, source.path, task.fingerprint, task.name)
+        return _with_known_paths(action, saved, source.path, task.name)
 
     def _get_requested(self, extractor: ExtractorCore) -> RequestedSettings:
         prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
@@ -287,16 +286,18 @@ class UpdateDecider:
         return RequestedSettings(settings, prefix, given, from_recipe, origins.from_clone)
 
     def avoid_taken_name(self, decision: Decision) -> Decision:
-        """The second step of `decide`: if the output name belongs to another video, try the task's other names."""
+        """The second step of `decide`: use the name that a video already has, and none that is another video's."""
         task = decision.task
-        is_taken = decision.has_match(SourceMatch.OTHER_VIDEO)
+        is_taken = decision.has_match(NameClash.OTHER_VIDEO)
         if is_taken and task.spare_names:
             renamed = replace(task, name=task.spare_names[0], spare_names=task.spare_names[1:])
             return self.avoid_taken_name(self.look_up(renamed))
         # `v/2024/a.mp4`, given by itself, is named `a`. A run on all of `v` may have named it `2024/a`.
         may_replace = self.context.run.overwrite and decision.has(Verb.EXTRACT)
-        if self.context.known is not None and (is_taken or may_replace):
-            name = self.context.known.find_qualified_name(task, only_if_changed=not is_taken)
+        # The users of the reference tool's syntax open their outputs by the video's file name.
+        may_save_twice = decision.has(Verb.EXTRACT) and not self.context.origins.is_reference_syntax
+        if self.context.known is not None and (is_taken or may_replace or may_save_twice):
+            name = self.context.known.find_qualified_name(task, only_if_changed=not is_taken and not may_save_twice)
             if name is not None:
                 return self.look_up(replace(task, name=name))
         return decision
@@ -389,13 +390,15 @@ class UpdateDecider:
         return outcomes
 
 
-def _with_known_paths(action: Action, saved: SourceMetadata, path: str, content: Content, name: str) -> Action:
+def _with_known_paths(action: Action, saved: SourceMetadata, path: str, name: str) -> Action:
     """Add the recorded paths to an action that recomputes the output `name` from the same content.
 
-    In a copy of a project, the video is at another `path`, and its `content` may only be probably the same.
+    In a copy of a project, the video is at another `path`, and its content may only be probably the same.
     """
-    is_in_copy = action.match is SourceMatch.CHANGED and saved.path != path and may_be_same_content(saved, content)
-    if action.verb is not Verb.EXTRACT or not (action.match in SAME_CONTENT or is_in_copy):
+    if action.verb is not Verb.EXTRACT or not isinstance(action.match, Relation):
+        return action
+    is_in_copy = action.match is Relation.UNVERIFIED and saved.path != path
+    if not action.match.has_same_content and not is_in_copy:
         return action
     # A repaired output starts without a history, unless the video may have outputs under another name.
     if action.damage is not None and all(PurePath(path).stem == name for path in saved.known_paths):
@@ -403,7 +406,7 @@ def _with_known_paths(action: Action, saved: SourceMetadata, path: str, content:
     return replace(action, known_paths=tuple(saved.known_paths))
 
 
-def _keep_former_paths(decision: Decision) -> Decision:
+def _keep_former_paths(decision: Decision, known: KnownVideos | None) -> Decision:
     """Pass a video's former paths on to the outputs that replace its stored ones.
 
     Without them, the outputs under a former name would look like those of another video.
@@ -412,7 +415,9 @@ def _keep_former_paths(decision: Decision) -> Decision:
     recorded = [path for action in decision.actions.values() for path in action.known_paths]
     if not recorded:
         return decision
-    paths = dict.fromkeys([*recorded, *task.former_paths])
+    # A video that was renamed and then got its old name back has recorded the other name only in another output.
+    elsewhere = [] if known is None or not task.is_local else known.list_former_paths(task)
+    paths = dict.fromkeys([*recorded, *elsewhere, *task.former_paths])
     paths.pop(task.fingerprint.identity.address, None)
     return replace(decision, task=replace(task, former_paths=tuple(paths)))
 
@@ -425,28 +430,11 @@ def _update_if_unlinked(action: Action, provenance: Provenance) -> Action:
     return replace(action, verb=Verb.UPDATE) if lacks_link(stored, provenance) else action
 
 
-def decide_by_name(
-    sink: Sink,
-    name: str,
-    provenance: Provenance,
-    source: SourceMetadata,
-    extras: ExtraFiles = NO_EXTRAS,
-    *,
-    overwrite: bool = False,
-    settings: SettingsCheck | None = None,
-    open_video: OpenVideo | None = None,
-    probe: VideoProbe | None = None,
-    find_defect: Callable[[Features], str | None] = lambda features: None,
-    content: Content | None = None,
-    fingerprints: LegacyFingerprints | None = None,
-    cells: Mapping[str, Any] | None = None,
-    has_id: bool = False,
-) -> Action:
-    """Choose an action by comparing the output saved under `name` with what a run would write there.
+@dataclass
+class WantedOutput:
+    """The output that a run would write under `name`. The table in this module's docstring lists the rules.
 
-    The table in this module's docstring lists the rules.
-
-    Args:
+    Attributes:
         provenance: The run's settings and weights.
         source: The video as it is now.
         extras: Files that must exist in addition to the features.
@@ -461,58 +449,45 @@ def decide_by_name(
             it is set.
         has_id: Whether `name` is the video's ID, which changes the hints of a conflict.
     """
-    wanted = _WantedOutput(
-        sink=sink,
-        name=name,
-        provenance=provenance,
-        source=source,
-        extras=extras,
-        overwrite=overwrite,
-        settings=settings or SettingsCheck(provenance, VerdictLog(None)),
-        open_video=open_video,
-        probe=probe,
-        find_defect=find_defect,
-        content=content or source,
-        fingerprints=fingerprints,
-        cells=cells,
-        has_id=has_id,
-    )
-    try:
-        return _update_if_unlinked(wanted.decide(), provenance)
-    except OutputError as error:
-        return Action.conflict(error)
-
-
-@dataclass(kw_only=True)
-class _WantedOutput:
-    """The output that a run would write. The fields are the arguments of `decide_by_name`."""
 
     sink: Sink
     name: str
     provenance: Provenance
     source: SourceMetadata
-    extras: ExtraFiles
-    overwrite: bool
-    settings: SettingsCheck
-    open_video: OpenVideo | None
-    probe: VideoProbe | None
-    find_defect: Callable[[Features], str | None]
-    content: Content
-    fingerprints: LegacyFingerprints | None
-    cells: Mapping[str, Any] | None
-    has_id: bool
+    extras: ExtraFiles = NO_EXTRAS
+    _: KW_ONLY
+    overwrite: bool = False
+    settings: SettingsCheck | None = None
+    open_video: OpenVideo | None = None
+    probe: VideoProbe | None = None
+    find_defect: Callable[[Features], str | None] | None = None
+    content: Content | None = None
+    fingerprints: LegacyFingerprints | None = None
+    cells: Mapping[str, Any] | None = None
+    has_id: bool = False
 
     def decide(self) -> Action:
-        """Look up what is stored under the output's name. Raises OutputError if the sink cannot be read."""
+        """Choose an action by comparing the wanted output with the one that is saved under its name."""
+        try:
+            return _update_if_unlinked(self._look_up(), self.provenance)
+        except OutputError as error:
+            return Action.conflict(error)
+
+    @cached_property
+    def _settings(self) -> SettingsCheck:
+        return self.settings or SettingsCheck(self.provenance, VerdictLog(None))
+
+    def _look_up(self) -> Action:
+        """Raises OutputError if the sink cannot be read."""
         try:
             stored = self.sink.find(self.name, self.provenance, self.extras)
             if stored is not None:
                 action = self._decide_on_stored(stored)
-                return _with_known_paths(action, stored.metadata.source, self.source.path, self.content, self.name)
+                return _with_known_paths(action, stored.metadata.source, self.source.path, self.name)
             if not self.overwrite:
                 arrays = self.sink.find_bare_arrays(self.name, self.provenance)
                 if arrays:
-                    return _decide_on_bare_arrays(arrays, self.probe, self.settings)
+                    return _decide_on_bare_arrays(arrays, self.probe, self._settings)
         except DamagedError as error:
             return self._extract_if_name_is_valid(error.problem, damage=error.problem)
         return self._extract_if_name_is_valid(NO_OUTPUTS)
@@ -523,24 +498,25 @@ class _WantedOutput:
         # Legacy metadata lacks the video's digests, which are stored separately.
         if self.fingerprints is not None:
             saved = self.fingerprints.complete(saved)
-        match = compare_sources(saved, self.source, self.content, stored.local_folder)
+        match = compare_sources(saved, self.source, self.content or self.source, stored.local_folder)
         # The comparison may have tried to hash the video, and failed to read it.
         if isinstance(self.content, Fingerprint) and self.content.error is not None:
             return Action.conflict(_explain_unreadable(self.content))
 
-        displaced_path = find_displaced_video(match, saved, self.source, self.content, stored.local_folder)
+        displaced_path = find_displaced_video(match, saved, self.source, stored.local_folder)
         conflict = describe_source_conflict(
-            match, saved, self.source, self.content, has_id=self.has_id, displaced_path=displaced_path
+            match, saved, self.source, has_id=self.has_id, displaced_path=displaced_path
         )
         if conflict is None:
-            other_settings = self.settings.find_conflict(stored.metadata, self.source, self.open_video)
+            other_settings = self._settings.find_conflict(stored.metadata, self.source, self.open_video)
             if other_settings is not None:
-                conflict = self.settings.explain_with_options(other_settings, stored.metadata)
+                conflict = self._settings.explain_with_options(other_settings, stored.metadata)
         if conflict is None:
             conflict = _describe_column_conflict(saved, self.source, self.cells)
         if conflict is not None:
             return self._resolve_conflict(conflict, stored, match, displaced_path)
 
+        assert isinstance(match, Relation)
         try:
             finished = stored.open()
             if finished:
@@ -550,7 +526,7 @@ class _WantedOutput:
         return self._extract_if_name_is_valid("saved in another format, or without predictions or preview", match)
 
     def _resolve_conflict(
-        self, conflict: str, stored: ExistingOutput, match: SourceMatch, displaced_path: str | None
+        self, conflict: str, stored: ExistingOutput, match: Relation | NameClash, displaced_path: str | None
     ) -> Action:
         """Choose the action for an output of another video, or with other content, settings or cells."""
         if stored.is_deleted is not None and stored.is_deleted():
@@ -560,25 +536,25 @@ class _WantedOutput:
         action = self._extract_if_name_is_valid(Message("overwriting: {}", to_message(conflict).cause), match)
         return replace(action, displaced_path=displaced_path)
 
-    def _decide_on_finished(self, finished: SinkResult, match: SourceMatch, saved: SourceMetadata) -> Action:
+    def _decide_on_finished(self, finished: SinkResult, match: Relation, saved: SourceMetadata) -> Action:
         """Choose the action for a complete output that matches the video and the run's settings.
 
         Even with `overwrite`, the output is kept unless an older release computed it incorrectly. An interrupted
         `overwrite` run can therefore resume.
         """
-        defect = self.find_defect(finished.features)
+        defect = None if self.find_defect is None else self.find_defect(finished.features)
         if defect and self.overwrite:
             return Action(Verb.EXTRACT, Message("overwriting: {}", defect), match=match)
         if defect:
             return Action.conflict(OutputError(defect, hints=[CONFLICT_HINTS]), match=match)
-        if match is SourceMatch.MOVED:
+        if match.is_at_new_path:
             return Action(Verb.UPDATE, f"moved from {saved.path}", finished, match=match)
-        if match is SourceMatch.TOUCHED:
+        if match is Relation.TOUCHED:
             return Action(Verb.UPDATE, "same content, new modification time", finished, match=match)
         return Action(Verb.SKIP, ALREADY_EXTRACTED, finished, match=match)
 
     def _extract_if_name_is_valid(
-        self, reason: str, match: SourceMatch | None = None, *, damage: str | None = None
+        self, reason: str, match: Relation | NameClash | None = None, *, damage: str | None = None
     ) -> Action:
         try:
             self.sink.check_name(self.name, self.provenance, self.extras)
@@ -654,126 +630,3 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, setting
     if arrays.is_native and mismatch is None:
         return Action(Verb.EXTRACT, "its outputs were not finished")
     return Action.conflict(error, lacks_metadata=True)
-
-
-@dataclass(frozen=True)
-class Removal:
-    """The outputs of a file that is gone.
-
-    Attributes:
-        gone: The file that must still be missing when the outputs are removed. Usually this is `source`. If the video
-            was renamed and then deleted, it is the file under the video's last name.
-        replacements: Equivalent outputs that belong to existing copies of the video, and make `outputs` redundant.
-        is_episode: Whether an episode has left its dataset's tables. Its file may still exist.
-        is_duplicate: Whether the outputs are `SavedVideo.stale_duplicates`. Their file still exists.
-    """
-
-    source: SavedSource
-    gone: SavedSource
-    outputs: list[SavedOutput] = field(default_factory=list)
-    replacements: list[SavedOutput] = field(default_factory=list)
-    is_episode: bool = False
-    is_duplicate: bool = False
-
-    @property
-    def reason(self) -> str:
-        """A description for the log, such as `a (clip, shots): /videos/a.mp4 is gone`."""
-        names = " and ".join(dict.fromkeys(output.name for output in self.outputs))
-        features = ", ".join(dict.fromkeys(output.feature for output in self.outputs))
-        if self.is_episode:
-            return escape_unprintable(f"{names} ({features}): no longer in the dataset")
-        if self.is_duplicate:
-            return escape_unprintable(f"{names} ({features}): a stale duplicate of {self.replacements[0].name}")
-        verb = "has moved" if self.source.is_former else "is gone"
-        return escape_unprintable(f"{names} ({features}): {self.source.path} {verb}")
-
-
-def count_removed_videos(removals: Iterable[Removal]) -> int:
-    removals = [removal for removal in removals if not removal.is_duplicate]  # their videos keep their outputs
-    return len({removal.outputs[0].name if removal.is_episode else removal.source.path for removal in removals})
-
-
-def decide_removals(index: OutputIndex, scope: PruneScope) -> list[Removal]:
-    """Return the removals for videos that were deleted or renamed.
-
-    An output is kept if an existing file may have the same content and has no equivalent output of its own.
-    """
-    sources_by_path = defaultdict[str, list[SavedSource]](list)
-    for video in index.videos:
-        sources_by_path[video.path] += video.sources
-
-    removals = []
-    for video in index.videos:
-        # `video.sources` has the files under which the video was extracted, starting with its latest name.
-        is_deleted = video.is_missing and scope.is_gone(video.sources[0])
-        for source in video.sources:
-            if is_deleted:
-                removal = Removal(source, gone=video.sources[0])
-            elif source.is_former and scope.is_gone(source):  # the video was renamed
-                removal = Removal(source, gone=source)
-            else:
-                continue
-            copy_paths = scope.find_files(source.metadata)
-            if copy_paths is None:  # the folders cannot be read, so any file may still need these outputs
-                continue
-            if not is_deleted:
-                copy_paths.add(video.path)  # the file under the new name counts as a copy
-            outputs_by_copy = [_list_own_outputs(sources_by_path[path], source.metadata) for path in copy_paths]
-            add_replaceable_outputs(removal, outputs_by_copy, is_renamed=not is_deleted)
-            if removal.outputs:
-                removals.append(removal)
-    return removals
-
-
-def decide_duplicate_removals(
-    index: OutputIndex, context: RunContext, inputs: Iterable[Video], folders: Sequence[Location]
-) -> list[Removal]:
-    """Return the removals for the stale duplicates that a run's models have for the files among its `inputs`."""
-    videos = [video for video in index.videos if video.stale_duplicates and not video.is_missing]
-    if not videos:
-        return []
-    labels = {provenance.model_label for provenance in context.provenance.values()}
-    local_inputs = [video for video in inputs if not video.is_in_memory and not is_remote(video.path)]
-    input_paths = {local_address(to_local_path(video.path), folders) for video in local_inputs}
-    removals = []
-    for video in videos:
-        if video.path not in input_paths and get_holding_file(video.path) not in input_paths:
-            continue
-        for source in video.sources:
-            for output in source.outputs:
-                if output in video.stale_duplicates and output.model_label in labels:
-                    replacements = [video.stale_duplicates[output]]
-                    removals.append(Removal(source, source, [output], replacements, is_duplicate=True))
-    return removals
-
-
-def _list_own_outputs(sources: Iterable[SavedSource], content: SourceMetadata) -> list[SavedOutput]:
-    """Return the up-to-date outputs of the `sources` that may have this content. All sources share one path."""
-    outputs: list[SavedOutput] = []
-    for source in sources:
-        if source.is_former or not may_be_same_content(source.metadata, content):
-            continue
-        if source.verified_state is not FileState.REPLACED:
-            outputs += source.outputs
-    return outputs
-
-
-def add_replaceable_outputs(
-    removal: Removal, outputs_by_copy: Sequence[Sequence[SavedOutput]], *, is_renamed: bool
-) -> None:
-    """Add each output of the gone file to the removal, if every existing copy of the file has an equivalent output."""
-    for output in removal.source.outputs:
-        if is_renamed and not may_have_default_name(output):
-            log.debug("Keeping %s (%s): it may be the user's copy or ID", output.name, output.feature)
-            continue
-        replacements = []
-        for own_outputs in outputs_by_copy:
-            replacement = next((own for own in own_outputs if can_replace(own, output)), None)
-            if replacement is not None:
-                replacements.append(replacement)
-        every_copy_has_replacement = len(replacements) == len(outputs_by_copy)  # also true without copies
-        if every_copy_has_replacement:
-            removal.outputs.append(output)
-            removal.replacements.extend(replacements)
-        else:
-            log.debug("Keeping %s (%s): an existing file may have no other", output.name, output.feature)

@@ -10,27 +10,21 @@ Nothing is written here. `extract` records that a video has moved, and `prune` r
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum, auto
 from functools import cache, cached_property, partial
 from pathlib import Path
 
-from ....errors import MediaError, is_access_error
-from ....media.identification.fingerprint import Fingerprint, is_same_content, may_be_same_content
-from ....media.identification.identity import identify
+from ....errors import is_access_error
 from ....media.sources.source_paths import stat_source
 from ....media.timeline.segments import Segment
 from ....settings.shared import Effect, get_effect
-from ....storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
+from ....storage.file_versions import is_unchanged, is_unchanged_at
 from ....storage.paths.locations import is_http_url, is_remote
-from ....storage.paths.member_paths import split_member_path
 from ....storage.paths.spellings import StoredSpellings, fold_name
-from ....weights.digests import get_file_digests
 from ...comparison.differences import diff, get_kind
 from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
@@ -43,19 +37,9 @@ from .name_origins import (
     may_have_default_name,
     resembles_file_name,
 )
-
-log = logging.getLogger(__name__)
+from .relation import Relation, compare_contents, relate
 
 _SELECTING_EFFECTS = (Effect.REGION, Effect.SOURCE)  # under two IDs, they make two items of one video
-
-
-class FileState(Enum):
-    """What is at a path now, compared with the file that an output has recorded."""
-
-    PRESENT = auto()
-    REPLACED = auto()  # other content
-    MISSING = auto()
-    UNKNOWN = auto()  # a URL or an array, a denied permission, an I/O error
 
 
 @dataclass(eq=False, repr=False)
@@ -128,10 +112,16 @@ class SavedVideo:
     def find_changed_path(self, *, in_full: bool) -> str | None:
         """Return the file that has other content now, if any. In a copy of a project, this may not be `path`."""
         for source in self._list_sources_in_use():
-            state = source.verified_state if in_full else source.state
-            if source.replaced_copy is not None or state is FileState.REPLACED:
+            relation = source.verified_relation if in_full else source.relation
+            if source.replaced_copy is not None or relation.may_have_changed:
                 return source.replaced_copy or self.path
         return None
+
+    def relate_output(self, output: SavedOutput, path: str, *, in_full: bool = True) -> Relation:
+        """Relate a file to one output. Another model may have been extracted again after the video was replaced."""
+        # The sources have the digests that legacy outputs lack.
+        records = (source.metadata for source in self.sources if is_unchanged(source.metadata, output.entry))
+        return relate(next(records, output.metadata.source), path, in_full=in_full)
 
     def _list_sources_in_use(self) -> list[SavedSource]:
         """Leave out the sources from before a move, and those that have only stale duplicates."""
@@ -158,18 +148,18 @@ class SavedSource:
     replaced_copy: str | None = None  # a file with other content that has the video's place in a copy of the project
 
     @cached_property
-    def state(self) -> FileState:
-        """Whether the file at `path` is still the recorded video, judged by its size, its time and a partial hash."""
-        return FileState.MISSING if self.is_missing else get_file_state(self.path, self.metadata)
+    def relation(self) -> Relation:
+        """The relation to the file at `path`, judged by its size, its time and a few sampled kilobytes."""
+        return Relation.MISSING if self.is_missing else relate(self.metadata, self.path, in_full=False)
 
     @cached_property
-    def verified_state(self) -> FileState:
-        """Like `state`, but a file with a new modification time is read in full."""
-        return FileState.MISSING if self.is_missing else get_file_state(self.path, self.metadata, in_full=True)
+    def verified_relation(self) -> Relation:
+        """Like `relation`, but a file with a new modification time is read in full."""
+        return Relation.MISSING if self.is_missing else relate(self.metadata, self.path)
 
     @property
     def is_gone(self) -> bool:
-        return self.state in (FileState.MISSING, FileState.REPLACED)
+        return self.relation.is_gone
 
 
 def _find_moved_folders(
@@ -210,8 +200,8 @@ class VideoLocation:
     in_full: bool
 
     @cached_property
-    def state(self) -> FileState:
-        return get_file_state(self.path, self.metadata, in_full=self.in_full)
+    def relation(self) -> Relation:
+        return relate(self.metadata, self.path, in_full=self.in_full)
 
     @cached_property
     def has_left_recorded_path(self) -> bool:
@@ -220,7 +210,7 @@ class VideoLocation:
     @cached_property
     def unchanged_path(self) -> str | None:
         """A file that still has the recorded content: `path`, the recorded file, or a file from `iter_new_paths`."""
-        if self.state is FileState.PRESENT:
+        if self.relation.has_same_content:
             return self.path
         return self.metadata.path if self._is_unchanged(self.metadata.path) else next(self.iter_new_paths(), None)
 
@@ -228,7 +218,7 @@ class VideoLocation:
         self, find_moved_folders: Callable[[str, str | None], list[Path]] = _find_moved_folders
     ) -> Iterator[str]:
         """Yield the files with the recorded content to which the video may have been moved or copied, best first."""
-        if self.path != self.metadata.path and self.state is FileState.PRESENT:
+        if self.path != self.metadata.path and self.relation.has_same_content:
             yield self.path
         if self.has_left_recorded_path:
             # The recorded path may be a copy of the video that was deleted since, while the original still exists.
@@ -238,11 +228,11 @@ class VideoLocation:
             yield from filter(self._is_unchanged, (str(moved / name) for moved in moved_folders))
 
     def _is_unchanged(self, path: str) -> bool:
-        return get_file_state(path, self.metadata, in_full=self.in_full) is FileState.PRESENT
+        return relate(self.metadata, path, in_full=self.in_full).has_same_content
 
 
 def locate_video(metadata: SourceMetadata, output_folder: str | None, *, in_full: bool) -> VideoLocation:
-    """Find the video of an output that is now in `output_folder`. `in_full` is as in `get_file_state`.
+    """Find the video of an output that is now in `output_folder`. `in_full` is as in `relate`.
 
     In a copy of a project, a run compares the copy's own file, even if the original still has the recorded content.
     """
@@ -276,71 +266,6 @@ def _is_region(output: SavedOutput) -> bool:
     """Return whether an output holds a region or a track of a video, under an ID."""
     chosen = (name for name, value in output.metadata.provenance.concise_settings.items() if value is not None)
     return any(get_effect(name) in _SELECTING_EFFECTS for name in chosen) and find_given_id(output) is not None
-
-
-def get_fingerprint(path: str) -> Fingerprint | None:
-    """Return the fingerprint of a local file or image folder, or None if there is no such video."""
-    try:
-        return None if is_remote(path) else Fingerprint(identify(path))
-    except MediaError:
-        return None
-
-
-def get_file_state(path: str, metadata: SourceMetadata, *, in_full: bool = False) -> FileState:
-    """Return whether the file at `path` is still the video that `metadata` describes.
-
-    An equal size and modification time are enough. Otherwise, a hash of a few kilobytes is compared. With `in_full`,
-    the SHA-256 of the whole file is compared too.
-    """
-    if not metadata.is_local:
-        return FileState.UNKNOWN
-    if is_unchanged_at(path, metadata):
-        return FileState.PRESENT
-    try:
-        stat_source(path)  # unlike `identify`, this distinguishes a missing file from an invalid one
-        is_same = _has_content(Fingerprint(identify(path)), metadata, in_full=in_full)
-    except (OSError, ValueError, MediaError) as error:
-        may_be_in_damaged_archive = isinstance(error, MediaError) and split_member_path(path) is not None
-        if is_access_error(error) or may_be_in_damaged_archive:
-            log.debug("%s cannot be compared with its outputs: %s", path, error)
-            return FileState.UNKNOWN
-        # A MediaError means that something exists at the path, but is not a valid input.
-        return FileState.REPLACED if isinstance(error, MediaError) else FileState.MISSING
-    return FileState.PRESENT if is_same else FileState.REPLACED
-
-
-def has_other_content(path: str, metadata: SourceMetadata, *, in_full: bool) -> bool:
-    """Return whether a file has certainly replaced the recorded video. A new modification time alone is no proof."""
-    if metadata.sample_digest is not None:
-        is_hashed = metadata.sha256 is not None
-        return get_file_state(path, metadata, in_full=in_full and is_hashed) is FileState.REPLACED
-    file = get_fingerprint(path) if metadata.is_local else None  # legacy metadata has no digest
-    return file is not None and metadata.size_bytes not in (None, file.size_bytes)
-
-
-def _has_content(file: Fingerprint, metadata: SourceMetadata, *, in_full: bool) -> bool:
-    """Return whether a file has the content that the metadata describes. Raises OSError or MediaError if unreadable.
-
-    By default, only a hash of a few kilobytes (`sample_digest`) is compared. `in_full` also compares the SHA-256.
-    """
-    if file.size_bytes != metadata.size_bytes:
-        return False
-    # An equal size and time are enough. The caller has checked this for ordinary files, but not for folders of frames.
-    if is_unchanged(metadata, file):
-        return True
-    # Older releases saved no hash, so only the modification times can be compared.
-    if metadata.sample_digest is None:
-        return may_have_kept_time(metadata, file)
-    is_same = metadata.sample_digest == file.sample_digest
-    if is_same and in_full:
-        path = Path(file.identity.address)
-        if metadata.sha256 is None or file.identity.packed is not None or not path.is_file():
-            is_same = is_same_content(metadata, file)
-        else:  # an ordinary file, whose hash may be in the disk cache
-            is_same = metadata.sha256 == get_file_digests(path, with_git_blob=False, reread=False).sha256
-    if file.error is not None:  # `Fingerprint` stores read errors instead of raising them
-        raise file.error
-    return is_same
 
 
 def split_path(path: str) -> list[str]:
@@ -491,7 +416,7 @@ class _SourceLocator:
         new_path = next((path for path in new_paths if self._may_be_at(source, path)), None)
         source.path = new_path or source.metadata.path
         source.is_missing = new_path is None and location.has_left_recorded_path
-        if location.path != source.metadata.path and location.state is FileState.REPLACED:
+        if location.path != source.metadata.path and location.relation.may_have_changed:
             source.replaced_copy = location.path
 
     def _may_be_at(self, source: SavedSource, path: str) -> bool:
@@ -539,7 +464,9 @@ def _follow_respelling(source: SavedSource, stored_path: str, others: list[Saved
     Otherwise, only the path of `source` is corrected.
     """
     successors = [
-        other for other in others if other.path == stored_path and is_same_content(source.metadata, other.metadata)
+        other
+        for other in others
+        if other.path == stored_path and compare_contents(source.metadata, other.metadata) is Relation.SAME
     ]
     if not successors:
         source.path = stored_path
@@ -569,7 +496,7 @@ def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
             continue  # added to its successor's video below
         candidates = at_path.setdefault((source.path, source.metadata.segment), [])
         for video in candidates:
-            if any(_is_same_video(other, source) for other in video.sources):
+            if any(_belong_to_one_video(other, source) for other in video.sources):
                 break
         else:  # no video at this path matches
             video = SavedVideo(source.path, source.metadata.segment, source.is_missing)
@@ -587,8 +514,8 @@ def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
     return videos
 
 
-def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
-    """Return whether two sources with the same path are the same video.
+def _belong_to_one_video(first: SavedSource, second: SavedSource) -> bool:
+    """Return whether two sources with the same path are listed as one video.
 
     They need not be: a program may write many videos to one temporary path, and extract each under its own ID.
     """
@@ -596,7 +523,7 @@ def _is_same_video(first: SavedSource, second: SavedSource) -> bool:
         return True
     if first.row_name != second.row_name:
         return False
-    return first.metadata.is_local and may_be_same_content(first.metadata, second.metadata)
+    return first.metadata.is_local and compare_contents(first.metadata, second.metadata) is not Relation.REPLACED
 
 
 def _add_outputs(video: SavedVideo, source: SavedSource, positions: dict[SavedOutput, int]) -> None:
@@ -629,7 +556,8 @@ def _find_second_name(video: SavedVideo, source: SavedSource, output: SavedOutpu
         return None
     if not may_have_default_name(output):  # the user has chosen its name
         return None
-    if not _have_equal_digests(source.metadata, current.metadata):
+    has_digests = source.metadata.sample_digest is not None and current.metadata.sample_digest is not None
+    if not has_digests or compare_contents(source.metadata, current.metadata) is Relation.REPLACED:
         return None
     for other in current.outputs:
         has_same_place = _get_destination(other) == _get_destination(output)
@@ -637,15 +565,6 @@ def _find_second_name(video: SavedVideo, source: SavedSource, output: SavedOutpu
         if is_second_name and can_replace(other, output):
             return other
     return None
-
-
-def _have_equal_digests(first: SourceMetadata, second: SourceMetadata) -> bool:
-    """Return whether two files had the same size and sample digest, and the same SHA-256 if both were hashed."""
-    if first.sha256 is not None and second.sha256 is not None:
-        return first.sha256 == second.sha256
-    if first.sample_digest is None:
-        return False
-    return first.size_bytes == second.size_bytes and first.sample_digest == second.sample_digest
 
 
 def _supersedes(newer: SavedOutput, older: SavedOutput) -> bool:
@@ -716,7 +635,7 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
             if source.is_gone and successor is not source:
                 successors[source] = successor
             elif source.is_gone:  # not extracted again after the move, so only update where its file is
-                source.path, source.is_missing, source.state = current.path, current.is_missing, current.state
+                source.path, source.is_missing, source.relation = current.path, current.is_missing, current.relation
                 source.replaced_copy = current.replaced_copy
     return successors
 
@@ -743,7 +662,7 @@ def _link_sources(sources: Sequence[SavedSource]) -> dict[SavedSource, list[Save
     for source in moved:
         for path in source.metadata.former_paths or ():
             for other in by_path.get(path, ()):
-                if other is not source and may_be_same_content(source.metadata, other.metadata):
+                if other is not source and compare_contents(source.metadata, other.metadata) is not Relation.REPLACED:
                     links[source].append(other)
                     links[other].append(source)
     return links

@@ -33,7 +33,7 @@ from unicodedata import normalize
 from urllib.parse import unquote
 
 from ....errors import SettingsError, pluralize
-from ....media.identification.fingerprint import Fingerprint, may_be_same_content
+from ....media.identification.fingerprint import Fingerprint
 from ....media.timeline.segments import Segment
 from ....media.video_spec import TIME_RANGE_PATTERN
 from ....storage.paths.locations import (
@@ -48,7 +48,8 @@ from ....storage.paths.locations import (
 )
 from ....storage.paths.member_paths import get_sample_path, list_unpacked_paths
 from ...provenance import SourceMetadata
-from .saved_videos import SavedSource, SavedVideo, get_fingerprint, split_path
+from .relation import Relation, compare_contents, get_fingerprint
+from .saved_videos import SavedSource, SavedVideo, split_path
 
 SPLIT_NAME = re.compile(r"(train|val|test)(ing|id|idation)?[_-]?(videos?|sets?|splits?|\d*)")
 
@@ -461,10 +462,10 @@ def _may_be_file(video: SavedVideo, file: Fingerprint) -> bool:
     if not video.sources:
         return True
     metadata = video.sources[0].metadata
-    if not may_be_same_content(metadata, file):
-        return False
-    is_verified = metadata.sample_digest is not None or metadata.modified_ns in (None, file.modified_ns)
-    return is_verified or video.is_missing
+    relation = compare_contents(metadata, file, in_full=False)
+    if relation is Relation.UNVERIFIED:
+        return video.is_missing or metadata.modified_ns is None
+    return relation is not Relation.REPLACED
 
 
 def _get_time_range(video: SavedVideo) -> tuple[float, float]:
