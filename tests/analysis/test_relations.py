@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import errno
+import json
 import os
 import shutil
 from collections.abc import Callable
@@ -17,16 +18,18 @@ from support.media.media_files import write_video
 from support.mocks.file_calls import before_file_calls, make_error, make_read_only
 from support.running import extract_all
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import OutputError, convert, cut, find_duplicates, load_features, search, status, table
+from video_features import classify, convert, cut, find_duplicates, load_features, search, status, table
 from video_features.media.video_spec import Video
 from video_features.models.base import VideoModel
 from video_features.outputs.provenance import SourceMetadata
 from video_features.outputs.readers.videos.relation import Relation, relate
 from video_features.outputs.segments import SegmentRow
+from video_features.settings import setting
 from video_features.viewer.folder_contents import FolderContents
+from video_features.viewer.outdated_spans import drop_outdated, get_content_version
 
 RED, GREEN, BLUE = (200, 0, 0), (0, 200, 0), (0, 0, 200)
-CLIPS = [SegmentRow("v/a.avi", 0, 0.2)]
+CLIPS = [SegmentRow("v/a.avi", 0, 0.2, {"id": "first"})]
 
 
 class Tint(VideoModel):
@@ -97,8 +100,8 @@ CHANGES: dict[str, Callable[[pytest.MonkeyPatch], object]] = {
 
 
 def ask_relate() -> Relation:
-    saved = SourceMetadata.from_json(load_features("out/tint/a_tint.json").record["source"])
-    return relate(saved, os.path.abspath("v/a.avi"))
+    saved = SourceMetadata.from_json(json.loads(Path("out/tint/a_tint.json").read_text())["source"])
+    return relate(saved, str(Path("v/a.avi").absolute()))
 
 
 def is_kept_by_prune() -> bool:
@@ -161,8 +164,8 @@ def test_each_command_acts_on_the_relation(change: str, command: str, monkeypatc
 
 def test_record_without_a_hash_proves_nothing() -> None:
     write("v/a.avi", RED)
-    path = os.path.abspath("v/a.avi")
-    saved = SourceMetadata(path, os.path.getsize(path), modified_ns=1234567)
+    path = str(Path("v/a.avi").absolute())
+    saved = SourceMetadata(path, Path(path).stat().st_size, modified_ns=1234567)
     assert relate(saved, path) is Relation.UNVERIFIED
     assert relate(SourceMetadata(path, 1, modified_ns=1234567), path) is Relation.REPLACED
 
@@ -185,15 +188,20 @@ def test_table_counts_replaced_videos_and_keeps_renewed_features(caplog: pytest.
     assert cells == [("Blue.", False), ("Green.", False), ("Red.", True)]
 
 
-def test_viewer_notices_a_replacement_after_its_snapshot() -> None:
+def test_open_list_of_the_viewer_loses_a_replaced_video() -> None:
     write("v/a.avi", RED)
     write("v/b.avi", GREEN)
     os.utime("v/a.avi", (1e9, 1e9))
     extract()
     contents = FolderContents("out")
-    write("v/a.avi", RED, marked_frame=5)
+    spans = [{"video": id, "content": get_content_version(video)} for id, video in contents.videos.items()]
+    write("v/a.avi", BLUE)
     os.utime("v/b.avi", (1e9, 1e9))
-    assert [contents.is_replaced(video) for video in contents.videos.values()] == [True, False]
+    expected = spans[1:], ["a.avi: was replaced after this list was computed"]
+    assert drop_outdated(contents, spans) == expected
+    assert drop_outdated(FolderContents("out", contents), spans) == expected
+    extract(overwrite=True)
+    assert drop_outdated(FolderContents("out", contents), spans) == expected
 
 
 def save_pair(**options: Any) -> None:
@@ -281,8 +289,8 @@ def test_finished_cut_can_be_repeated_on_a_read_only_copy(monkeypatch: pytest.Mo
     copy_project(monkeypatch)
     make_read_only(monkeypatch, Path("clips"))
     assert [clip.status for clip in cut(rows, output="clips", text_column="caption", progress=False)] == ["skipped"]
-    with pytest.raises(OutputError, match="cannot be written"):
-        cut([*rows, SegmentRow("v/a.avi", 0.2, 0.4)], output="clips", progress=False)
+    (clip,) = cut([SegmentRow("v/a.avi", 0.2, 0.4)], output="clips", progress=False)
+    assert clip.status == "failed" and "cannot be written" in clip.reason
 
 
 def test_cut_judges_a_large_source_by_its_samples(
@@ -332,3 +340,22 @@ def test_convert_keeps_the_copy_of_a_missing_namesake() -> None:
     convert("second", "pickle", "out", overwrite=True).run()
     (kept,) = Path("out/.replaced").iterdir()
     assert [load_features(folder).texts[0] for folder in ("out", kept)] == ["Blue.", "Red."]
+
+
+def test_classifier_names_no_folders_and_predicts_no_replaced_video(tmp_path: Path) -> None:
+    class Cached(Tint):
+        class Settings(VideoModel.Settings):
+            cache: Path | None = setting(None, "A folder.")
+
+    for number, name in enumerate("abcde"):
+        write(f"v/{name}.avi", (200, number, 0) if name in "abe" else (0, number, 200))
+        os.utime(f"v/{name}.avi", (1e9, 1e9))
+    Path("cache").mkdir()
+    extract_all("v", Cached, cache="cache")
+    Path("labels.csv").write_text("path,label\nv/a.avi,red\nv/b.avi,red\nv/c.avi,blue\nv/d.avi,blue\n")
+    classify("out", labels="labels.csv", folds=2, save_classifier="c.safetensors")
+    assert tmp_path.name.encode() not in Path("c.safetensors").read_bytes()
+    write("v/a.avi", BLUE)
+    predictions = classify("out", classifier="c.safetensors").predictions
+    labels = {Path(row.path).stem: row.columns["label"] for row in predictions}
+    assert labels == {"b": "red", "c": "blue", "d": "blue", "e": "red"}

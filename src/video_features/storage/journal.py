@@ -158,7 +158,7 @@ class SingleFileJournal(Journal[WrittenFile]):
         try:
             self._save_changes(MAX_VERSIONS)
         except OutputError as error:
-            is_forbidden = any(isinstance(cause, PermissionError) for cause in iter_causes(error))
+            is_forbidden = any(isinstance(cause, PermissionError | IsADirectoryError) for cause in iter_causes(error))
             if not is_forbidden or self._read():  # the old entries would make the new file look edited
                 raise
             log.debug("Cannot save %s: %s", self._name, error)

@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from pathlib import Path, PurePosixPath, PureWindowsPath
 
 from ...errors import escape_unprintable
@@ -80,10 +80,13 @@ class OutputNames:
         for video in self._videos:
             by_name[video.named(get_stem(os.path.basename(video.path)))].append(video)  # noqa: PTH119  # a Path is slower
         for videos in by_name.values():
-            files = list(filter(_is_named_after_file, videos)) if len(videos) > 1 else []
+            if len(videos) == 1:
+                continue
+            files = list(filter(_is_named_after_file, videos))
             if self._run.recursive and all(self._find_parent(video.path) is not None for video in files):
                 continue
-            if len({_split_folder(canonical_location(video.path)) for video in files}) > 1:
+            folders = (_split_folder(canonical_location(video.path)) for video in files)
+            if any(folder != other for folder, other in pairwise(folders)):
                 return True
         return False
 
