@@ -669,9 +669,9 @@ FAULTS = [
     # Moved videos
     Fault(
         "an edit between the samples goes unnoticed",
-        "media/identification/fingerprint.py",
-        "return saved.sha256 == current.sha256",
-        "return True",
+        "outputs/readers/videos/relation.py",
+        "if saved.sha256 == other.sha256 else",
+        "if True else",
         "runner/test_updating.py -k edit",
     ),
     Fault(

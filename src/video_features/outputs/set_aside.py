@@ -21,10 +21,8 @@ from pathlib import Path, PurePosixPath
 
 from .._utils.logs import log_and_ignore
 from ..errors import OutputError
-from ..media.identification.fingerprint import is_same_content
 from ..storage import Storage
 from ..storage.atomic_write import remove_file, translate_write_errors
-from ..storage.file_versions import is_unchanged
 from ..storage.locks.folder_lock import folder_lock
 from ..storage.owned_files import EDITED_SUFFIX, choose_free_suffix, warn_about_set_aside
 from ..storage.paths.locations import Location, display_location
@@ -41,6 +39,7 @@ from .readers.layouts.discovery import list_subfolder_outputs
 from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS, ReferenceOutput
 from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
 from .readers.videos.name_origins import has_default_name
+from .readers.videos.relation import relate
 
 log = logging.getLogger(__name__)
 
@@ -258,9 +257,9 @@ class ReplacedOutputs:
             return False
         source = old.metadata.source
         has_same_path = not set(source.known_paths).isdisjoint(new.known_paths)
-        has_same_content = is_same_content(source, new) or (source.path == new.path and is_unchanged(source, new))
+        has_same_content = relate(source, new.path, new).has_same_content
         if old.name == name:
-            return has_same_content or (has_same_path and self._is_own)
+            return has_same_content or (source.path in new.known_paths and self._is_own)
         # Another name may be the user's backup, or the ID of another region.
         is_renamed = has_same_path and has_same_content and source.has_segment(new.segment)
         return is_renamed and has_default_name(old) and not _may_be_unmounted(source)

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 from ...errors import MediaError
 from ...storage.atomic_write import Readable, hash_files
-from ...storage.file_versions import FileFacts, is_unchanged, may_have_kept_time
+from ...storage.file_versions import FileFacts, is_unchanged
 from ...storage.paths.locations import describe_stat_error
 from ..sources.source_paths import ArchiveMember, FileVersion, VersionedPath
 from .identity import Identity
@@ -34,24 +34,6 @@ def may_be_same_content(saved: Content, current: Content) -> bool:
     if saved.size_bytes is None or saved.size_bytes != current.size_bytes:
         return False
     return saved.sample_digest is None or current.sample_digest in (None, saved.sample_digest)
-
-
-def is_same_content(saved: Content, current: Content) -> bool:
-    """Return whether a video has the same content as when its outputs were saved.
-
-    Videos are compared by SHA-256 or, if either hash is unavailable, by modification time. The file is read in full
-    only if the cheaper checks find no difference.
-
-    Only the SHA-256 proves that the content is equal: different files from the same archive can have equal sizes, times
-    and sample digests.
-    """
-    if not may_be_same_content(saved, current):
-        return False
-    if saved.sha256 is not None and current.sha256 is not None:
-        return saved.sha256 == current.sha256
-    if isinstance(current, Fingerprint) and current.error is not None:  # the file could not be hashed
-        return False
-    return may_have_kept_time(saved, current)
 
 
 def reads_most_of_file(

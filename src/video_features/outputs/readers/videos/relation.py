@@ -82,7 +82,8 @@ def relate(saved: SourceMetadata, path: str, content: Content | None = None, *, 
 def compare_contents(saved: Content, other: Content, *, in_full: bool = True) -> Relation:
     """The part of `relate` that ignores paths. Returns SAME, REPLACED, UNVERIFIED or, after a read error, UNKNOWN.
 
-    A file is read in full only if its size and its sampled bytes match.
+    A file is read in full only if its size and its sampled bytes match. If either SHA-256 is unknown, the modification
+    times are compared instead, which is weaker: files from one archive can have equal sizes, times and samples.
     """
     if not may_be_same_content(saved, other):
         return Relation.REPLACED
