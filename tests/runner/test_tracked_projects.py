@@ -407,8 +407,9 @@ def test_overwriting_a_namesake_warns(caplog: pytest.LogCaptureFixture) -> None:
     extract_colour("mouse2/top.avi", overwrite=True)
     shutil.rmtree("mouse2")
     extract_colour("mouse3/top.avi", overwrite=True)
-    (warning,) = get_warnings(caplog)
+    warning, kept = get_warnings(caplog)
     assert "mouse1" in warning and 'layout="mirror"' in warning
+    assert "keeps 1 old output" in kept
 
 
 def test_overwriting_a_namesake_warns_after_two_moves(caplog: pytest.LogCaptureFixture) -> None:

@@ -77,7 +77,7 @@ class FileEntry(WrittenFile):
         if self.origin[1:] != other.origin[1:]:
             return False
         if compare_contents(self.describe_source(), other.describe_source()) is Relation.REPLACED:
-            return self.describe_source().size_bytes is None and self.source == other.source  # a URL without a size
+            return False
         return self.source == other.source or None not in (self.source_digest, other.source_digest)
 
 

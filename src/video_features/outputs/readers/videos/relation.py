@@ -85,6 +85,8 @@ def compare_contents(saved: Content, other: Content, *, in_full: bool = True) ->
     A file is read in full only if its size and its sampled bytes match. If either SHA-256 is unknown, the modification
     times are compared instead, which is weaker: files from one archive can have equal sizes, times and samples.
     """
+    if saved.size_bytes is None:
+        return Relation.UNVERIFIED
     if not may_be_same_content(saved, other):
         return Relation.REPLACED
     if in_full and saved.sha256 is not None and other.sha256 is not None:

@@ -464,7 +464,7 @@ def _may_be_file(video: SavedVideo, file: Fingerprint) -> bool:
     metadata = video.sources[0].metadata
     relation = compare_contents(metadata, file, in_full=False)
     if relation is Relation.UNVERIFIED:
-        return video.is_missing or metadata.modified_ns is None
+        return metadata.size_bytes is not None and (video.is_missing or metadata.modified_ns is None)
     return relation is not Relation.REPLACED
 
 
