@@ -171,10 +171,9 @@ def test_command_shows_samples_without_a_threshold() -> None:
     assert "0.97 0 0.95 1 0.960 videos/b.mp4 0.0–1.0 s videos/a.mp4 1.0–2.0 s 0.9 1 0.85" in portable(shown)
     assert shown.endswith("duplicates out --with-flat --threshold COSINE") and not Path("out/duplicates").exists()
     assert CliRunner().invoke(cli, ["duplicates", "out", "--threshold", "0.95"]).exit_code == 0
-    assert Path("out/duplicates/pairs.csv").read_text().splitlines() == [
-        "video,start,end,twin,twin_start,twin_end,similarity,group",
-        native("/videos/b.mp4,0.0,1.0,/videos/a.mp4,1.0,2.0,0.96,0"),
-    ]
+    header, row = Path("out/duplicates/pairs.csv").read_text().splitlines()
+    assert header == "video,start,end,twin,twin_start,twin_end,similarity,group,digest,twin_digest,folder,twin_folder"
+    assert row.startswith(native("/videos/b.mp4,0.0,1.0,/videos/a.mp4,1.0,2.0,0.96,0,"))
     assert [video.path for video in read_list("out/duplicates/keep.csv")] == [native("/videos/a.mp4")]
     assert "recognizing them needs the model" in find_duplicates("out").warnings[0]
 
@@ -192,7 +191,8 @@ def test_parquet_report_inside_a_dataset_folder(place: str, request: pytest.Fixt
         io.BytesIO(open_storage(parse_location(root)).read("duplicates/pairs.parquet"))
     ).to_pylist()
     (pair,) = find_duplicates(root, 0.9).pairs  # the table is not taken for features
-    assert tuple(row.values()) == astuple(pair) == (native("/videos/b.mp4"), 0, 2, native("/videos/a.mp4"), 2, 4, 1, 0)
+    cells = tuple(row.values())[:8]
+    assert cells == astuple(pair) == (native("/videos/b.mp4"), 0, 2, native("/videos/a.mp4"), 2, 4, 1, 0)
 
 
 @pytest.mark.parametrize(

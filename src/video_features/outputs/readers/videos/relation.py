@@ -113,8 +113,10 @@ def _relate_file(saved: SourceMetadata, path: str, *, in_full: bool) -> Relation
         if is_access_error(error) or may_be_in_damaged_archive:
             log.debug("%s cannot be compared with its outputs: %s", path, error)
             return Relation.UNKNOWN
-        # A MediaError means that something exists at the path, but is not a valid input.
-        return Relation.REPLACED if isinstance(error, MediaError) else Relation.MISSING
+        if not isinstance(error, MediaError):
+            return Relation.MISSING
+        # Something exists at the path, but is not a valid input.
+        return Relation.UNVERIFIED if saved.size_bytes is None else Relation.REPLACED
     relation = compare_contents(saved, file, in_full=in_full)
     return Relation.TOUCHED if relation is Relation.SAME else relation
 
