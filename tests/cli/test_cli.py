@@ -390,8 +390,7 @@ def test_misplaced_settings_and_features_get_a_hint() -> None:
 
 def test_a_failure_is_explained_once(tmp_path: Path, video: Path) -> None:
     """The advice is printed with the video; the summary only has the cause."""
-    (tmp_path / "other").mkdir()
-    other = write_video(tmp_path / "other" / video.name, gray_frames(3))
+    other = write_video(video.with_suffix(".mov"), gray_frames(3))
     words = ("--model", "tf_efficientnet_lite0", "--output", tmp_path / "out")
     told = invoke("extract", "timm", video, other, *words).stderr
     assert told.count("its outputs would have the same names as those") == 2 and told.count("--recursive") == 1
