@@ -25,6 +25,7 @@ from video_features.outputs.provenance import SourceMetadata
 from video_features.outputs.readers.videos.relation import Relation, relate
 from video_features.outputs.segments import SegmentRow
 from video_features.settings import setting
+from video_features.storage.atomic_write import temporary_path
 from video_features.viewer.folder_contents import FolderContents
 from video_features.viewer.outdated_spans import drop_outdated, get_content_version
 
@@ -291,6 +292,34 @@ def test_finished_cut_can_be_repeated_on_a_read_only_copy(monkeypatch: pytest.Mo
     assert [clip.status for clip in cut(rows, output="clips", text_column="caption", progress=False)] == ["skipped"]
     (clip,) = cut([SegmentRow("v/a.avi", 0.2, 0.4)], output="clips", progress=False)
     assert clip.status == "failed" and "cannot be written" in clip.reason
+
+
+def test_cut_keeps_its_files_after_a_checkout_on_windows() -> None:
+    write("v/a.avi", RED)
+
+    def cut_with(caption: str) -> str:
+        rows = [SegmentRow("v/a.avi", 0, 0.2, {"id": "a", "caption": caption})]
+        return cut(rows, output="clips", text_column="caption", progress=False)[0].status
+
+    cut_with("Red.\nAll red.")
+    for path in Path("clips").iterdir():
+        if path.suffix in (".txt", ".csv", ".jsonl"):
+            path.write_bytes(path.read_bytes().replace(b"\r\n", b"\n").replace(b"\n", b"\r\n"))
+    assert cut_with("Crimson.") == "skipped"
+    assert Path("clips/a.txt").read_text() == "Crimson.\n" and not list(Path("clips").glob("*.edited"))
+
+
+@pytest.mark.parametrize(
+    ("format", "names"), [("srt", ["a.srt", ".texts.jsonl"]), ("csv", ["tint.csv"]), ("pickle", ["tint/a_tint.json"])]
+)
+def test_repeated_conversion_removes_temporary_files(format: str, names: list[str]) -> None:
+    write("v/a.avi", RED)
+    extract()
+    convert("out", format, "converted").run()
+    for name in names:
+        temporary_path(Path("converted", name)).touch()
+    convert("out", format, "converted").run()
+    assert list(Path("converted").rglob("*.tmp")) == []
 
 
 def test_cut_judges_a_large_source_by_its_samples(

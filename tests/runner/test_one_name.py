@@ -36,6 +36,14 @@ def test_part_of_a_tree_is_not_saved_again(videos: Any, format: str) -> None:
     assert [(report.videos, report.done) for report in status("out")] == [(3, 3)]
 
 
+def test_copy_does_not_take_the_output_of_its_original() -> None:
+    write_gray_video("data/a.avi", 30)
+    extract_colour("data", recursive=True)
+    extract_colour("data/cup")
+    folders = {features.name: Path(features.source).parent.name for features in iter_features("out")}
+    assert folders == {"a": "data", "box/a": "box", "box/b": "box", "cup/a": "cup"}
+
+
 def test_replaced_video_gets_no_second_name() -> None:
     extract_colour("data", recursive=True)
     write_gray_video("data/cup/a.avi", 40, is_large=True)

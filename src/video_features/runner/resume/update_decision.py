@@ -294,8 +294,9 @@ class UpdateDecider:
             return self.avoid_taken_name(self.look_up(renamed))
         # `v/2024/a.mp4`, given by itself, is named `a`. A run on all of `v` may have named it `2024/a`.
         may_replace = self.context.run.overwrite and decision.has(Verb.EXTRACT)
+        gets_new_output = decision.has(Verb.EXTRACT) or decision.has_match(Relation.COPY)
         # The users of the reference tool's syntax open their outputs by the video's file name.
-        may_save_twice = decision.has(Verb.EXTRACT) and not self.context.origins.is_reference_syntax
+        may_save_twice = gets_new_output and not self.context.origins.is_reference_syntax
         if self.context.known is not None and (is_taken or may_replace or may_save_twice):
             name = self.context.known.find_qualified_name(task, only_if_changed=not is_taken and not may_save_twice)
             if name is not None:
