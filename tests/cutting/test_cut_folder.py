@@ -180,6 +180,9 @@ def test_a_changed_row_or_source_is_not_done() -> None:
     assert statuses(row(2, 2.08, id="x"), overwrite=True) == ["done"]
     assert read_numbers(Path("clips/x.mp4")) == [50, 51]
     os.utime("a.mp4", (0, 0))
+    assert statuses(row(2, 2.08, id="x")) == ["skipped"]
+    with Path("a.mp4").open("ab") as file:
+        file.write(b"\0\0\0\x08free")
     assert statuses(row(2, 2.08, id="x")) == ["failed"]
     assert statuses(row(2, 2.08, id="x"), overwrite=True, frames=3) == ["too short"]
     assert list_files() == [] and read_metadata() == []

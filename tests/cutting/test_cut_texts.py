@@ -117,7 +117,7 @@ def test_edit_stays_if_only_the_time_of_the_source_changes():
     cut_texts("A cat.")
     Path("clips/a.txt").write_text("A lion.")
     os.utime("film.mp4", (0, 0))
-    assert cut_texts("A cat.", overwrite=True) == ["done"]
+    assert cut_texts("A cat.", overwrite=True) == ["skipped"]
     assert read_texts() == {"a.txt": "A lion."}
 
 

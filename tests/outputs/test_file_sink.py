@@ -294,9 +294,8 @@ def test_other_settings_are_refused_or_replaced_never_skipped(tmp_path: Path) ->
 
 
 def test_repeated_video_is_extracted_once_and_name_clash_fails(tmp_path: Path) -> None:
-    (tmp_path / "other").mkdir()
     first = write_video(tmp_path / "grey.mp4", gray_frames(3))
-    other = write_video(tmp_path / "other" / "grey.mp4", gray_frames(9))
+    other = write_video(tmp_path / "grey.mov", gray_frames(9))
     outcomes = extract_lite0([first, first, other], tmp_path / "out")
     assert [outcome.status for outcome in outcomes] == ["done", "failed"]
     assert str(first) in outcomes[1].reason and str(other) in outcomes[1].reason
