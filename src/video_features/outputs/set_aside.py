@@ -110,7 +110,13 @@ def set_aside(storage: Storage, model_folder: str, outputs: Sequence[SavedOutput
     list(storage.map(partial(_move_output, storage, target), with_files))
     list(storage.map(partial(_move_files, storage, target), leftovers.values()))
     for (folder, format), in_dataset in _group_by_dataset(storage, outputs).items():
-        _move_from_dataset(ShardedDataset(storage, folder, format), folder, target, in_dataset)
+        dataset = ShardedDataset(storage, folder, format)
+        table = posixpath.dirname(folder)
+        is_copied_table = bool(format.data) and posixpath.dirname(table) != model_folder
+        if is_copied_table and len(in_dataset) == sum(1 for _ in dataset.iter_videos()):
+            _move_files(storage, target, list(storage.stat_files(table)))  # the user's copy keeps its manifests
+        else:
+            _move_from_dataset(dataset, folder, target, in_dataset)
     return target
 
 
