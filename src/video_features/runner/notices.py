@@ -26,7 +26,7 @@ from ..settings.sampling_choices import list_unused_settings
 from ..storage.paths.locations import display_location, join_location
 from .dropped_tails import DroppedTails
 from .request import Request
-from .resume.conflicts import SourceMatch
+from .resume.conflicts import NameClash
 from .resume.reencoded_outputs import ReencodedOutputsNotice
 from .resume.short_windows import ShortWindowsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
@@ -85,7 +85,7 @@ class RunNotices:
         self._short_windows.add(outcome)
         action = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
         if action is not None and action.displaced_path is not None and outcome.status == "done":
-            if action.match is SourceMatch.OTHER_VIDEO:
+            if action.match is NameClash.OTHER_VIDEO:
                 self._displaced_namesakes.add(action.displaced_path)
             else:
                 self._displaced_originals.add(action.displaced_path)

@@ -59,11 +59,13 @@ class SettingOrigins:
         given: The same as `Request.given_settings`.
         from_recipe: The keys of `Recipe.settings`.
         from_clone: The same as `Request.clone_settings`.
+        is_reference_syntax: The same as in `Request`.
     """
 
     given: frozenset[str] = frozenset()
     from_recipe: frozenset[str] = frozenset()
     from_clone: frozenset[str] = frozenset()
+    is_reference_syntax: bool = False
 
 
 @dataclass(frozen=True)
@@ -78,6 +80,7 @@ class Request:
             feature is omitted, unless the feature is a user's model (`CustomFeature`).
         given_settings: The settings that the user, a config or the recipe has set, such as `clip.batch_size`.
         loaded: The extractors that the caller has passed in place of a name, by name.
+        is_reference_syntax: Whether this is a `key=value` command, whose outputs keep the names of the video files.
         override_layers: The names of the settings that override the recipe, and of those that override the config.
         may_add_workers: Whether the run may start more workers on its GPUs, instead of only suggesting them.
         clone_settings: The feature settings that come from the config file in a clone of v-iashin/video_features.
@@ -92,6 +95,7 @@ class Request:
     feature_by_name: dict[str, FeatureRef] = field(default_factory=dict)
     given_settings: frozenset[str] = field(default=frozenset(), compare=False)
     loaded: Mapping[str, LoadedExtractor] = field(default_factory=dict, compare=False)
+    is_reference_syntax: bool = field(default=False, compare=False)
     override_layers: tuple[frozenset[str], ...] = field(default=(), compare=False)
     may_add_workers: bool = field(default=False, compare=False)
     clone_settings: frozenset[str] = field(default=frozenset(), compare=False)
@@ -169,7 +173,9 @@ class Request:
     @property
     def origins(self) -> SettingOrigins:
         recipe_keys = () if self.recipe is None else self.recipe.settings
-        return SettingOrigins(self.given_settings, frozenset(recipe_keys), self.clone_settings)
+        return SettingOrigins(
+            self.given_settings, frozenset(recipe_keys), self.clone_settings, self.is_reference_syntax
+        )
 
     def get_feature(self, name: str) -> FeatureRef:
         return self.feature_by_name.get(name, name)

@@ -20,6 +20,7 @@ from ..errors import MediaError, SettingsError, VideoFeaturesError
 from ..outputs.segments import SegmentTable, render_segments
 from .downloads import cut_into_archive, parse_rows
 from .inspection import get_file_version
+from .outdated_spans import drop_outdated
 from .payloads import ViewerApi
 from .thumbnails import render_boxed_frame, render_flow, render_frame, render_lanes
 from .transcoding import Preview, PreviewTranscoder, get_browser_media_type, is_played_as_original
@@ -74,12 +75,15 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         return {"share": job.progress, "is_ready": job.is_ready, "is_copy": job.is_copy, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
-        table = SegmentTable(parse_rows(api, request.state.body, as_clips=format == "edl"))
+        current, left_out = drop_outdated(api.contents, json.loads(request.state.body))
+        table = SegmentTable(parse_rows(api, current, as_clips=format == "edl"))
         media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
-        return Response(render_segments(table, format, table.columns), media_type=media_type)
+        headers = {"X-Left-Out": str(len(left_out))}
+        return Response(render_segments(table, format, table.columns), 200, headers, media_type)
 
     def clips(request: Request) -> Response:
-        archive, failed = cut_into_archive(parse_rows(api, request.state.body, as_clips=True))
+        current, left_out = drop_outdated(api.contents, json.loads(request.state.body))
+        archive, failed = cut_into_archive(parse_rows(api, current, as_clips=True), left_out)
         blocks = iter(lambda: archive.read(DOWNLOAD_BLOCK_BYTES), b"")
         headers = {"X-Failed-Clips": str(failed)}
         return StreamingResponse(blocks, 200, headers, "application/zip", BackgroundTask(archive.close))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import zipfile
 from collections.abc import Sequence
@@ -21,6 +20,7 @@ from ..media import open_source
 from ..media.video.video_track import VideoFileTrack
 from ..outputs.segments import SegmentRow
 from ..results.step_coverage import INSTANT_FPS
+from .outdated_spans import Span
 from .payloads import ViewerApi
 
 log = logging.getLogger(__name__)
@@ -31,15 +31,15 @@ HIT_COLUMNS |= {name: name for name in ("probability", "sentence", "label", "ste
 FAILURES_FILE = "failed.txt"
 
 
-def parse_rows(api: ViewerApi, content: bytes, *, as_clips: bool) -> list[SegmentRow]:
-    """Parse a JSON list of {video, start, end}. Videos are given by id, so a request cannot access arbitrary files.
+def parse_rows(api: ViewerApi, spans: Sequence[Span], *, as_clips: bool) -> list[SegmentRow]:
+    """Parse a list of {video, start, end}. Videos are given by id, so a request cannot access arbitrary files.
 
     An item with a `table` keeps the columns of its `row` in that table. A scene has several `rows` instead, and is
     replaced by them. With `as_clips`, a scene stays whole and keeps the columns in which its rows agree, and an item
     without a duration lasts for one frame.
     """
     rows = []
-    for span in json.loads(content):
+    for span in spans:
         video = api.contents.get_video(span["video"])
         columns = {column: span[key] for key, column in HIT_COLUMNS.items() if span.get(key, "") != ""}
         row = SegmentRow(video.key, span["start"], span["end"], columns, video.fps)
@@ -71,11 +71,11 @@ def _find_shared_columns(rows: Sequence[SegmentRow]) -> dict[str, object]:
     return {name: value for name, value in cells if all(other.columns.get(name) == value for other in others)}
 
 
-def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
+def cut_into_archive(rows: Sequence[SegmentRow], left_out: Sequence[str]) -> tuple[IO[bytes], int]:
     """Return a temporary ZIP file with the output of `cut` for these rows, and the number of clips that failed.
 
     `cut` takes one rate for all sources that declare none. If they have several, each rate gets a folder.
-    Raises MediaError if every clip failed.
+    `left_out` has the reasons for further clips, which count as failed. Raises MediaError if every clip failed.
     """
     if not rows:
         raise SettingsError("there are no segments to cut")
@@ -88,6 +88,7 @@ def cut_into_archive(rows: Sequence[SegmentRow]) -> tuple[IO[bytes], int]:
         failures = [render(clip.reason) for clip in clips if clip.file is None]
         if len(failures) == len(rows):
             raise MediaError(failures[0])
+        failures += left_out
         file = on_error.enter_context(TemporaryFile())
         with zipfile.ZipFile(file, "w") as archive:
             for path in sorted(Path(folder).rglob("*")):

@@ -28,6 +28,7 @@ from ..results.step_coverage import StepCoverage
 from ..results.vectors import BOX, Vectors, l2_normalize, to_vectors
 from ..storage.paths.locations import Location
 from .folder_contents import FolderWatcher
+from .outdated_spans import get_content_version
 from .unsearched import describe_unsearched, describe_unsearched_texts
 
 MAX_DISTINCT_HITS = 24
@@ -256,6 +257,7 @@ def _find_step_before_leftover(parts: Sequence[FeatureItem], seconds: float) -> 
 def hit_payload(hit: SearchHit) -> JsonObject:
     payload: JsonObject = {
         "video": hit.video.id,
+        "content": get_content_version(hit.video),
         "name": escape_unprintable(hit.video.name),
         "label": hit.label,
         "start": round(hit.start_seconds, 3),

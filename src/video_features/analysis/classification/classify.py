@@ -18,6 +18,7 @@ from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, load_index
+from ...outputs.readers.replaced_videos import ReplacedVideos
 from ...outputs.segments import SegmentTable, check_segment_path, parse_cell
 from ...results.selectors import name_model, name_models
 from ...settings import unknown_name_message
@@ -224,7 +225,7 @@ def classify(
     else:
         chosen = _evaluate_saved(Classifier.load(classifier), feature_sets, known_labels, overlap, progress)
 
-    predictions, num_predicted = _predict(chosen, known_labels, predict, smooth_seconds, progress)
+    predictions, num_predicted = _predict(index, chosen, known_labels, predict, smooth_seconds, progress)
     result = Classification(
         feature=chosen.feature,
         evaluations=tuple(chosen.evaluations),
@@ -268,7 +269,12 @@ def _check_mode(*, has_labels: bool, label_column: str, predict: Predict, given:
 
 
 def _predict(
-    chosen: _EvaluatedClassifier, labels: Labels, predict: Predict, smooth_seconds: float | None, progress: bool
+    index: OutputIndex,
+    chosen: _EvaluatedClassifier,
+    labels: Labels,
+    predict: Predict,
+    smooth_seconds: float | None,
+    progress: bool,
 ) -> tuple[SegmentTable, int]:
     """Return the predictions, and the number of videos that were predicted."""
     if predict == "evaluated":
@@ -276,6 +282,9 @@ def _predict(
             return SegmentTable([], ["label", "confidence", "true_label", "fold"]), 0
         return chosen.evaluated.to_table(), len(set(chosen.evaluated.samples.paths))
     videos = [video for video in chosen.feature_set.videos if predict == "all" or not labels.get_ranges(video)]
+    replaced = ReplacedVideos(index)
+    videos = replaced.drop(videos)
+    replaced.warn("not predicted")
     if smooth_seconds is None:
         smooth_seconds = chosen.classifier.smooth_seconds
     predictions = predict_ranges(chosen.classifier, with_progress_bar(videos, "predicting", progress), smooth_seconds)
@@ -448,6 +457,7 @@ def _evaluate_saved(
     classifier: Classifier, feature_sets: Mapping[str, FeatureSet], labels: Labels, overlap: Overlap, progress: bool
 ) -> _EvaluatedClassifier:
     """Check that a saved classifier fits the features, and evaluate it on the labels, if there are any."""
+    classifier = classifier.restore_paths(feature_sets.values())
     name = classifier.provenance.model_label
     if name not in feature_sets:
         root = display_location(next(iter(feature_sets.values())).root)

@@ -29,6 +29,7 @@ from ...results.vectors import l2_normalize
 from ...storage import open_storage
 from ...storage.paths.locations import Location, display_location, join_location, parse_location, split_location
 from ..duplicates.duplicate_pairs import KEEP_FILE, REPORT_FORMATS
+from ..duplicates.saved_pairs import read_valid_pairs
 from ..search.query_model import QueryModel
 from .row_store import MAX_EXACT_INTEGER
 from .saved_videos import LoadedVideo, SavedRun
@@ -474,9 +475,7 @@ class DuplicateColumns:
         self._matches = defaultdict[str, list[_Match]](list)
         get_path = cache(partial(_get_current_path, index))
         kept: set[str] | None = None  # the videos that `duplicates` keeps; read only if needed
-        for row in read_segment_table(pairs_file):
-            if not {"twin", "twin_start", "twin_end", "group"} <= row.columns.keys():
-                raise SettingsError(f"{display_location(pairs_file)}: expected the pairs that `duplicates` writes")
+        for row in read_valid_pairs(index, pairs_file):
             path, original = get_path(row.path), get_path(str(row.twin))
             # A file that is paired with itself is not a duplicate. The exception is a file that is in both sets of
             # `duplicates --against`, and is therefore missing from the keep list.
