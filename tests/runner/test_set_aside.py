@@ -130,6 +130,15 @@ def test_later_video_at_the_same_path_does_not_delete_an_old_output():
 
 
 @needs_ffmpeg
+def test_output_that_lost_its_times_still_stops_other_settings():
+    write("a")
+    run(fps=2)
+    Path("out/pixels/a_end_timestamps_ms.npy").unlink()
+    write("b", folder="w")
+    assert "fps was 2 and is 4" in extract_refused("w", "pixels", runtime="torch", fps=4)
+
+
+@needs_ffmpeg
 def test_users_own_arrays_stay_beside_an_interrupted_write():
     write("ab")
     run(fps=2)

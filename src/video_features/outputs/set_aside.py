@@ -155,6 +155,8 @@ def _list_files(storage: Storage, output: SavedOutput) -> list[str]:
     if isinstance(output, SidecarOutput):
         sidecar, *others = files
         others += map(output.folder.path, output.broken_links)
+        main_files = set(map(output.folder.path, output.main_files))
+        others.sort(key=main_files.__contains__)  # while these exist, the output stops a run with other settings
         return [*(file for file in others if not is_foreign_bundle(storage, file)), sidecar]
     return files
 

@@ -41,7 +41,7 @@ from ...results import Outcome
 from ...settings.shared import Effect
 from ...storage.paths.locations import display_location, is_remote
 from .folder_refusal import explain_refusal
-from .folder_survey import DifferingOutput, FolderSurvey, ModelFolder, is_finished
+from .folder_survey import DifferingOutput, FolderSurvey, ModelFolder, has_values
 from .missing_namesakes import iter_missing_namesakes
 from .run_inputs import RunInputs
 from .settings_check import SettingsCheck
@@ -63,7 +63,7 @@ class _Findings:
     @property
     def is_mixing(self) -> bool:
         """Whether new outputs would lie beside other values. An output without its main array is redone as it is."""
-        return any(is_finished(one.output) for one in self.differing) or any(self.leftovers.values())
+        return any(has_values(one.output) for one in self.differing) or any(self.leftovers.values())
 
 
 class FolderGuard:
@@ -196,10 +196,10 @@ class FolderGuard:
             return
         outside = []
         if self._inputs is not None:
-            outputs = filter(is_finished, (one.output for one in findings.differing))
+            outputs = filter(has_values, (one.output for one in findings.differing))
             outside = [output for output in outputs if self._inputs.leaves_out(output)]
         if outside or not self._run.overwrite or self._inputs is None:
-            differing = [one for one in findings.differing if is_finished(one.output)]
+            differing = [one for one in findings.differing if has_values(one.output)]
             raise explain_refusal(
                 self._storage, findings.models, differing, findings.leftovers, outside, self._inputs, self._run
             )
@@ -220,7 +220,7 @@ class FolderGuard:
         reason = Message("belongs to a missing video, whose name another video takes")
         namesakes = []
         for model in models:
-            outputs = (output for output in model.with_metadata if is_finished(output) and output not in found)
+            outputs = (output for output in model.with_metadata if has_values(output) and output not in found)
             for output in iter_missing_namesakes(outputs, self._get_inputs, self._decider):
                 namesakes.append(DifferingOutput(model, output, reason))
         return namesakes

@@ -74,7 +74,7 @@ class ModelFolder:
     @cached_property
     def saved_kind(self) -> Provenance | Mixture | None:
         """The settings that give all outputs, or None if there are no outputs."""
-        finished = list(filter(is_finished, self.with_metadata))
+        finished = list(filter(has_values, self.with_metadata))
         if finished:
             return find_kind(finished, self.settings.policy)
         return infer_reference_provenance(self.settings, self.extractor) if self.reference_arrays else None
@@ -92,9 +92,9 @@ class DifferingOutput(NamedTuple):
     reason: Conflict | Message
 
 
-def is_finished(output: SavedOutput) -> bool:
-    """Return whether an output has all its arrays, if only as links whose content has not been fetched."""
-    return not isinstance(output, SidecarOutput) or output.is_finished or bool(output.broken_links)
+def has_values(output: SavedOutput) -> bool:
+    """Return whether other programs would read an output: its main array exists, if only as a broken link."""
+    return not isinstance(output, SidecarOutput) or output.is_finished or bool(output.main_files)
 
 
 class FolderSurvey:
@@ -123,9 +123,9 @@ class FolderSurvey:
                 if self.is_settled(output, model):
                     continue
                 conflict = self._choose_check(output, model).comparer.find_conflict(output.entry)
-                if conflict is not None and (conflict.is_proven or not is_finished(output)):
+                if conflict is not None and (conflict.is_proven or not has_values(output)):
                     differing.append(DifferingOutput(model, output, conflict))
-                elif is_finished(output):
+                elif has_values(output):
                     doubtful[output] = model
             differing += self._find_differing_arrays(model)
         return [*differing, *self._ask_videos(doubtful)]
@@ -235,7 +235,7 @@ def is_decoded_alike(model: ModelFolder, inputs: RunInputs | None) -> bool:
     corrections = {one.name: one.other for one in diff(saved, model.provenance) if one.is_correction}
     resumed = replace(saved, settings=saved.settings | corrections)
     comparer = Comparer(resumed, model.settings.policy, model.settings.verdicts)
-    for task, outputs in iter_saved_videos(filter(is_finished, model.with_metadata), inputs):
+    for task, outputs in iter_saved_videos(filter(has_values, model.with_metadata), inputs):
         open_video = None if task is None else partial(task.open_file, outputs[0].entry.get_source_field("fps"))
         if any(comparer.find_conflict(output.entry, open_video) for output in outputs):
             return False

@@ -51,6 +51,14 @@ class SidecarOutput(CatalogedOutput):
         return [join_location(self.folder.location, name) for name in (self.sidecar_name, *others)]
 
     @property
+    def main_files(self) -> list[str]:
+        """The names of the files with its first array, in any format. They may be broken links."""
+        key = next(iter(self.entry.kind.step_shapes))
+        paths = OutputPaths("", self.entry.stem, self.feature)
+        names = (paths.array(key, format) for format in list_array_formats())
+        return [name for name in names if name in self.folder.files or name in self.folder.broken_links]
+
+    @property
     def broken_links(self) -> list[str]:
         """The names of its files whose content has not been fetched, as with git-annex."""
         return sorted(self.folder.broken_links & list_possible_files(self.entry))
