@@ -13,7 +13,7 @@ import pytest
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.models import transparent_models
 from support.platforms import SYMLINKS_NEED_PRIVILEGE, skip_on_windows
-from support.running import check_line, extract_all, run_cli
+from support.running import check_line, extract_all, extract_refused, run_cli
 from support.stress.changing_settings import check_sequence
 from video_features import (
     Video,
