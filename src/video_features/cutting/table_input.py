@@ -11,12 +11,14 @@ from typing import Any
 
 from .._utils.data_frames import is_data_frame
 from ..errors import SettingsError, short_repr
-from ..inputs.segment_tables import read_segment_table
+from ..inputs.segment_tables import build_segment_table
 from ..inputs.tables.cells import has_media_suffix
 from ..inputs.tables.clip_tables import is_clip_table
 from ..inputs.tables.data_frame_rows import TableSource
 from ..inputs.tables.path_resolution import VideoRoot
 from ..inputs.tables.root_listing import find_longest_tail
+from ..inputs.tables.table_summary import OUTPUT_NAMES
+from ..inputs.video_lists import iter_annotated_videos
 from ..messages import Hint, Message
 from ..outputs.segments import SEGMENT_COLUMNS, SegmentRow
 from ..storage.paths.locations import display_location
@@ -40,9 +42,19 @@ def read_rows(
     """
     root = None if video_root is None else VideoRoot(os.fspath(video_root))
     if isinstance(table, str | os.PathLike):
-        rows = _read_file(os.fspath(table), source_fps, video_root, precut, column_map)
-    elif is_data_frame(table):
-        rows = read_segment_table(table, source_fps, video_root, precut=precut, column_map=column_map)
+        _check_is_table_file(os.fspath(table))
+    if isinstance(table, str | os.PathLike) or is_data_frame(table):
+        entries = iter_annotated_videos(
+            table,
+            video_root,
+            source_fps,
+            allow_names=False,
+            precut=precut,
+            column_map=column_map,
+            used_columns=OUTPUT_NAMES,
+            refuses_unread_times=True,
+        )
+        rows: Sequence[SegmentRow] = build_segment_table(list(entries), column_map)
     elif column_map:
         raise SettingsError(Message("{column_map} needs a table in a file"))
     else:
@@ -67,13 +79,7 @@ def suggest_video_root(path: str, table: TableInput, video_root: PathLike | None
     return Hint("give the folder that has the videos with {video_root}", video_root="DIR")
 
 
-def _read_file(
-    file: str,
-    source_fps: float | None,
-    video_root: PathLike | None,
-    precut: bool | None,
-    column_map: Mapping[str, str] | str | None,
-) -> Sequence[SegmentRow]:
+def _check_is_table_file(file: str) -> None:
     location = display_location(file)
     if file and os.path.isdir(file):  # noqa: PTH112  # returns False where Path.is_dir() would raise
         raise SettingsError(
@@ -82,7 +88,6 @@ def _read_file(
         )
     if has_media_suffix(file):
         raise SettingsError(f"{location}: expected a table; list this file in a CSV with {','.join(SEGMENT_COLUMNS)}")
-    return read_segment_table(file, source_fps, video_root, precut=precut, column_map=column_map)
 
 
 def _list_rows(table: SegmentRow | Iterable[SegmentRow], root: VideoRoot | None) -> Sequence[SegmentRow]:

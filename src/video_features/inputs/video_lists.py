@@ -54,7 +54,7 @@ from .tables.binary_tables import PARQUET_SIGNATURE, WORKBOOK_SIGNATURE, read_pa
 from .tables.boris import BorisConverter
 from .tables.cells import TableRow, TextCell, cell_text, looks_like_path, parse_cell_fps, path_exists
 from .tables.clip_tables import check_not_own_clip, is_clip_table
-from .tables.column_mapping import PATH_KEYS, ColumnError, fit_column_map, format_columns
+from .tables.column_mapping import PATH_KEYS, TIME_KEYS, ColumnError, fit_column_map, format_columns
 from .tables.columns import (
     NAMED_COLUMNS,
     PATH_ROLES,
@@ -63,6 +63,7 @@ from .tables.columns import (
     assign_columns,
     column_role,
     column_words,
+    explain_unknown_times,
     find_column,
     find_video_column,
     inspect_other_columns,
@@ -239,11 +240,14 @@ def iter_annotated_videos(
     column_map: Mapping[str, str] | str | None = None,
     named_columns: Collection[str] = (),
     used_columns: UsedColumns | None = None,
+    *,
+    refuses_unread_times: bool = False,
 ) -> Iterator[tuple[Video, TableRow]]:
     """Yield each row's video, and the row without the cells that hold its path and times.
 
     Columns keep their names, except that `True Label` becomes `true_label` if `named_columns` has only that spelling.
-    `used_columns` are logged along with the columns of the videos and times.
+    `used_columns` are logged along with the columns of the videos and times. With `refuses_unread_times`, a row that
+    may have times never stands for its whole video.
     """
     name = name_table(file)
     if not name.strip():
@@ -257,6 +261,7 @@ def iter_annotated_videos(
         column_map=column_map,
         named_columns=named_columns,
         used_columns=used_columns,
+        refuses_unread_times=refuses_unread_times,
     )
     named = {column.casefold() for column in named_columns}
     for entry in _read_entries(name, reader, display_location(name)):
@@ -369,6 +374,8 @@ class _ListReader:
 
     Args:
         needs_times: Whether the table is only used for its time ranges, as with `--segments`.
+        refuses_unread_times: Whether it is an error if a table without known times has nested ranges, or unknown
+            columns that may be a range. Otherwise, its videos are read whole, as for ActivityNet's published features.
         allow_names: Whether to accept a video's name or ID in place of a path, because the file will not be opened.
         named_columns: The columns that the command's options name, in any letter case. They are not unknown.
         pattern: Selects among the videos of a LeRobot dataset.
@@ -381,6 +388,7 @@ class _ListReader:
         source_fps: float | None,
         *,
         needs_times: bool = False,
+        refuses_unread_times: bool = False,
         allow_names: bool = False,
         precut: bool | None = None,
         uses_columns: bool = False,
@@ -398,6 +406,7 @@ class _ListReader:
         self.column_map = parse_column_map(column_map)
         self._uses_columns = uses_columns
         self._needs_times = needs_times
+        self._refuses_unread_times = refuses_unread_times and not precut
         self._allow_names = allow_names
         self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
@@ -510,6 +519,10 @@ class _ListReader:
                 self._warn(PRECUT_MESSAGE)
             elif verdict is Verdict.UNCLEAR:
                 unclear_paths.append(escape_unprintable(display_location(path)))
+            elif segment is not None and not segment.start and detector.are_most_files_cut():
+                # The other files confirm the unit. This file is cut too, and may be far shorter than its range.
+                video = entry.video
+                entry = entry._replace(video=Video(video.source, video.start_seconds, video.end_seconds, video.id))
             yield _drop_range(entry) if verdict is Verdict.CUT else entry
         longer_files = detector.list_longer_files()
         if longer_files:
@@ -609,10 +622,13 @@ class _ListReader:
             yield _Entry(video, row, columns)
 
     def _report_nested_ranges(self, column: str, row: TableRow) -> None:
-        """Warn that whole videos are read, as for ActivityNet's published features. `--segments` needs the ranges."""
+        """Warn that whole videos are read, or raise SettingsError if the command needs the ranges."""
         self._reported_nested_columns.add(column)
         hints = [suggest_ranges(column, row.cells[column], self.column_map)]
-        if self._needs_times:
+        if self._refuses_unread_times:
+            without_times = ColumnMap(tuple({**self.column_map, **dict.fromkeys(TIME_KEYS, "")}.items()))
+            hints.append(Hint("for whole videos, give {column_map}", column_map=without_times))
+        if self._needs_times or self._refuses_unread_times:
             raise SettingsError(f"the time ranges are nested in {column!r}", hints=hints)
         self._warn(to_message(f"ignoring the time ranges nested in {column!r}", hints=hints))
 
@@ -702,7 +718,10 @@ class _ListReader:
         return column_role(path_column) == "id" and not looks_like_path(cell_text(cells[path_column]))
 
     def _complete_time_columns(self, rows: list[dict[str, Any]], columns: dict[str, str]) -> dict[str, str]:
-        """If {role: column} lacks a start or an end, look for a column that holds both times, or else warn."""
+        """If {role: column} lacks a start or an end, look for a column that holds both times, or else warn.
+
+        Raises SettingsError if an unknown column may hold the missing time.
+        """
         if "start" in columns and ("end" in columns or "length" in columns):
             return columns
         is_start_settled = "start" in columns or self.column_map.excludes("start")
@@ -718,14 +737,19 @@ class _ListReader:
         range_column, unknown_columns = inspect_other_columns(rows, columns)
         if range_column and (self.column_map.excludes("start") or self.column_map.excludes("end")):
             raise ColumnError(f"{range_column!r} holds both a start and an end")
+        if range_column:
+            return columns | {"start": range_column, "end": range_column}
+        unknown_columns = [name for name in unknown_columns if name.casefold() not in self._named_columns]
+        has_one_time = not TIME_ROLES.isdisjoint(columns) and not self._precut
+        if unknown_columns and (has_one_time or self._refuses_unread_times):
+            error = explain_unknown_times(rows, columns, unknown_columns, self.column_map)
+            if error is not None:
+                raise error
         if "start" in columns and not self._precut:  # files that are already cut need no end
             hints = [PRECUT_HINT] if self._precut is None else []
             self._warn(
                 Message("no end or duration column, so each segment extends to the end of its video", hints=hints)
             )
-        if range_column:
-            return columns | {"start": range_column, "end": range_column}
-        unknown_columns = [name for name in unknown_columns if name.casefold() not in self._named_columns]
         if unknown_columns and not self._uses_columns:
             hint = Hint(
                 "if they are times, name them with {column_map}", column_map="start_seconds=COLUMN,end_seconds=COLUMN"

@@ -22,6 +22,7 @@ from itertools import chain, permutations
 from typing import Any
 
 from ...errors import SettingsError, pluralize, short_repr
+from ...messages import Hint
 from ...outputs.segments import SEGMENT_COLUMNS
 from ...settings.column_map import KEYS, ColumnMap, Meaning
 from .cells import TableRow, cell_text, cell_value, has_media_suffix, looks_like_path, parse_time_pair, try_parse_time
@@ -505,6 +506,52 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
         raise ColumnError(f"{ranges[0]!r} and {ranges[1]!r} may both be a segment's times")
     range_column = ranges[0] if ranges else ""
     return range_column, unknown
+
+
+def explain_unknown_times(
+    rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], unknown: Sequence[str], column_map: ColumnMap
+) -> SettingsError | None:
+    """Return an error if the `unknown` numeric columns may complete a time range, with the maps that settle it.
+
+    `columns` is {role: column}. It has either a start, or an end, or no time.
+    """
+    role = next((role for role in ("start", "end") if role in columns), "")
+    known = columns.get(role, "")
+    keys = {meaning.role: key for key, meaning in KEYS.items() if meaning.unit == (column_unit(known) or "s")}
+    pair_column = next((name for name in unknown if any(parse_time_pair(row[name]) for row in rows)), None)
+    if known:
+        start, end = _order_with_neighbor(rows, known, unknown, is_start=role == "start")
+    elif pair_column is not None:
+        start = end = pair_column
+    elif len(unknown) > 1:
+        start, end = unknown[:2]
+    else:
+        return None
+
+    def extend_map(start: str, end: str) -> ColumnMap:
+        return ColumnMap(tuple({**column_map, keys["start"]: start, keys["end"]: end}.items()))
+
+    without_unknown = extend_map(columns.get("start", ""), columns.get("end", ""))
+    hints: list[str | Hint] = [
+        Hint("if so, give {column_map}", column_map=extend_map(start, end)),
+        Hint("if not, give {column_map}", column_map=without_unknown),
+    ]
+    if not (start and end):  # a map cannot name such a column
+        hints[0] = "if so, give each column a name"
+    names = " and ".join(map(short_repr, dict.fromkeys([start, end])))
+    return SettingsError(f"{names} may be where a segment starts and ends", hints=hints)
+
+
+def _order_with_neighbor(
+    rows: Sequence[Mapping[str, Any]], known: str, unknown: Sequence[str], *, is_start: bool
+) -> tuple[str, str]:
+    """Return a time column and the nearest unknown column, as (start, end). In `t1,t2`, the usual end comes first."""
+    names = list(rows[0])
+    position = names.index(known)
+    # Of two neighbors, the one on the right wins.
+    neighbor = min(reversed(unknown), key=lambda name: abs(names.index(name) - position))
+    is_later = all((try_parse_time(row[neighbor]) or 0) >= (try_parse_time(row[known]) or 0) for row in rows)
+    return (known, neighbor) if is_start or is_later else (neighbor, known)
 
 
 def _may_hold_times(column: str) -> bool:

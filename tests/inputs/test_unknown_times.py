@@ -1,0 +1,105 @@
+"""Tables whose times are in columns that are not recognized."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from support.media.media_files import gray_frames, write_video
+from video_features import SettingsError, cut, read_list
+
+Range = tuple[float | None, float | None]
+
+
+@pytest.fixture(autouse=True)
+def video(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_video(Path("a.mp4"), 2 * list(gray_frames(25)))  # 2 s
+
+
+def read_range(**options: Any) -> Range:
+    (video,) = read_list("table", **options)
+    return video.start_seconds, video.end_seconds
+
+
+def cut_ranges(output: str, **options: Any) -> list[Range]:
+    return [(clip.start_seconds, clip.end_seconds) for clip in cut("table", output=output, **options)]
+
+
+def list_suggested_maps(error: pytest.ExceptionInfo[SettingsError]) -> list[str]:
+    return re.findall(r'column_map="([^"]*)"', str(error.value))
+
+
+@pytest.mark.parametrize(
+    ("text", "as_range", "as_other"),
+    [
+        ("video,t1,t2\na.mp4,0.4,1.2", (0.4, 1.2), (None, 0.4)),
+        ("video,st,end\na.mp4,0.4,1.2", (0.4, 1.2), (None, 1.2)),
+        ("video,rank,start,ed\na.mp4,7,0.4,1.2", (0.4, 1.2), (0.4, None)),
+        ("video,start_ms,ed\na.mp4,400,1200", (0.4, 1.2), (0.4, None)),
+        ('[{"video": "a.mp4", "t1": 0.4, "t2": 1.2}]', (0.4, 1.2), (None, 0.4)),
+    ],
+)
+def test_one_time_beside_an_unknown_number_is_refused(text: str, as_range: Range, as_other: Range) -> None:
+    Path("table").write_text(text)
+    with pytest.raises(SettingsError, match="may be where a segment starts and ends") as error:
+        read_range()
+    assert [read_range(column_map=column_map) for column_map in list_suggested_maps(error)] == [as_range, as_other]
+    assert read_range(precut=True) == (None, None)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("audiocap_id,video,start_time,caption\n91139,a.mp4,1,Rain", (1, None)),
+        ("video,start,label,score\na.mp4,1,3,0.5", (1, None)),
+        ("video,start,end,rank\na.mp4,1,2,3", (1, 2)),
+        (",video,end\n0,a.mp4,1", (None, 1)),
+        ("video,participant,trial\na.mp4,1,2", (None, None)),
+    ],
+)
+def test_other_numbers_are_no_times(text: str, expected: Range) -> None:
+    Path("table").write_text(text)
+    assert read_range() == expected
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "video,st,ed\na.mp4,0.4,1.2",
+        json.dumps([{"video": "a.mp4", "timestamps": [[0.4, 1.2]]}]),
+        json.dumps([{"video": "a.mp4", "annotations": [{"segment": [0.4, 1.2]}]}]),
+    ],
+)
+def test_cut_gives_no_whole_video_for_a_row_with_times(text: str) -> None:
+    Path("table").write_text(text)
+    with pytest.raises(SettingsError) as error:
+        cut_ranges("clips")
+    with_times, without_times = list_suggested_maps(error)
+    assert cut_ranges("ranges", column_map=with_times) == [(0.4, 1.2)]
+    assert cut_ranges("whole", column_map=without_times) == cut_ranges("precut", precut=True) == [(0, 2)]
+    assert read_range() == (None, None)  # as for ActivityNet's published features
+
+
+def test_cut_refuses_a_range_in_an_unknown_column() -> None:
+    Path("table").write_text("video,part\na.mp4,1-2")
+    with pytest.raises(SettingsError) as error:
+        cut_ranges("clips")
+    assert cut_ranges("clips", column_map=list_suggested_maps(error)[0]) == [(1, 2)]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "video,caption,aesthetic\na.mp4,A dog,5.5",
+        "video,label,score,width,height\na.mp4,1,0.5,64,48",
+        "path,start_seconds,end_seconds,sharpness,motion\na.mp4,,,0.4,1.2",
+    ],
+)
+def test_cut_takes_whole_videos_of_a_table_without_times(text: str) -> None:
+    Path("table").write_text(text)
+    assert cut_ranges("clips") == [(0, 2)]
