@@ -224,17 +224,14 @@ def test_probability_is_the_share_of_yes_in_all_spellings(script, sent, caplog):
 
 
 @slow
-@pytest.mark.parametrize(
-    ("tokens", "value", "warning"),
-    [({"Yes": 0.1, "No": 0.3, "A": 0.6}, 0.25, "no yes/no question: the two have 40%"), ("A", np.nan, "is NaN")],
-)
-def test_other_replies_warn_once(tokens, value, warning, script, caplog):
+@pytest.mark.parametrize(("tokens", "warning"), [({"Yes": 0.1, "No": 0.3, "A": 0.6}, "only 40%"), ("A", "only 0%")])
+def test_other_replies_give_nan_and_warn_once(tokens, warning, script, caplog):
     script(tokens)
     write_noise(Path("b.mov"), NOISE[::-1])
     check_line("extract ask a.mov b.mov --model tiny --steps 2 --questions.what 'Name it.' -o out")
     assert_warnings(get_warnings(caplog), warning)
     assert "questions.what" in caplog.text
-    np.testing.assert_allclose(load_features("out", video="a.mov").measures["what"], [value] * 2, rtol=1e-5)
+    np.testing.assert_allclose(load_features("out", video="a.mov").measures["what"], [np.nan] * 2)
 
 
 @pytest.mark.sample(quick=1)

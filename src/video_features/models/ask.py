@@ -65,9 +65,7 @@ class Ask(VisionLanguageModel):
         super().check_settings(settings, given)
         for name, question in (settings.questions or {}).items():
             if OPEN_QUESTION.match(question):
-                cause = Message(
-                    "{} is an open question, but the model will say yes or no", Setting(f"questions.{name}")
-                )
+                cause = Message("{} is an open question, but only yes and no are scored", Setting(f"questions.{name}"))
                 log.warning(to_message(cause, hints=[f"{YES_NO_HINT}, or give it to caption as its prompt"]))
 
     def configure(self, settings: VisionLanguageSettings) -> VisionLanguageSettings:
@@ -89,15 +87,14 @@ class Ask(VisionLanguageModel):
 
 
 def _to_probability(stream: ChatStream, name: str, answer: YesOrNo) -> float:
-    """Return yes / (yes + no), and warn if the model would rather reply something else."""
+    """Return yes / (yes + no), or NaN if the model would rather reply something else."""
     share = answer.yes + answer.no
-    question = Setting(f"questions.{name}")
-    hints = [YES_NO_HINT]
-    if share == 0:
-        cause = Message("{}: neither yes nor no is among the likely replies, so the value is NaN", question)
-        stream.warn_once(f"no answer to {name}", Message("{}", cause, hints=hints))
-        return math.nan
-    if share < MIN_ANSWER_SHARE:
-        cause = Message("{} seems to be no yes/no question: the two have {:.0%} of the probability", question, share)
-        stream.warn_once(f"other answers to {name}", Message("{}", cause, hints=hints))
-    return answer.yes / share
+    if share >= MIN_ANSWER_SHARE:
+        return answer.yes / share
+    cause = Message(
+        "{}: yes and no have only {:.0%} of the probability in a reply, so such values are NaN",
+        Setting(f"questions.{name}"),
+        share,
+    )
+    stream.warn_once(f"no answer to {name}", Message("{}", cause, hints=[YES_NO_HINT]))
+    return math.nan
