@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import itertools
 import os
 import signal
 import socket
@@ -674,9 +675,29 @@ def test_gateway_may_refuse_unknown_models_with_any_status(server, clock, status
     server.intercept = lambda chat, request: chat.body["model"] != "alias" and send_error(request, status, "No route")
     (outcome,) = caption(server, model="alias")
     assert outcome.features.texts == ["5 15"]
-    with pytest.raises(SettingsError, match=rf"has no model named typo \(a request returned {status}.*No route"):
-        caption(server, model="typo")
     assert clock.waited == 0
+    with pytest.raises((SettingsError, ServerError), match=rf"{status}.*No route.*choose one, as in"):
+        caption(server, model="typo")
+
+
+def test_passing_failure_does_not_refuse_an_alias(server, clock):
+    counter = itertools.count(1)
+
+    def intercept(chat, request):
+        if next(counter) <= 6:
+            return send_error(request, 503, "Overloaded")
+        return chat.body["model"] != "alias" and send_error(request, 404, "No such model")
+
+    server.intercept = intercept
+    (outcome,) = caption(server, model="alias")
+    assert outcome.features.texts == ["5 15"]
+
+
+def test_passing_failure_does_not_hide_that_any_name_is_answered(server, clock):
+    counter = itertools.count(1)
+    server.intercept = lambda chat, request: 2 <= next(counter) <= 6 and send_error(request, 503, "Overloaded")
+    with pytest.raises(SettingsError, match="it answers to any name"):
+        caption(server, model="typo")
 
 
 def test_reply_may_be_a_list_of_parts(server):

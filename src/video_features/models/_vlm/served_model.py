@@ -21,6 +21,7 @@ log = logging.getLogger(__name__)
 NO_LIST_STATUSES = (404, 405, 501)
 MAX_SHOWN_NAMES = 5
 ABSENT_NAME = "video-features-no-such-model"
+ABSENT_NAME_ATTEMPTS = 3
 
 
 class _NameRefusedError(Exception):
@@ -154,6 +155,12 @@ class ServedModel:
             reply_name = self._request_reply_name(self._requested)
         except _NameRefusedError as error:
             return str(error)
+        except RetryableError as error:
+            hints = []
+            if listed and error.status is not None and error.status >= 500:
+                closest = self._connection.quote(_find_closest(self._requested, listed)[0])
+                hints.append(Hint("if it only lacks this model, choose one, as in {model_name}", model_name=closest))
+            raise ServerError(self._connection.explain_outage(error), hints=hints) from None
         base_name = self._requested.rpartition(":")[0] or self._requested
         if reply_name in (self._requested, base_name) and len(listed) > 1:
             return None
@@ -161,23 +168,29 @@ class ServedModel:
             self._request_reply_name(ABSENT_NAME)
         except _NameRefusedError:
             return None
+        except RetryableError as error:
+            raise self._connection.explain_outage(error) from None
         return "it answers to any name"
 
     def _request_reply_name(self, name: str) -> str:
-        """Send the gray image under a name, and return the reply's `model`. Raises _NameRefusedError."""
+        """Send the gray image under a name, and return the reply's `model`.
+
+        Raises _NameRefusedError, or RetryableError if the retries have failed.
+        """
         connection = self._connection
         refusal = ""
         for limit_field in LIMIT_FIELDS:
             body = build_request_body(name, create_gray_frames(), "Say OK.", {limit_field: MIN_TOKEN_LIMIT})
             try:
-                reply = self._send_probe(body)
+                if name == ABSENT_NAME:
+                    reply = self._send_absent_name(body)
+                else:
+                    reply = connection.send(COMPLETIONS_PATH, body).document
             except StatusError as error:
                 if error.status == HTTPStatus.PAYMENT_REQUIRED:
                     raise connection.explain_status(error) from None
                 log.debug("A request for %s with %s is refused: %s", name, limit_field, error)
                 refusal = refusal or f"a request returned {error}"
-            except RetryableError as error:
-                raise connection.explain_outage(error) from None
             except MediaError as error:
                 raise ServerError(error, hints=[ADDRESS_HINT]) from None
             else:
@@ -186,15 +199,22 @@ class ServedModel:
                 return str(reply.get("model") or "")
         raise _NameRefusedError(refusal)
 
-    def _send_probe(self, body: bytes) -> Any:
-        """Like `send`, but raise StatusError for HTTP 5xx at once: some gateways refuse an unknown model that way."""
-        try:
-            return self._connection.send_once(COMPLETIONS_PATH, body, self._connection.max_silence_seconds)
-        except RetryableError as error:
-            if error.status is not None and error.status >= 500:
-                raise StatusError(str(error), error.status) from None
-            log.debug("Retrying a request that checks a name: %s", error)
-        return self._connection.send(COMPLETIONS_PATH, body).document
+    def _send_absent_name(self, body: bytes) -> Any:
+        """Like `send`, but raise _NameRefusedError if HTTP 5xx recurs while the requested name is answered.
+
+        Some gateways refuse an unknown model that way, and retrying for minutes would delay each of their runs.
+        """
+        connection = self._connection
+        for attempt in range(ABSENT_NAME_ATTEMPTS):
+            if attempt > 0:
+                self._request_reply_name(self._requested)  # waits until an outage is over
+            try:
+                return connection.send_once(COMPLETIONS_PATH, body, connection.max_silence_seconds)
+            except RetryableError as error:
+                log.debug("Retrying a request for %s: %s", ABSENT_NAME, error)
+                if error.status is None or error.status < 500:
+                    return connection.send(COMPLETIONS_PATH, body).document
+        raise _NameRefusedError("its requests keep failing")
 
     def _list_names(self) -> list[str] | None:
         """Return None if the server has no list, and the user has named the model."""
