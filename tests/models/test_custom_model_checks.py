@@ -176,7 +176,6 @@ def test_state_is_reported_and_has_no_trace_of_the_probe(cls, expected, caplog):
     ("function", "settings", "warning"),
     [
         (lambda batch: mean_color(batch) + torch.rand(3), {}, "samples"),
-        (mean_color, {"transform": lambda image: image.rotate(90 * (random.random() < 0.1))}, "transform is random"),
         (mean_color, {"transform": v2.UniformTemporalSubsample(2), "stack_size": 4}, "single frames"),
         (mean_color, {"transform": v2.ToDtype(torch.float32)}, "ToImage"),
     ],
@@ -184,6 +183,14 @@ def test_state_is_reported_and_has_no_trace_of_the_probe(cls, expected, caplog):
 def test_model_with_a_warning_still_resumes(function, settings, warning, caplog):
     assert [save(Apply(function), **settings).status for _ in range(2)] == ["done", "skipped"]
     assert warning in caplog.text
+
+
+@pytest.mark.parametrize(
+    "transform", [lambda image: image.rotate(90 * (random.random() < 0.1)), v2.RandomResizedCrop(8)]
+)
+def test_random_transform_is_refused(transform):
+    with pytest.raises(SettingsError, match=r"is random or keeps a state.*pass the evaluation transform"):
+        embed(Apply(mean_color), transform=transform)
 
 
 def make_scaled_color(draw_gain):
@@ -474,17 +481,11 @@ def test_outputs_of_a_worker_without_the_programs_seed_count_as_done():
     assert [save(family, isolate=isolate).status for isolate in (True, False)] == ["done", "skipped"]
 
 
-@pytest.mark.parametrize("random_part", ["model", "transform"])
-def test_identical_videos_get_their_own_random_features(random_part):
+def test_identical_videos_get_their_own_random_features():
     shutil.copy(write_video(Path("a.mp4"), gray_frames(3)), "b.mp4")
-    steps = [v2.ToImage(), v2.ToDtype(torch.float32, scale=True)]
-    if random_part == "model":
-        model = Apply(lambda batch: mean_color(batch + torch.rand_like(batch)))
-    else:
-        model = Apply(mean_color)
-        steps.append(v2.Lambda(lambda image: image + torch.rand_like(image)))
-
-    extract(["a.mp4", "b.mp4"], model, transform=v2.Compose(steps), output="out", device="cpu").run()
+    transform = v2.Compose([v2.ToImage(), v2.ToDtype(torch.float32, scale=True)])
+    model = Apply(lambda batch: mean_color(batch + torch.rand_like(batch)))
+    extract(["a.mp4", "b.mp4"], model, transform=transform, output="out", device="cpu").run()
     first, second = (load_features("out", video=name).embeddings for name in ("a.mp4", "b.mp4"))
     assert not np.array_equal(first, second)
 

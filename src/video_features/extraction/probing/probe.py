@@ -149,7 +149,7 @@ class ModelProbe[Details](ABC):
         """Run the probe on generated inputs, and return the stream with the output shapes that were found.
 
         Raises:
-            SettingsError: The model's outputs cannot be saved.
+            SettingsError: The model's outputs cannot be saved, or its transform is random.
         """
         # Prefer the findings of an earlier probe. For a user's model, next ask a worker process. Otherwise probe here.
         findings = self._options.known.get(self.key)
@@ -157,6 +157,7 @@ class ModelProbe[Details](ABC):
             findings = self._options.ask_worker().get(self.key)
             self.has_asked_worker = findings is not None
         if findings is None:
+            self._check_transform()
             self._try_test_sizes()
         else:
             self.findings = findings
@@ -177,10 +178,8 @@ class ModelProbe[Details](ABC):
 
     @property
     def is_repeatable(self) -> bool:
-        """Whether generated inputs have shown that the transform and the model give the same features each time."""
-        if self.is_deferred or self.findings.has_random_transform:
-            return False
-        return self.test_result.is_deterministic
+        """Whether generated inputs have shown that the model gives the same features each time."""
+        return not self.is_deferred and self.test_result.is_deterministic
 
     @property
     def has_declared_shape(self) -> bool:
@@ -239,8 +238,6 @@ class ModelProbe[Details](ABC):
         """
         assert self.findings.test_shape is not None
         result = self.test_result
-        if self.findings.has_random_transform:
-            return ModelSignature([], [], result.hardware)
         shapes = [list(self.findings.test_shape), list(result.shape)]
         samples = result.samples if result.is_deterministic else []
         return ModelSignature(shapes, samples, result.hardware, has_integers=self.has_integers)
@@ -340,6 +337,27 @@ class ModelProbe[Details](ABC):
         context = self._context
         return GeneratedInputs(self.stream, frame_size, has_frames=context.has_frames, num_samples=context.num_samples)
 
+    def _check_transform(self) -> None:
+        """Raise SettingsError if a user's transform gives different results for the same input."""
+        if not self.stream.is_custom or isinstance(self.stream.preprocess, ImageTransform):
+            return
+        from .probe_passes import is_random_transform
+
+        for frame_size in TEST_FRAME_SIZES:
+            make_item = partial(self._generate_inputs(frame_size).make_item, 0)
+            try:
+                is_random = is_random_transform(make_item, make_item())
+            except InputRejectedError as error:
+                log.debug("The transform of %s rejects frames of %s: %s", self.stream.model, frame_size, error)
+                continue
+            if is_random:
+                raise SettingsError(
+                    f"the transform of {self.stream.model} is random or keeps a state, so features would differ "
+                    "between runs",
+                    hints=["pass the evaluation transform", "to augment on purpose, transform frames in a VideoModel"],
+                )
+            return
+
     def _try_test_sizes(self) -> None:
         """Probe with each test frame size until the model accepts one. If none works, wait for real inputs."""
         # Keep only the messages, because the errors' tracebacks would keep the model in memory.
@@ -376,10 +394,7 @@ class ModelProbe[Details](ABC):
         self.warn_once(warning)
 
     def _probe_test_size(self, first_item: Array) -> None:
-        """Probe the model on generated inputs of the shape of `first_item`, and store the result in `findings`.
-
-        Also warns if a user's transform gives different results for the same input.
-        """
+        """Probe the model on generated inputs of the shape of `first_item`, and store the result in `findings`."""
 
         def measure() -> ProbeResult[Details]:
             from .probe_passes import release_memory
@@ -392,13 +407,6 @@ class ModelProbe[Details](ABC):
         self._add_result(first_item.shape, self._load_or_measure(first_item.shape, measure))
         self.fit_to_items(self.stream, first_item.shape)  # raises if the shape contradicts the declared shape
         self.findings.test_shape = first_item.shape
-        if self.stream.is_custom and not isinstance(self.stream.preprocess, ImageTransform):
-            from .probe_passes import is_random_transform
-
-            if is_random_transform(partial(self.generated_inputs.make_item, 0), first_item):
-                self.findings.has_random_transform = True
-                cause = "the transform is random or keeps a state, so features differ between runs"
-                self.warn_once(to_message(cause, hints=["pass the evaluation transform"]))
 
     def _load_or_measure(self, item_shape: Shape, measure: Callable[[], ProbeResult[Details]]) -> ProbeResult[Details]:
         """Read a result for generated inputs from the disk cache, or else measure it."""

@@ -43,7 +43,6 @@ class ProbeFindings[Details]:
         test_shape: The shape of a preprocessed test item, or None if the model has rejected all generated inputs.
         results: The result for each shape of the preprocessed items, in the order of measurement.
         details: The `details` of each result. A loaded `SubmoduleReader` shares this list, so only append to it.
-        has_random_transform: Whether the transform gives other results for the same input.
         warnings: The warnings that have been logged.
     """
 
@@ -51,7 +50,6 @@ class ProbeFindings[Details]:
     test_shape: Shape | None = None
     results: dict[Shape, ProbeResult[Details]] = field(default_factory=dict)
     details: list[Details] = field(default_factory=list)
-    has_random_transform: bool = False
     warnings: set[str] = field(default_factory=set)
 
 
