@@ -31,6 +31,12 @@ def save_state(state, prefix="net.", path="last.ckpt"):
     return path
 
 
+def save_with_changed_config(architecture, file, change):
+    path = Path(architecture.save("checkpoint-5", architecture.build(architecture.classifier)), file)
+    path.write_text(json.dumps(json.loads(path.read_text()) | change))
+    return "checkpoint-5/model.safetensors"
+
+
 def save_base(architecture, **options):
     return architecture.save("base", architecture.build(architecture.pretrained, **options))
 
@@ -181,21 +187,52 @@ def test_tensors_that_the_base_lacks_are_named(name, options, part, caplog):
 
 @pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
-    ("name", "file", "change", "is_reported"),
+    ("name", "file", "change"),
     [
-        ("videomae", "config.json", {"num_frames": 16}, True),
-        ("videomae", "config.json", {"hidden_act": "relu"}, True),
-        ("videomae", "preprocessor_config.json", {"image_mean": [0, 0, 0]}, True),
-        ("ast", "preprocessor_config.json", {"mean": 0.0}, True),
-        ("videomae", "config.json", {"hidden_dropout_prob": 0.5, "id2label": {"0": "a", "1": "b"}}, False),
+        ("videomae", "config.json", {"hidden_act": "relu"}),
+        ("videomae", "preprocessor_config.json", {"image_mean": [0, 0, 0]}),
+        ("ast", "preprocessor_config.json", {"mean": 0.0}),
     ],
 )
-def test_other_configs_beside_the_weights_are_named(name, file, change, is_reported, caplog):
+def test_other_configs_beside_the_weights_are_refused(name, file, change):
     architecture = ARCHITECTURES[name]
-    path = Path(architecture.save("checkpoint-5", architecture.build(architecture.classifier)), file)
-    path.write_text(json.dumps(json.loads(path.read_text()) | change))
-    architecture.extract(save_base(architecture), weights="checkpoint-5/model.safetensors")
-    assert_warnings(get_warnings(caplog), *(change if is_reported else ()))
+    weights = save_with_changed_config(architecture, file, change)
+    with pytest.raises(SettingsError, match=rf"would be ignored.*{next(iter(change))}; to use them, give model="):
+        architecture.extract(save_base(architecture), weights=weights)
+    architecture.extract("checkpoint-5", weights=weights)
+    architecture.extract("base", weights=Path(weights).rename("moved.safetensors"))
+
+
+@pytest.mark.sample(quick=2)
+@pytest.mark.parametrize(
+    ("name", "file", "change", "settings"),
+    [
+        ("videomae", "config.json", {"hidden_dropout_prob": 0.5, "id2label": {"0": "a", "1": "b"}}, {}),
+        ("videomae", "config.json", {"initializer_range": 0.5, "norm_pix_loss": False}, {}),
+        ("wav2vec2", "config.json", {"apply_spec_augment": False, "classifier_proj_size": 7}, {}),
+        ("videomae", "preprocessor_config.json", {"image_mean": [0, 0, 0]}, {"mean": [0, 0, 0], "std": [1, 1, 1]}),
+    ],
+)
+def test_configs_that_change_no_value_are_accepted(name, file, change, settings, caplog):
+    architecture = ARCHITECTURES[name]
+    weights = save_with_changed_config(architecture, file, change)
+    architecture.extract(save_base(architecture), weights=weights, **settings)
+    assert get_warnings(caplog) == []
+
+
+@pytest.mark.parametrize("model", ["tuned", "base"])
+def test_adapter_beside_a_whole_model_is_refused(model):
+    trained = VIDEOMAE.build(VIDEOMAE.classifier)
+    VIDEOMAE.save("tuned", trained)
+    save_base(VIDEOMAE)
+    settings = {"weights": "tuned/model.safetensors"} if model == "base" else {}
+    Path("tuned/adapter_config.json").write_text("{}")
+    VIDEOMAE.check(trained, model, **settings)  # there is nothing to apply
+    torch.save({}, "tuned/adapter_model.bin")
+    with pytest.raises(WeightsError, match=r"adapter beside it would be ignored.*move adapter_config\.json"):
+        VIDEOMAE.extract(model, **settings)
+    Path("tuned/adapter_config.json").rename("adapter_config.json")
+    VIDEOMAE.check(trained, model, **settings)
 
 
 @pytest.mark.sample(quick=1)

@@ -245,33 +245,36 @@ def test_timm_folder_follows_its_config_and_arguments(caplog):
         own = timm.create_model("local-dir:tuned", pretrained=True, **kwargs)
         check_embedding(embed_with_timm(own, kwargs.get("img_size")), "tuned", model_kwargs=kwargs)
     assert list_warnings(caplog) == []
-    check_embedding(embed_with_timm(model), "timm", model="test_vit", weights="tuned/model.safetensors")
-    (warning,) = list_warnings(caplog)
-    assert "config.json has other preprocessing than test_vit" in warning
+    settings = {"model": "test_vit", "weights": "tuned/model.safetensors"}
+    with pytest.raises(SettingsError, match=r"config\.json has other preprocessing than test_vit"):
+        load("timm", **settings)
+    own = timm.create_model("local-dir:tuned", pretrained=True)
+    check_embedding(embed_with_timm(own), "timm", mean=[0.1, 0.2, 0.3], std=own.pretrained_cfg["std"], **settings)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "key", "value"), [("test_vit", "img_size", 64), ("test_resnet", "global_pool", "max")]
 )
-def test_warning_about_config_entries_that_timm_ignores(name, key, value, caplog):
+def test_config_entries_that_timm_ignores_are_refused(name, key, value):
     model = perturb(timm.create_model(name, **{key: value}))
     save_timm_folder(model, "tuned", safe_serialization=True)
     config = json.loads(Path("tuned/config.json").read_text())
     config |= {"model_args": {key: value}} if key == "img_size" else {key: value, "model_args": {}}
     Path("tuned/config.json").write_text(json.dumps(config))
-    load("tuned")
-    check_embedding(embed_with_timm(model, value if key == "img_size" else None), "tuned", model_kwargs={key: value})
-    (warning,) = list_warnings(caplog)
-    assert f'model_kwargs="{key}={value}"' in warning
+    with pytest.raises(WeightsError, match=f'model_kwargs="{key}={value}"'):
+        load("tuned")
+    expected = embed_with_timm(model, value if key == "img_size" else None)
+    check_embedding(expected, "tuned", model_kwargs={key: value})
+    check_embedding(expected, "timm", model=name, weights="tuned/model.safetensors", model_kwargs={key: value})
 
 
-def test_warning_about_the_pooling_of_an_unused_config(caplog):
+def test_other_pooling_in_an_unused_config_is_refused():
     kwargs = {"global_pool": "max"}
     save_timm_folder(timm.create_model("test_resnet", **kwargs), "tuned", model_args=kwargs, safe_serialization=True)
-    load("timm", model="test_resnet", weights="tuned/model.safetensors")
-    (warning,) = list_warnings(caplog)
-    assert "config.json has other pooling than test_resnet" in warning
+    with pytest.raises(SettingsError, match=r"config\.json has other pooling than test_resnet"):
+        load("timm", model="test_resnet", weights="tuned/model.safetensors")
+    load("timm", model="tuned", weights="tuned/model.safetensors")
 
 
 @pytest.mark.parametrize("level", [logging.WARNING, logging.ERROR])
@@ -305,18 +308,20 @@ def test_second_block_of_the_last_stage_is_not_dropped():
 
 
 @pytest.mark.slow
-def test_warnings_about_an_open_clip_folder(small_clip, caplog):
+def test_open_clip_folder_is_refused_unless_it_runs_as_trained(small_clip, caplog):
     model, transform = save_open_clip_run(small_clip, force_image_size=48, image_mean=(0.1, 0.2, 0.3))
     save_open_clip_folder(model, NO_TOKENIZER, SMALL_CLIP, "tuned")
-    load("tuned")
+    with pytest.raises(WeightsError, match="force_image_size=48"):
+        load("tuned")
     kwargs = "force_image_size=48 force_quick_gelu=no"
     check_embedding(model.encode_image(transform(IMAGE)[None]), "tuned", model_kwargs=kwargs)
-    load(small_clip, weights="tuned/open_clip_model.safetensors", model_kwargs=kwargs)
+    with pytest.raises(SettingsError, match=r"open_clip_config\.json has other preprocessing"):
+        load(small_clip, weights="tuned/open_clip_model.safetensors", model_kwargs=kwargs)
+    save_open_clip_folder(save_open_clip_run(small_clip, force_image_size=48)[0], NO_TOKENIZER, SMALL_CLIP, "large")
+    load(small_clip, weights="large/open_clip_model.safetensors", model_kwargs=kwargs)
     save_open_clip_folder(save_open_clip_run(small_clip)[0], NO_TOKENIZER, SMALL_CLIP, "plain")
     load(small_clip, weights="plain/open_clip_model.safetensors")  # agrees with its config
-    resampled, unused_config = list_warnings(caplog)
-    assert "force_image_size=48" in resampled
-    assert "open_clip_config.json has other preprocessing" in unused_config
+    assert list_warnings(caplog) == []
 
 
 @pytest.mark.slow

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import hashlib
-import logging
 import os
 from collections.abc import Callable, Container
 from dataclasses import dataclass
 from pathlib import Path
 
 from .._utils.log_once import log_once
-from ..errors import WeightsError, describe_os_error
+from ..errors import SettingsError, WeightsError, describe_os_error
 from ..messages import Hint, Message
 from ..model_info.feature_traits import get_traits
 from ..storage.paths.locations import glob_user_files, is_file
 from ..weights import Weights
-
-log = logging.getLogger(__name__)
 
 FOLDER_PREFIX = "local-dir:"  # marks a folder in both libraries' model names
 TIMM_WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
@@ -38,10 +35,13 @@ class LibraryFolder:
     def config_path(self) -> Path:
         return self.path / get_traits(self.feature).library_config
 
-    def warn_about_unused_config(self, model_name: str, difference: str) -> None:
-        """Warn that the folder's checkpoint runs as `model_name`, which differs from the folder's config."""
-        hint = Hint("to use that config, give {model_name}", model_name=self.path)
-        log.warning(Message("{} has other {} than {}", self.config_path, difference, model_name, hints=[hint]))
+    def explain_unused_config(self, model_name: str, difference: str) -> SettingsError:
+        """Return the error for running the folder's checkpoint as `model_name`, which differs from its config."""
+        hints: list[str | Hint] = [
+            Hint("to use that config, give {model_name}", model_name=self.path),
+            "if it is not the checkpoint's config, move the checkpoint to another folder",
+        ]
+        return SettingsError(f"{self.config_path} has other {difference} than {model_name}", hints=hints)
 
     def get_recorded_name(self, weights: Path | None) -> str:
         """Return the model's name in the metadata: the folder's name, if the checkpoint's path gives its location."""

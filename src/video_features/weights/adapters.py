@@ -12,6 +12,10 @@ from ..storage.paths.locations import glob_user_files
 ADAPTER_CONFIG = "adapter_config.json"
 ADAPTER_STEM = "adapter_model"
 DISTRIBUTED_SUFFIX, DISTRIBUTED_INDEX = ".distcp", ".metadata"
+MERGE_HINT = (
+    "merge the model that you trained with `model.merge_and_unload().save_pretrained('merged')`, save your "
+    "processor beside it with `processor.save_pretrained('merged')`, and use that folder as the model"
+)
 TRAINER_SHARDS = "pytorch_model_fsdp_0"  # in a checkpoint folder of transformers' `Trainer`
 
 
@@ -24,11 +28,19 @@ def check_not_adapter(path: Path, name: str | None = None) -> None:
     folder = path.parent if path.stem == ADAPTER_STEM else path
     if os.path.isfile(folder / ADAPTER_CONFIG):  # noqa: PTH113 (Path.is_file may raise)
         raise WeightsError(
-            f"{name or folder}: a PEFT adapter, such as LoRA, without its base model",
-            hints=[
-                "merge the model that you trained with `model.merge_and_unload().save_pretrained('merged')`, save your "
-                "processor beside it with `processor.save_pretrained('merged')`, and use that folder as the model"
-            ],
+            f"{name or folder}: a PEFT adapter, such as LoRA, without its base model", hints=[MERGE_HINT]
+        )
+
+
+def check_no_adapter_beside(checkpoint: Path) -> None:
+    """Raise WeightsError if a whole model's checkpoint lies beside a PEFT adapter, which transformers would apply."""
+    folder = checkpoint.parent
+    if checkpoint.stem == ADAPTER_STEM or not os.path.isfile(folder / ADAPTER_CONFIG):  # noqa: PTH113
+        return
+    if glob_user_files(folder, f"{ADAPTER_STEM}.*"):
+        raise WeightsError(
+            f"{checkpoint}: the PEFT adapter beside it would be ignored",
+            hints=[MERGE_HINT, f"if the checkpoint is already merged, move {ADAPTER_CONFIG} to another folder"],
         )
 
 

@@ -24,7 +24,13 @@ from ...messages import Hint, Message
 from ...settings import FeatureSettings
 from ...storage.paths.locations import glob_user_files, is_file, is_folder
 from ...weights import Weights, disk_cached, select_weights
-from ...weights.adapters import ADAPTER_CONFIG, check_not_adapter, check_not_distributed, suggest_saved_models
+from ...weights.adapters import (
+    ADAPTER_CONFIG,
+    check_no_adapter_beside,
+    check_not_adapter,
+    check_not_distributed,
+    suggest_saved_models,
+)
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.hub_download import download_if_exists
 from ...weights.load_warnings import warn_about_checkpoint
@@ -34,7 +40,13 @@ from ...weights.shards import checkpoint_names
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import ModelFamily
 from . import OWN_MODEL_HINT, EncoderOutput
-from .unused_configs import MODULES_FILE, flatten_options, warn_about_other_configs, warn_about_sentence_modules
+from .unused_configs import (
+    MODULES_FILE,
+    PROCESSOR_PREFIX,
+    check_same_configs,
+    flatten_options,
+    warn_about_sentence_modules,
+)
 
 if TYPE_CHECKING:
     from torch import nn
@@ -77,28 +89,35 @@ class TransformersModel(ModelFamily):
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
         self.checkpoint = open_checkpoint(self.name, settings, self.locate_weights(settings))
+        if settings.weights is not None:
+            self._check_configs_beside_weights(settings, predicts=predict)
         settings = self.configure(settings)
         super().__init__(replace(settings, model_name=self.checkpoint.display_name), predict=predict)
-        self._warn_about_unused_configs()
+        self._warn_about_sentence_modules()
 
-    def _warn_about_unused_configs(self) -> None:
-        checkpoint, weights = self.checkpoint, self.settings.weights
-        folders = [checkpoint.folder.resolve()]
-        if weights is not None and weights.parent.resolve() not in folders:
-            folder = weights.parent.resolve()
-            folders.append(folder)
-            # The files may be any program's, and must not fail the run.
-            with log_and_ignore(Exception, log, "Ignoring the configs in %s", folder):
-                files = _list_configs(folder)
-                saved = replace(checkpoint, name=str(folder), folder=folder, digest=_hash_configs(files))
-                if files and saved.digest != checkpoint.digest:
-                    warn_about_other_configs(
-                        checkpoint.inspect(_read_options),
-                        saved.inspect(_read_options),
-                        model_name=checkpoint.name,
-                        folder=folder,
-                        predicts=self.predicts,
-                    )
+    def _check_configs_beside_weights(self, settings: Any, *, predicts: bool) -> None:
+        """Raise an error if the user's checkpoint has its own adapter, or other configs than the named model."""
+        check_no_adapter_beside(settings.weights)
+        checkpoint, folder = self.checkpoint, settings.weights.parent.resolve()
+        if folder == checkpoint.folder.resolve():
+            return
+        try:
+            files = _list_configs(folder)
+            saved = replace(checkpoint, name=str(folder), folder=folder, digest=_hash_configs(files))
+            if not files or saved.digest == checkpoint.digest:
+                return
+            used_options, saved_options = checkpoint.inspect(_read_options), saved.inspect(_read_options)
+        except Exception as error:  # the files may be any program's
+            log.debug("Ignoring the configs in %s: %s", folder, error)
+            return
+        check_same_configs(
+            used_options, saved_options, settings=settings, model_name=checkpoint.name, folder=folder, predicts=predicts
+        )
+
+    def _warn_about_sentence_modules(self) -> None:
+        folders = [self.checkpoint.folder.resolve()]
+        if self.settings.weights is not None:
+            folders.append(self.settings.weights.parent.resolve())
         applied = list(self.sentence_modules)
         if self.is_normalized or self.settings.shared.normalize:
             applied.append("Normalize")
@@ -110,7 +129,10 @@ class TransformersModel(ModelFamily):
         """Like `published_weights`, but a folder needs no checkpoint of its own if the user gives `weights`."""
         if settings.weights is not None and _has_only_configs(Path(settings.model_name).expanduser()):
             return Weights(path=settings.weights)
-        return cls.published_weights(settings.model_name)
+        weights = cls.published_weights(settings.model_name)
+        if settings.weights is None and weights.path is not None:
+            check_no_adapter_beside(Path(weights.path))
+        return weights
 
     @abstractmethod
     def configure(self, settings: Any) -> Any:
@@ -242,8 +264,6 @@ def locate_weights(name: str, defaults: Weights) -> Weights:
         )
     for filename in checkpoint_names(WEIGHT_FILES):
         if is_file(folder / filename):
-            if is_file(folder / ADAPTER_CONFIG):
-                log_once(f"{folder}: using {filename} as it is, without applying the PEFT adapter beside it")
             return Weights(path=folder / filename)
     check_not_adapter(folder)
     check_not_distributed(folder)
@@ -267,7 +287,7 @@ def _read_options(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     load_audio_processor = functools.partial(checkpoint.load_processor, "AutoFeatureExtractor")
     for load_processor in (checkpoint.load_video_processor, load_audio_processor):
         with log_and_ignore(WeightsError, log, "No such processor in %s", checkpoint.folder):
-            options.update(flatten_options(json.loads(load_processor().to_json_string()), "the processor's "))
+            options.update(flatten_options(json.loads(load_processor().to_json_string()), PROCESSOR_PREFIX))
     return options
 
 

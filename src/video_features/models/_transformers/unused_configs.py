@@ -1,4 +1,4 @@
-"""Warns about configs that a trainer has saved with a checkpoint, and that a run does not use."""
+"""Reports configs that a trainer has saved with a checkpoint, and that a run would not use."""
 
 from __future__ import annotations
 
@@ -11,31 +11,56 @@ from typing import Any
 
 from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
+from ...errors import SettingsError
 from ...messages import Hint, Message
+from ...settings import FeatureSettings
 from . import OWN_MODEL_HINT
 
 log = logging.getLogger(__name__)
 
 MODULES_FILE = "modules.json"  # sentence-transformers' list of the modules that compute an embedding
 MAX_LISTED_OPTIONS = 3
-# Options that describe the file, or only affect training or a decoder
+PROCESSOR_PREFIX = "the processor's "
+# Options that describe the file, or only affect training, a decoder or which further outputs are returned
 INERT_OPTIONS = re.compile(
     r"^_|version$|dtype$|^architectures$|drop|^mask_|^decoder_|token_id$|^vocab_size$|^use_cache$|^ctc_|processor_class"
+    r"|^initializer_|^gradient_checkpointing$|^apply_spec_augment$|^finetuning_task$|loss|suppress_tokens$"
+    r"|^forced_decoder_ids$|^output_(attentions|hidden_states)$|^return_dict$|_init_value$|processor_type$"
+    r"|^return_attention_mask$"
 )
-CLASS_OPTIONS = ("id2label", "label2id", "problem_type")
+HEAD_OPTIONS = ("id2label", "label2id", "problem_type", "classifier_proj_size", "use_weighted_layer_sum")
+# {setting: the processor's option that it replaces}
+REPLACED_OPTIONS = {"mean": "image_mean", "std": "image_std", "resize": "size", "crop_size": "crop_size"}
 
 
-def warn_about_other_configs(
-    used: Mapping[str, Any], saved: Mapping[str, Any], *, model_name: str, folder: Path, predicts: bool
+def check_same_configs(
+    used: Mapping[str, Any],
+    saved: Mapping[str, Any],
+    *,
+    settings: FeatureSettings,
+    model_name: str,
+    folder: Path,
+    predicts: bool,
 ) -> None:
-    """Warn if the options that are `saved` in the folder of the user's weights differ from the model's options."""
-    names = [name for name, value in saved.items() if used.get(name, value) != value]
+    """Raise SettingsError if options that are `saved` in the folder of the user's weights differ from the model's.
+
+    `settings` are the user's, before the model has filled in its defaults.
+    """
+    ignored = {PROCESSOR_PREFIX + option for name, option in REPLACED_OPTIONS.items() if getattr(settings.shared, name)}
     if not predicts:
-        names = [name for name in names if name not in CLASS_OPTIONS]
-    if names:
-        cause = f"the configs in {folder} are not used, and differ from those of {model_name} in "
-        hint = Hint("to use them, give {model_name}, and copy there any config that it lacks", model_name=str(folder))
-        log_once(Message("{}{}", cause, ", ".join(names[:MAX_LISTED_OPTIONS]), hints=[hint]))
+        ignored.update(HEAD_OPTIONS)
+    ignored.update(name for name, value in saved.items() if value is None)  # as for options that have moved elsewhere
+    names = [name for name, value in saved.items() if used.get(name, value) != value and name not in ignored]
+    if not names:
+        return
+    listed = ", ".join(names[:MAX_LISTED_OPTIONS])
+    hints: list[str | Hint] = [
+        Hint("to use them, give {model_name}, and copy there any config that it lacks", model_name=str(folder)),
+        "if they are not the checkpoint's configs, move the checkpoint to another folder",
+    ]
+    raise SettingsError(
+        f"the configs in {folder} would be ignored, and differ from those of {model_name} in {listed}", hints=hints
+    )
 
 
 def warn_about_sentence_modules(folder: Path, applied: Collection[str]) -> None:

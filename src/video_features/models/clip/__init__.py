@@ -248,10 +248,7 @@ class Clip(FrameModel):
             return
         folder = find_library_folder("clip", str(settings.weights.parent))
         if folder is not None and "mean" not in given and not find_library_folder("clip", name):
-            with log_and_ignore(VideoFeaturesError, log, "Ignoring the config in %s", folder.path):
-                saved = _inspect_model(folder.library_name, {}, folder.hash_config())
-                if saved["preprocessing"] != _inspect_model(name, kwargs, "")["preprocessing"]:
-                    folder.warn_about_unused_config(name, "preprocessing")
+            _check_preprocessing(folder, name, kwargs)
         if name in OPENAI_ARCHITECTURES:
             if kwargs.keys().isdisjoint(["force_quick_gelu", "quick_gelu"]):
                 _warn_about_quick_gelu(name, settings.weights, is_default="model_name" not in given)
@@ -356,6 +353,20 @@ def _inspect_model(name: str, kwargs: Mapping[str, Any], config_sha256: str) -> 
         return inspect_created_model(name, kwargs)
 
     return inspect_created(name, kwargs, config_sha256)
+
+
+def _check_preprocessing(folder: LibraryFolder, name: str, kwargs: Mapping[str, Any]) -> None:
+    """Raise SettingsError if the config beside a checkpoint has other preprocessing than the named model."""
+    # The config leaves out `force_image_size`, and the user's other arguments replace its values on purpose.
+    overrides = {key: value for key, value in kwargs.items() if key == "force_image_size" or key.startswith("image_")}
+    try:
+        saved = _inspect_model(folder.library_name, overrides, folder.hash_config())
+        used = _inspect_model(name, kwargs, "")
+    except VideoFeaturesError as error:
+        log.debug("Ignoring the config in %s: %s", folder.path, error)
+        return
+    if saved["preprocessing"] != used["preprocessing"]:
+        raise folder.explain_unused_config(name, "preprocessing")
 
 
 def _warn_about_quick_gelu(name: str, path: Path, *, is_default: bool) -> None:

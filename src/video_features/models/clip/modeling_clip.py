@@ -32,7 +32,7 @@ from ...errors import SettingsError, WeightsError, one_line_message
 from ...extraction.layers.token_pooling import get_first_tensor
 from ...extraction.predictions.heads import TwoPassClassifier, WithHead
 from ...extraction.predictions.zero_shot import Calibration
-from ...messages import Hint, Message, to_message
+from ...messages import Hint, to_message
 from ...weights import (
     ModelVariants,
     StateDict,
@@ -42,7 +42,6 @@ from ...weights import (
     unreadable_checkpoint_error,
 )
 from ...weights.checkpoint import get_backbone_shapes, to_meta, try_loading
-from ...weights.load_warnings import warn_about_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.selection import select_backbone, strip_prefix
 from .._library_folders import FOLDER_PREFIX
@@ -270,7 +269,7 @@ def load_open_clip(
     clip = build_without_init(partial(_create_model, name, kwargs))
     if not must_fit_exactly and _load_with_library(clip, path):
         if name.startswith(FOLDER_PREFIX) and "force_image_size" not in kwargs:
-            _warn_if_resampled(name, kwargs, clip, path)
+            _check_not_resampled(name, kwargs, clip, path)
         return clip
     state = convert_state_dict(clip, _read_weights(path))
     candidates = {} if kwargs else _find_candidates(state, others)  # they are built without `kwargs`
@@ -302,18 +301,16 @@ def _load_with_library(clip: Any, path: Path) -> bool:
     return True
 
 
-def _warn_if_resampled(name: str, kwargs: Mapping[str, Any], clip: Any, path: Path) -> None:
-    """Warn if a folder's checkpoint has another image size than its config, which omits `force_image_size`."""
+def _check_not_resampled(name: str, kwargs: Mapping[str, Any], clip: Any, path: Path) -> None:
+    """Refuse a folder's checkpoint that has another image size than its config, which omits `force_image_size`."""
     state = to_meta(_read_weights(path))
     state = strip_prefix(state, "module.") or state
     saved_sides = list_grid_sides(strip_prefix(state, "visual."))
     if saved_sides and saved_sides != list_grid_sides(clip.visual.state_dict()):
-        warning = Message(
-            "open_clip has resampled its position embeddings to the config's image size, so the features differ from "
-            "those in training",
+        raise WeightsError(
+            f"{path}: was trained at another image size than its config declares",
             hints=_suggest_kwargs(name, kwargs, clip, state) or [GENERAL_KWARGS_HINT],
         )
-        warn_about_checkpoint(path, warning)
 
 
 def _suggest_kwargs(name: str, kwargs: Mapping[str, Any], clip: Any, state: StateDict) -> list[Hint]:

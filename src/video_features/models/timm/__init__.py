@@ -14,13 +14,12 @@ from __future__ import annotations
 import logging
 import re
 import sys
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, VideoFeaturesError
 from ...extraction import ModelCard, Paper, StreamFields, Training, from_pil
 from ...messages import Message
@@ -41,6 +40,15 @@ if TYPE_CHECKING:
     from torch import nn
 
 log = logging.getLogger(__name__)
+
+# {setting: the entry of timm's data config that it replaces}
+DATA_CONFIG_KEYS = {
+    "mean": "mean",
+    "std": "std",
+    "resize": "crop_pct",
+    "crop_size": "input_size",
+    "interpolation": "interpolation",
+}
 
 # Matches the names of models with at most 300 million parameters.
 SMALL_MODEL_PATTERN = r"resnet\d+[a-z]?\b|(tf_)?efficientnet_(b\d|lite)|mobile|[a-z\d]+_(tiny|small|base)"
@@ -163,17 +171,22 @@ class Timm(FrameModel):
 
     @classmethod
     def check_settings(cls, settings: TimmSettings, given: Container[str]) -> None:
-        """Warn if the checkpoint lies beside a config with other preprocessing or pooling than the named model."""
+        """Refuse a checkpoint whose config, beside it, has other preprocessing or pooling than the named model."""
         folder = None if settings.weights is None else find_library_folder("timm", str(settings.weights.parent))
-        if folder is None or "mean" in given or settings.model_name not in cls.list_models():
+        if folder is None or settings.model_name not in cls.list_models():
             return
-        with log_and_ignore(VideoFeaturesError, log, "Ignoring the config in %s", folder.path):
-            saved = _inspect_model(_Architecture(folder.library_name, {}, folder.hash_config()))
-            used = _inspect_model(_Architecture(settings.model_name, settings.model_kwargs or {}, ""))
-            if saved["data"] != used["data"]:
-                folder.warn_about_unused_config(settings.model_name, "preprocessing")
-            elif saved["pooling"] != used["pooling"]:
-                folder.warn_about_unused_config(settings.model_name, "pooling")
+        kwargs: Mapping[str, Any] = settings.model_kwargs or {}
+        try:
+            saved = _inspect_model(_Architecture(folder.library_name, kwargs, folder.hash_config()))
+            used = _inspect_model(_Architecture(settings.model_name, kwargs, ""))
+        except VideoFeaturesError as error:
+            log.debug("Ignoring the config in %s: %s", folder.path, error)
+            return
+        replaced = {key for name, key in DATA_CONFIG_KEYS.items() if name in given}
+        if any(saved["data"][key] != used["data"][key] for key in used["data"].keys() - replaced):
+            raise folder.explain_unused_config(settings.model_name, "preprocessing")
+        if saved["pooling"] != used["pooling"]:
+            raise folder.explain_unused_config(settings.model_name, "pooling")
 
     def select_checkpoint(self) -> Weights:
         if self.folder is None:

@@ -170,7 +170,7 @@ def load(name: str, kwargs: Kwargs, path: Path, *, is_custom: bool, packaged_nam
         )
     has_config = name.startswith(FOLDER_PREFIX)
     if has_config:
-        _warn_about_ignored_config(model, name, kwargs, path)
+        _check_config_is_applied(model, name, kwargs, path)
     if result.unused and (is_custom or has_config or kwargs):
         cause = Message(
             "the model does not use {} of its tensors, such as {}",
@@ -194,8 +194,8 @@ def load(name: str, kwargs: Kwargs, path: Path, *, is_custom: bool, packaged_nam
     return result.model
 
 
-def _warn_about_ignored_config(model: Any, name: str, kwargs: Kwargs, path: Path) -> None:
-    """Warn if a config records an input size or a pooling that timm does not apply when it reads the config."""
+def _check_config_is_applied(model: Any, name: str, kwargs: Kwargs, path: Path) -> None:
+    """Raise WeightsError if a config records an input size or a pooling that timm does not apply when it reads it."""
     config = json.loads(Path(name.removeprefix(FOLDER_PREFIX), get_traits("timm").library_config).read_bytes())
     ignored = ModelKwargs()
     size = (config.get("model_args") or {}).get("img_size")
@@ -209,9 +209,7 @@ def _warn_about_ignored_config(model: Any, name: str, kwargs: Kwargs, path: Path
         hint = Hint(
             "to run the model as it was saved, give {model_kwargs}", model_kwargs=ModelKwargs({**kwargs, **ignored})
         )
-        warn_about_checkpoint(
-            path, Message("its config records {}, which timm does not apply", str(ignored), hints=[hint])
-        )
+        raise WeightsError(f"{path}: its config records {ignored}, which timm does not apply", hints=[hint])
 
 
 @contextmanager
