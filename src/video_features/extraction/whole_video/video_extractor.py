@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import logging
 import sys
 import traceback
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -39,8 +38,7 @@ from ..pipelines.base import Pipeline, PipelineContext
 from ..pipelines.video_pipeline import VideoPipeline
 from ..sampling.base import Sampler
 from ..segments.shot_follower import ShotFollower
-
-log = logging.getLogger(__name__)
+from .loaded_modules import find_modules, set_evaluation_mode
 
 CHILD_PROCESS_HINTS = either(
     "in a worker, use threads and a DataLoader with num_workers=0",
@@ -100,7 +98,8 @@ class VideoExtractor(ExtractorCore):
         with using_torch(device, computes=False):
             self.model = call_user_method(self.functions.load_model, str(device))
         get_memory_budget().limit = self._max_bytes  # loading a built-in model in `load_model` resets the limit
-        _warn_if_training(self.name, self.model)
+        for module in find_modules(self.model, self.functions).values():
+            set_evaluation_mode(module)
         return super().load_on(device)
 
     @cached_property
@@ -235,12 +234,3 @@ def using_torch(device: Device, *, computes: bool) -> Iterator[None]:
             if computes:
                 stack.enter_context(torch.no_grad())
         yield
-
-
-def _warn_if_training(name: str, model: Any) -> None:
-    nn = sys.modules.get("torch.nn")
-    if nn is None or not isinstance(model, nn.Module):
-        return
-    layers = (type(module).__name__ for module in model.modules() if module.training)
-    if any("Drop" in layer or "BatchNorm" in layer for layer in layers):
-        log.warning("%s: load_model returns dropout or batch normalization in training mode; call .eval()", name)
