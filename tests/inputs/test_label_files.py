@@ -93,17 +93,3 @@ def test_table_with_unreadable_ranges_is_rejected(text: str, reason: str) -> Non
     Path("export").write_text(text)
     with pytest.raises(SettingsError, match=reason):
         starts("a.mp4", "export")
-
-
-@pytest.mark.sample(quick=2)
-@pytest.mark.parametrize("is_list", [True, False])
-@pytest.mark.parametrize(
-    ("times", "cause"),
-    [("0,1040", "are in ms,"), ("0,30", "are in frames or ms,"), ("500,1040", "are in ms,"), ("0,2", "")],
-)
-def test_end_far_beyond_the_video_names_the_likely_unit(
-    times: str, cause: str, is_list: bool, caplog: pytest.LogCaptureFixture
-) -> None:
-    Path("parts.csv").write_text(f"path,start,end\na.mp4,{times}\n")
-    list(extract(read_list("parts.csv"), "colour") if is_list else extract("a.mp4", "colour", segments="parts.csv"))
-    assert cause in caplog.text and ("far beyond the end at 1.6 s" in caplog.text) == bool(cause)

@@ -7,6 +7,7 @@ windows    0 1 2 3                 10 11 12 13            the second shot is too
 
 from __future__ import annotations
 
+import logging
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -14,8 +15,9 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 from itertools import accumulate
 
+from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
+from ...media import AudioChunk, Frame, FramePredicate, MediaSource, ReadOptions, Track
 from ...media.timeline.frame_ranges import intersect_segments
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.segments import MAX_SECONDS, Segment, format_seconds
@@ -29,6 +31,8 @@ from ..stream import Stream
 from ..time_steps import TimedEmbedding
 from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
 from .temporal_pooling import SegmentPooler
+
+log = logging.getLogger(__name__)
 
 MAX_PENDING_SEGMENTS = 8  # segments that have ended but still wait for their embeddings
 DURATION_TOLERANCE_SECONDS = 1  # times in a table may be rounded up to whole seconds
@@ -66,26 +70,28 @@ def clip_segments(segments: Iterable[Segment | None], bounds: Segment) -> list[S
 def warn_if_beyond_end(
     source: MediaSource, track: Track, segments: Sequence[Segment], duration: Fraction | None = None
 ) -> None:
-    """Warn if segments end later than twice the video's duration, which suggests that their unit is not seconds."""
+    """Raise MediaError if a table's segments end later than twice the source's duration, as times in frames or ms do.
+
+    A time range that the caller has passed in seconds only gets a warning, and ends with the source.
+    """
     duration = duration or track.end_seconds
-    if not duration:
+    if not duration or not _list_far_beyond_end(segments, duration):
         return
-    far_beyond_end = [
-        segment for segment in segments if _get_last_time(segment) > 2 * duration + DURATION_TOLERANCE_SECONDS
-    ]
-    if not far_beyond_end:
-        return
-    last = max(map(_get_last_time, far_beyond_end))
-    container = getattr(track, "container", None)  # of a file, whose header may declare too short a duration
-    if container is not None and (container.end_seconds or 0) < last <= (container.checked_end_seconds or 0):
-        return
+    duration = max(duration, _measure_duration(source, track))
+    far_beyond_end = _list_far_beyond_end(segments, duration)
     is_minority = len(far_beyond_end) < len(segments) / 2
     if is_minority and all(segment.start >= duration for segment in far_beyond_end):
-        return  # a few late segments do not suggest a wrong unit, and another warning reports them
-    cause = _suggest_time_unit(track, last, duration)
-    source.warnings.add(
-        f"a time range reaches {format_seconds(last)}, far beyond the end at {format_seconds(duration)}; {cause}"
-    )
+        return  # a few late segments do not suggest a wrong unit; they are left out, and counted
+    last = max(map(_get_last_time, far_beyond_end))
+    cause = f"a time range reaches {format_seconds(last)}, far beyond the end at {format_seconds(duration)}"
+    if any(segment.is_from_table for segment in far_beyond_end):
+        hints = [_suggest_time_unit(track, last, duration), "to read to the end, leave the row's end empty"]
+        raise MediaError(f"{source.location}: {cause}", hints=hints)
+    source.warnings.add(cause)
+
+
+def _list_far_beyond_end(segments: Sequence[Segment], duration: Fraction) -> list[Segment]:
+    return [segment for segment in segments if _get_last_time(segment) > 2 * duration + DURATION_TOLERANCE_SECONDS]
 
 
 def _get_last_time(segment: Segment) -> Fraction:
@@ -93,14 +99,30 @@ def _get_last_time(segment: Segment) -> Fraction:
     return segment.end or segment.start
 
 
+def _measure_duration(source: MediaSource, track: Track) -> Fraction:
+    """Return the end of a file's longest stream, which may be later than its header declares, or 0 if it is unknown."""
+    container = getattr(track, "container", None)
+    if container is None:
+        return Fraction(0)
+    end: Fraction = container.checked_end_seconds or Fraction(0)
+    if container.has_discontinuous_clock:  # joined recordings declare the duration of a single part
+        with log_and_ignore(MediaError, log, "Cannot read the frame times of %s", source.location):
+            end = max(end, source.read_frame_times(ReadOptions()).end)
+    return end
+
+
 def _suggest_time_unit(track: Track, last_time: Fraction, duration: Fraction) -> str:
     """Return a hint that names the units in which `last_time` would lie within the video."""
-    rates = {"frames": getattr(track, "fps", None), "ms": 1000}
-    units = [unit for unit, rate in rates.items() if rate and last_time / rate <= duration + DURATION_TOLERANCE_SECONDS]
-    if not units:
+    latest = duration + DURATION_TOLERANCE_SECONDS
+    fps = getattr(track, "fps", None)  # audio has none
+    columns_by_unit = {}
+    if fps and last_time / fps <= latest:
+        columns_by_unit["frames"] = f"start_frame and end_frame, and add a column fps with {float(fps):.6g}"
+    if last_time / 1000 <= latest:
+        columns_by_unit["ms"] = "start_ms and end_ms"
+    if not columns_by_unit:
         return "check that the times are in seconds and count from the start of this file"
-    columns = ", or ".join(f"start_{unit} and end_{unit}" for unit in units)
-    return f"if the times are in {' or '.join(units)}, name the columns {columns}"
+    return "; ".join(f"if the times are in {unit}, name the columns {names}" for unit, names in columns_by_unit.items())
 
 
 def build_segmented_frame_filter(samplers: Iterable[Sampler]) -> FramePredicate | None:

@@ -21,7 +21,7 @@ from ...media.archives.base import Member
 from ...media.archives.packed_video import PackedVideo
 from ...media.file_kinds import classify_file
 from ...media.sources.source_paths import source_exists
-from ...media.video_spec import Video, create_listed_video
+from ...media.video_spec import Video
 from ...messages import Hint, Message, to_message
 from ...storage.paths.locations import URL_PREFIX, display_location, is_absolute_anywhere, is_system_file
 from ...storage.paths.member_paths import (
@@ -163,8 +163,7 @@ def expand_archive(video: Video, pattern: str | None = None, *, warns: bool = Tr
     """
     opened = _open(video.path) if is_whole_archive(video) else None
     if opened is None:
-        # A plain `Video`, even if the input is a `ScannedArchive`.
-        yield create_listed_video(video.source, video.start_seconds, video.end_seconds, video.id, columns=video.columns)
+        yield Video(video.source, columns=video.columns) if isinstance(video, ScannedArchive) else video
         return
     archive, (location, _) = opened
     displayed = escape_unprintable(display_location(location))

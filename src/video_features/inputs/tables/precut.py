@@ -123,8 +123,11 @@ class PrecutDetector:
             # A trimmed clip may be shorter than its range if the full video ended early. Assume this only if most files
             # of the table are trimmed.
             is_short = duration < segment.end - segment.start
-            is_cut = is_short and self._votes[Verdict.CUT] > self._votes.total() / 2
+            is_cut = is_short and self.are_most_files_cut()
         return Verdict.CUT if is_cut else Verdict.UNCLEAR
+
+    def are_most_files_cut(self) -> bool:
+        return self._votes[Verdict.CUT] > self._votes.total() / 2
 
     def list_longer_files(self) -> list[str]:
         """In a table of mostly cut files, return the files that are too long to be recognized as cut.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fractions import Fraction
 from numbers import Real
 
@@ -20,6 +20,8 @@ class Segment:
 
     start: Fraction = Fraction(0)  # 0 also includes content that begins slightly before 0 s
     end: Fraction | None = None  # None: the end of the source
+    # A table's times may be in another unit than its header suggests, so they are checked against the source's length.
+    is_from_table: bool = field(default=False, kw_only=True, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         if self.start < 0 or (self.end is not None and self.end <= self.start):
