@@ -34,7 +34,7 @@ def table(folder: Path, parts: Any = CUTS, video: str = "array") -> Path:
         (CUTS, {"fps": 1}, [4, 11, 13, 18, 28, 38], [1, 1.2, 1.4, 2.4, 3.4, 4]),
         (CUTS, {"extraction_total": 1}, [5, 12, 26], [1.2, 1.4, 4]),
         ([(0, 0.15), (0.15, 0.4)], {}, range(4), [0.1, 0.15, 0.3, 0.4]),
-        ([(3.5, 100)], {"per": "shot-middle"}, [37], [4]),
+        ([(3.5, 6)], {"per": "shot-middle"}, [37], [4]),
         (CUTS, {"per": "shot"}, [5.5, 12.5, 26.5], [1.2, 1.4, 4]),
         ([(3.5, ""), (1, 1.3), (0, 3.1)], {"per": "shot-middle"}, [15, 11, 37], [3.1, 1.3, 4]),
         ([(k / 10, (k + 1) / 10) for k in range(40)], {"batch_size": 32}, range(40), np.arange(1, 41) / 10),
