@@ -131,6 +131,7 @@ class Classification:
     group: str | None = None
     held_out: tuple[str, ...] = ()
     num_missing: int = 0
+    _num_sources: int = field(default=0, repr=False)  # of the clips that `cut` has made
 
     def __post_init__(self) -> None:
         make_plain(self, "warnings")
@@ -259,9 +260,10 @@ def evaluate_held_out(
     return EvaluatedSamples(samples, np.array(classes)[probabilities.argmax(axis=1)], probabilities.max(axis=1))
 
 
-def find_untestable_classes(samples: Samples) -> list[str]:
+def find_untestable_classes(samples: Samples, joined_groups: Mapping[str, str]) -> list[str]:
     """Return the classes that occur in only one video or group. Cross-validation cannot both train and test them."""
-    pairs = set(zip(samples.labels.tolist(), samples.groups, strict=True))
+    leaders = [joined_groups.get(group, group) for group in samples.groups]
+    pairs = set(zip(samples.labels.tolist(), leaders, strict=True))
     groups_per_class = Counter(label for label, _ in pairs)
     return sorted(label for label, count in groups_per_class.items() if count == 1)
 
@@ -340,6 +342,9 @@ def _iter_protocol(result: Classification) -> Iterator[str]:
         checked = f" Each {group} was checked for being on both sides." if result.group else ""
         sources = escape_unprintable(shorten(", ".join(result.held_out), MAX_SOURCES_LENGTH))
         yield f"Held out: {sources or 'all labeled videos'}.{checked}"
+    if accuracies and result._num_sources:
+        sources = pluralize(result._num_sources, "source video")
+        yield f"The clips that `cut` made come from {sources}. No source is in two folds."
     if result.group is None and accuracies:
         yield render(Message("No groups: clips of one recording or subject need {group}, or the accuracy is too high."))
     elif result.group is None:

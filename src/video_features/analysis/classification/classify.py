@@ -41,6 +41,7 @@ from .classification import (
 )
 from .classifier import METHODS, Classifier, hash_videos, predict_ranges
 from .copies import join_groups_with_copies
+from .cut_clips import count_sources, find_recordings
 from .label_set import Labels
 from .labels import LabelSource, list_sources, read_labels
 from .layer_keys import list_layers
@@ -73,6 +74,7 @@ class _EvaluatedClassifier:
     num_held_out: int = 0
     num_missing: int = 0
     warnings: list[str] = field(default_factory=list)
+    num_sources: int = 0
 
 
 @names_unsupported_libraries
@@ -133,8 +135,8 @@ def classify(
         neighbors: With "knn", the number of neighbors that vote. By default, 5.
         label_column: The column that holds the classes.
         group: A column, such as the subject, whose values are never split between training and test. By default, each
-            video is a group. Identical files always share a fold. With a held-out split, a warning counts the values
-            that are on both sides.
+            video is a group. Identical files, and clips that `cut` made from one video, always share a fold.
+            With a held-out split, a warning counts the values that are on both sides.
         folds: The number of folds, at most the number of groups. By default, 5.
         background: A class name for the unlabeled time in labeled videos, which is otherwise ignored. Predictions
             omit this class.
@@ -239,6 +241,7 @@ def classify(
         group=group,
         held_out=tuple(known_labels.held_out_sources),
         num_missing=chosen.num_missing,
+        _num_sources=chosen.num_sources,
     )
     for warning in [*known_labels.warnings, *chosen.warnings]:
         log.warning(to_message(warning).map_text(escape_unprintable))
@@ -362,6 +365,7 @@ def _train(
 
     test_samples: dict[str, Samples] = {}
     group_folds: dict[str, int] = {}
+    joined_groups: dict[str, str] = {}
     if held_out.ranges:
         warn_about_unused("with a held-out split, which replaces cross-validation", folds=folds)
         test_samples = {
@@ -377,7 +381,7 @@ def _train(
         if group is not None and joined_groups:
             first, second = min(joined_groups.items())
             warnings.append(
-                f"the values {second!r} and {first!r} of {group} have an identical file, so they share a fold"
+                f"the values {second!r} and {first!r} of {group} have an identical file or source, so they share a fold"
             )
         num_folds = len(set(group_folds.values()))
         expects_one_group_per_fold = group is not None and not joined_groups and len(group_folds) == folds
@@ -410,13 +414,14 @@ def _train(
     if test_samples:
         missing |= test_samples[best.name].missing
         warnings += _iter_shared_group_caveats(group, best, test_samples[best.name])
+        warnings += _iter_shared_source_caveats(best, test_samples[best.name])
         num_held_out = len(test_samples[best.name].videos)
         warnings += _iter_held_out_caveats(classifier, test_samples[best.name])
         warnings += _iter_coverage_caveats(
             test_samples[best.name], [test_samples[result.feature] for result in evaluations]
         )
     else:
-        warnings += _iter_cross_validation_caveats(best, is_evaluated=bool(evaluations))
+        warnings += _iter_cross_validation_caveats(best, joined_groups, is_evaluated=bool(evaluations))
     warnings += _iter_spelling_caveats(classifier.classes)
     warnings += _iter_coverage_caveats(best, usable.values())
     warnings += method.get_warnings(len(best.labels))
@@ -431,6 +436,7 @@ def _train(
         num_held_out,
         len(missing),
         warnings,
+        count_sources(best),
     )
 
 
@@ -592,11 +598,14 @@ def _iter_sample_caveats(all_samples: Sequence[Samples], usable_names: Collectio
             yield f"{samples.name} is not ranked: it has samples of fewer than two classes"
 
 
-def _iter_cross_validation_caveats(samples: Samples, *, is_evaluated: bool) -> Iterator[str]:
+def _iter_cross_validation_caveats(
+    samples: Samples, joined_groups: Mapping[str, str], *, is_evaluated: bool
+) -> Iterator[str]:
     if not is_evaluated:
-        yield "the accuracy is unknown: cross-validation needs each class in at least two videos or groups"
+        unit = "source videos" if count_sources(samples) else "videos or groups"
+        yield f"the accuracy is unknown: cross-validation needs each class in at least two {unit}"
         return
-    if untestable := find_untestable_classes(samples):
+    if untestable := find_untestable_classes(samples, joined_groups):
         yield (
             f"{pluralize(len(untestable), 'label')}, such as {untestable[0]!r}, can only score 0 in the "
             "cross-validation, which needs each class in at least two videos or groups"
@@ -609,6 +618,17 @@ def _iter_shared_group_caveats(group: str | None, training: Samples, held_out: S
         yield (
             f"the training set has {len(shared)} of the {pluralize(len(set(held_out.groups)), 'held-out value')} of "
             f"{group}, such as {min(shared)!r}, so the accuracy is too high for a new {group}"
+        )
+
+
+def _iter_shared_source_caveats(training: Samples, held_out: Samples) -> Iterator[str]:
+    recordings = find_recordings([training, held_out])
+    trained_on = {recordings[path] for path in training.videos & recordings.keys()}
+    shared = [path for path in held_out.videos - training.videos if recordings.get(path) in trained_on]
+    if shared:
+        yield (
+            f"{len(shared)} of the {pluralize(len(held_out.videos), 'held-out video')}, such as {min(shared)}, share "
+            "their source with training clips, so the accuracy is too high for a new source"
         )
 
 

@@ -1,15 +1,17 @@
-"""Keeps identical files in one fold, since a classifier that was trained on one of them recognizes the others."""
+"""Keeps identical files, and the clips of one source, in one fold: a classifier recognizes one from the others."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import chain
 
+from .cut_clips import find_recordings
 from .samples import Samples
 
 
 def join_groups_with_copies(all_samples: Sequence[Samples]) -> dict[str, str]:
-    """Return `{group: the group whose fold it shares}` for groups that have identical files, also through others."""
+    """Return `{group: the group whose fold it shares}` for groups that share footage, also through others."""
     leaders: dict[str, str] = {}
 
     def find_leader(group: str) -> str:
@@ -18,10 +20,20 @@ def join_groups_with_copies(all_samples: Sequence[Samples]) -> dict[str, str]:
         return group
 
     for samples in all_samples:
-        for groups in _iter_groups_by_content(samples):
+        for groups in chain(_iter_groups_by_content(samples), _list_groups_by_recording(samples)):
             first, *others = sorted(set(map(find_leader, groups)))
             leaders.update(dict.fromkeys(others, first))
     return {group: find_leader(group) for group in leaders}
+
+
+def _list_groups_by_recording(samples: Samples) -> list[set[str]]:
+    """Return the groups of each video that `cut` has made clips of."""
+    group_by_path = dict(zip(samples.paths, samples.groups, strict=True))
+    groups = defaultdict[str, set[str]](set)
+    for path, recording in find_recordings([samples]).items():
+        if path in group_by_path:
+            groups[recording].add(group_by_path[path])
+    return list(groups.values())
 
 
 def _iter_groups_by_content(samples: Samples) -> Iterator[set[str]]:

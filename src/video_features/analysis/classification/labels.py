@@ -27,6 +27,7 @@ from ...settings import unknown_name_message
 from ...settings.column_map import ColumnMap, parse_column_map
 from ...storage.paths.locations import canonical_location, display_location, parse_location
 from .class_folders import read_class_folders
+from .cut_clips import CLIP_COLUMN, labels_extracted_clips
 from .label_set import (
     HELD_OUT_SPLITS,
     TRAIN_SPLIT,
@@ -128,6 +129,11 @@ def _read_source(
             Message("{column_map} says that no column holds labels"),
             hints=[Hint("name the column with {column_map}", column_map="label=COLUMN")],
         )
+    names_videos = "path" in column_map or video_root is not None
+    if isinstance(source, str | os.PathLike) and not names_videos and labels_extracted_clips(source, labels.index):
+        video_root = PurePath(source).parent
+        clip_map = {**column_map, "path": CLIP_COLUMN, "start_seconds": "", "end_seconds": "", "id": ""}
+        column_map = replace(column_map, entries=tuple(clip_map.items()))
     nouns = zip(("labels", "groups", "splits"), columns.values(), strict=True)
     entries = iter_annotated_videos(
         source,

@@ -1,0 +1,95 @@
+"""What a folder of `cut` says about its clips: which video each comes from, and its labels."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+from ..._utils.csv_parser import load_csv_parser
+from ...errors import SettingsError
+from ...inputs.tables.clip_tables import CLIP_TABLE_NAME, CUT_JOURNAL_NAME, is_clip_table
+from ...outputs.readers.index import OutputIndex
+from ...storage import open_storage
+from ...storage.journal import Journal, WrittenFile
+from ...storage.paths.locations import is_remote
+from .samples import Samples
+
+log = logging.getLogger(__name__)
+
+CLIP_COLUMN = "file_name"
+OWN_COLUMNS = {"path", CLIP_COLUMN, "actual_start_seconds"}  # other datasets have a metadata.csv too
+
+
+@dataclass(frozen=True)
+class _ClipEntry(WrittenFile):
+    source_digest: str | None = None
+
+
+def labels_extracted_clips(file: str | os.PathLike[str], index: OutputIndex) -> bool:
+    """Return whether a file is the metadata.csv of clips that have features. Otherwise, it describes their sources."""
+    if is_remote(os.fspath(file)) or Path(file).name != CLIP_TABLE_NAME:
+        return False
+    folder = Path(file).expanduser().parent
+    paths = {video.path for video in index.videos}
+    names = {Path(path).name for path in paths}
+    for clip, source in _read_source_names(folder).items():
+        has_own_name = clip != Path(source).name  # so it is recognized after a move
+        if os.path.abspath(folder / clip) in paths or (has_own_name and clip in names):  # noqa: PTH100
+            return True
+    return False
+
+
+def find_recordings(all_samples: Iterable[Samples]) -> dict[str, str]:
+    """Return `{path: an ID of the source}` for the labeled clips of `cut`, and for their labeled sources."""
+    read_sources = cache(_read_source_ids)
+    recordings = {}
+    digests = {}
+    for samples in all_samples:
+        for output in samples.feature_set.videos:
+            if output.source in samples.videos and not is_remote(output.source):
+                folder, name = os.path.split(output.source)
+                if name in read_sources(folder):
+                    recordings[output.source] = read_sources(folder)[name]
+                digests[output.source] = output.metadata.source.sample_digest
+    known = set(recordings.values())
+    return {path: digest for path, digest in digests.items() if digest and digest in known} | recordings
+
+
+def count_sources(samples: Samples) -> int:
+    return len(set(find_recordings([samples]).values()))
+
+
+def _read_source_ids(folder: str) -> dict[str, str]:
+    """Return `{clip: its source's digest}`. Without the journal, which copies may lack, the source's name is used."""
+    sources = _read_source_names(Path(folder))
+    if sources and is_clip_table(Path(folder, CLIP_TABLE_NAME)):
+        journal = Journal(open_storage(Path(folder)), CUT_JOURNAL_NAME, _ClipEntry)
+        for clip, versions in journal.versions.items():
+            if versions[-1].source_digest:
+                sources[clip] = versions[-1].source_digest
+    return sources
+
+
+def _read_source_names(folder: Path) -> dict[str, str]:
+    """Return `{clip: source}` from the metadata.csv that `cut` has written into a folder, if there is one."""
+    table = folder / CLIP_TABLE_NAME
+    parser = load_csv_parser()
+    try:
+        with table.open(newline="", encoding="utf-8-sig", errors="replace") as file:
+            lines = parser.reader(file)
+            header = next(lines, [])
+            if not OWN_COLUMNS.issubset(header):
+                return {}
+            rows = (dict(zip(header, cells, strict=False)) for cells in lines)
+            return {row[CLIP_COLUMN]: row["path"] for row in rows if row.keys() >= OWN_COLUMNS}
+    except FileNotFoundError:
+        return {}
+    except (OSError, parser.Error) as error:
+        if is_clip_table(table):
+            raise SettingsError(f"{table}: cannot be read, so the sources of its clips are unknown ({error})") from None
+        log.debug("Ignoring %s: %s", table, error)
+        return {}
