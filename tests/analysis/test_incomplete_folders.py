@@ -68,6 +68,18 @@ def test_every_reader_counts_failed_videos_until_they_succeed(installed_families
     assert list(list_readers_that_warn()) == []
 
 
+def test_protocol_of_compare_names_failed_videos(installed_families):
+    for number, video in enumerate(VIDEOS):
+        write_video(video, [np.full((48, 64, 3), (30 * number, 9, 200), np.uint8)] * 3)
+    extract_colour("data", recursive=True)
+    assert "Left out" not in compare("out", metrics="consistency").protocol
+    Path("data/a/broken.mp4").write_text("no video")
+    extract_colour("data", recursive=True)
+    line = "Left out: 1 {} video without embeddings (broken.mp4)."
+    assert line.format("generated") in compare("out", metrics="consistency", output="real.npz").protocol
+    assert line.format("reference") in compare("real.npz", "out", metrics="fd").protocol
+
+
 @pytest.mark.parametrize("reader", ["classify", "search", "duplicates", "stack_features", "compare"])
 @pytest.mark.parametrize(
     ("setting", "values"),

@@ -74,6 +74,17 @@ def test_compare_skips_nan(folder, tmp_path, caplog):
     assert_warnings(get_warnings(caplog), "declares no weights", skipped)
 
 
+def test_compare_names_the_videos_that_it_left_out(folder):
+    protocol = vf.compare(folder, metrics="consistency").protocol
+    assert "Left out: 1 generated video without embeddings (v2" in protocol
+
+
+def test_table_rounds_no_integer(tmp_path, caplog):
+    extract_results([{"hash": 2**60 + 1}, {"hash": 2**50 + 1}], tmp_path)
+    assert [row.mine_hash for row in vf.table(tmp_path)] == [None, 2**50 + 1]
+    assert_warnings(get_warnings(caplog), "hash has integers that a table would round")
+
+
 def test_duplicates_keeps_a_video_that_was_not_measured(folder, caplog):
     duplicates = vf.find_duplicates(folder, threshold=0.9, with_flat=True)
     assert (len(duplicates.pairs), len(duplicates.keep)) == (0, 3)

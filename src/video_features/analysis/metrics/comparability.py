@@ -52,6 +52,7 @@ class SetMetadata:
     circumstances: dict[str, dict[str, int]]  # video counts by property and value: {"frame rate": {"25 fps": 2048}}
     seconds: float | None  # median duration
     remarks: list[str]  # warnings about this set
+    left_out: list[str] = field(default_factory=list)  # the file names of the videos without embeddings
     examples: Sequence[Example] = field(default=(), compare=False, repr=False)  # its videos; not in summary files
 
     @classmethod
@@ -88,7 +89,7 @@ class SetMetadata:
             circumstances,
             median_seconds,
             remarks,
-            examples,
+            examples=examples,
         )
 
     @property

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from ...errors import pluralize
+from ...errors import escape_unprintable, pluralize
 from ...outputs.provenance import get_library_versions
 from .base import MIN_GROUPS, Metric
 from .comparability import SetMetadata
@@ -13,6 +13,7 @@ from .comparison import Score, format_score
 from .metric_inputs import ComparedSet
 from .standards import Standard
 
+MAX_NAMED_VIDEOS = 20
 SHA256_PATTERN = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")  # captures the 12 digits that are printed
 
 
@@ -28,6 +29,7 @@ def describe_protocol(
         sets.append((real, "reference"))
     sizes = [_describe_size(side, side.count_samples(), side.metadata.videos, role) for side, role in sets]
     lines = [f"Embeddings: {_describe_features(standard, fake)}.", f"Samples: {' against '.join(sizes)}."]
+    lines += [_describe_left_out(side, role) for side, role in sets if side.metadata.left_out]
     for metric, scores_by_name in results.items():
         lines.append(f"{', '.join(scores_by_name)}: {_describe_metric(metric, sets)}")
     if standard and standard.deviations and any(metric.standard_name(standard) for metric in results):
@@ -39,6 +41,14 @@ def describe_protocol(
     if forced:
         lines.append(f"Compared despite these mismatches: {'; '.join(forced)}.")
     return "\n".join([*lines, f"Computed with video_features {get_library_versions()['video_features']}."])
+
+
+def _describe_left_out(side: ComparedSet, role: str) -> str:
+    names = side.metadata.left_out
+    listed = escape_unprintable(", ".join(names[:MAX_NAMED_VIDEOS]))
+    if len(names) > MAX_NAMED_VIDEOS:
+        listed += f" and {len(names) - MAX_NAMED_VIDEOS:,} more"
+    return f"Left out: {pluralize(len(names), f'{role} video')} without embeddings ({listed})."
 
 
 def _describe_metric(metric: Metric, sets: Sequence[tuple[ComparedSet, str]]) -> str:

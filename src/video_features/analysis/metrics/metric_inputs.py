@@ -6,8 +6,9 @@ import io
 import json
 import zlib
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from os import PathLike, fspath
+from pathlib import PureWindowsPath
 from zipfile import BadZipFile
 
 import numpy as np
@@ -104,6 +105,13 @@ def _load_summary(file: Location) -> ComparedSet:
         raise OutputError(f"{location}: damaged, or not written by `compare --output` ({cause})") from error
 
 
+def _list_left_out(index: OutputIndex, feature_set: FeatureSet, key: str) -> list[str]:
+    """Return the videos that have no output, or only NaN. They have no folders, since protocols are published."""
+    locations = list(index.find_unfinished(feature_set.provenance.model_label))
+    locations += [video.source for video in feature_set.videos if not video.count_measured(key)]
+    return sorted(PureWindowsPath(location).name for location in locations)
+
+
 def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None, key: str | None) -> list[ComparedSet]:
     """Open the sets of videos to compare. Each path is an output folder, or a summary file with a set's statistics.
 
@@ -121,6 +129,7 @@ def open_compared_sets(paths: Sequence[str | PathLike[str]], feature: str | None
     def select(path: str | PathLike[str]) -> ComparedSet:
         feature_set = get_single_feature_set(folders[path], among=common)
         metadata = SetMetadata.from_feature_set(feature_set, key)
+        metadata = replace(metadata, left_out=_list_left_out(indexes[path], feature_set, metadata.key))
         return ComparedSet(metadata, feature_set=feature_set.drop_unmeasured(metadata.key), index=indexes[path])
 
     return [summaries.get(path) or select(path) for path in paths]

@@ -104,7 +104,7 @@ class NumberColumns:
     def __init__(self, label: str, keys_by_column: Mapping[str, str]) -> None:
         self._label = label
         self._keys_by_column = keys_by_column
-        self._rounded_keys: set[str] = set()
+        self._too_large_keys: set[str] = set()
         self.types = dict.fromkeys(keys_by_column, float)
 
     def compute(self, video: LoadedVideo, ranges: TimeRanges) -> Cells:
@@ -121,11 +121,16 @@ class NumberColumns:
 
     def _read_numbers(self, features: Features, key: str) -> npt.NDArray[Any]:
         numbers = features.read_float32(key) if key in (features.scales or {}) else np.asarray(features[key])
-        is_rounded = numbers.dtype.kind != "f" and np.abs(numbers.astype(float)).max() > MAX_EXACT_INTEGER
-        if is_rounded and key not in self._rounded_keys:
-            self._rounded_keys.add(key)
-            log.warning("the table rounds the large integers of %s; the saved features have the exact values", key)
-        return numbers.reshape(-1)
+        numbers = numbers.reshape(-1)
+        if numbers.dtype.kind == "f":
+            return numbers
+        is_too_large = np.abs(numbers.astype(float)) >= MAX_EXACT_INTEGER
+        if not is_too_large.any():
+            return numbers
+        if key not in self._too_large_keys:
+            self._too_large_keys.add(key)
+            log.warning("%s has integers that a table would round, so their cells are empty; load the features", key)
+        return np.full(len(numbers), np.nan)
 
 
 def _average_measured(numbers: npt.NDArray[Any], weights: npt.NDArray[np.float64]) -> float | None:
