@@ -153,6 +153,8 @@ class Provenance:
         implied_settings: The names in `settings` that the extraction did not record, and that an upgrade has filled in.
         served_model: The `model` in a server's replies, which may be more exact than the requested name. Empty without
             a server, before its first reply, and in legacy metadata.
+        loaded_tensors: For a `VideoModel`, a digest of the modules that `load_model` has loaded, under the names of
+            their dtypes, which may depend on the device. Empty before the model is loaded, and in legacy metadata.
     """
 
     feature: str
@@ -167,6 +169,7 @@ class Provenance:
     measures: tuple[str, ...] = ()
     implied_settings: tuple[str, ...] = ()
     served_model: str = ""
+    loaded_tensors: dict[str, str] = field(default_factory=dict)
 
     @property
     def is_known(self) -> bool:
@@ -244,6 +247,8 @@ class Provenance:
             data["measures"] = list(self.measures)
         if self.served_model:
             data["served_model"] = self.served_model
+        if self.loaded_tensors:
+            data["loaded_tensors"] = dict(self.loaded_tensors)
         if self.fast is not None:
             data["fast"] = dict(self.fast)
         if self.signatures:
@@ -279,6 +284,7 @@ class Provenance:
             measures=tuple(measures),
             implied_settings=tuple(data.get(IMPLIED_KEY, ())),
             served_model=str(data.get("served_model", "")),
+            loaded_tensors=dict(data.get("loaded_tensors", {})),
         )
 
 

@@ -55,7 +55,7 @@ class RunNotices:
         self._without_checkpoint = {
             name
             for name, one in context.provenance.items()
-            if one.code and not one.weights and not one.code.covers_weights
+            if one.code and not one.weights and not one.code.covers_weights and not one.loaded_tensors
         }
         self._num_kept = 0
         self._num_truncated = 0

@@ -21,6 +21,7 @@ from ..extraction.pipelines.passes import DecodingPass, PassPlanner, SegmentedGr
 from ..extraction.segments.shot_follower import ShotFollower
 from ..extraction.stream import list_outputs
 from ..extraction.truncation_notice import count_truncated
+from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..inputs.tasks import Task
 from ..media import MediaSource
 from ..media.audio.shared_pass import SharedPasses
@@ -80,6 +81,7 @@ class WorkerConfig:
         origins: See `Request.origins`.
         run_folder: A temporary folder that the workers on this machine share, if the run uses a model's server.
         served_models: By extractor name, the model that a server's replies must name.
+        loaded_tensors: By extractor name, the weights that a `VideoModel` must load. See `Provenance`.
         markers: See `RunContext.markers`.
     """
 
@@ -93,6 +95,7 @@ class WorkerConfig:
     origins: SettingOrigins = field(default_factory=SettingOrigins)
     run_folder: Path | None = None
     served_models: dict[str, str] = field(default_factory=dict)
+    loaded_tensors: dict[str, dict[str, str]] = field(default_factory=dict)
     markers: Mapping[str, KindMarker] = field(default_factory=dict)
 
     def __getstate__(self) -> dict[str, Any]:
@@ -136,6 +139,8 @@ class WorkerConfig:
                 extractor.tracked = replace(
                     extractor.tracked, counts_as=linked.counts_as, linked_versions=linked.linked_versions
                 )
+            if isinstance(extractor, VideoExtractor):
+                extractor.loaded_tensors = self.loaded_tensors.get(extractor.name, {})
         if self.matches_labels_by_stem:
             match_labels_by_stem(extractors)
         share_run_folder(extractors, self.run_folder)

@@ -193,9 +193,10 @@ def test_moved_model_is_the_same_until_its_checkpoint_changes(caplog):
     assert caplog.messages == []
     shutil.copytree("moved", "retrained")
     torch.save(torch.eye(3).flip(0), "retrained/default.pt")
-    find("blue", feature="retrained/mean.py")
-    (warning,) = caplog.messages
-    assert "differs from the saved model (in weights of mean, results on test inputs)" in warning
+    with pytest.raises(vf.SettingsError, match=r"differs from the saved model \(in weights of mean.*restore"):
+        find("blue", feature="retrained/mean.py")
+    shutil.copy("moved/default.pt", "retrained")
+    assert find("blue", feature="retrained/mean.py", top=1) == [(2, 4)]
 
 
 @pytest.mark.parametrize("declaration", ["", "    weights = Weights(path=__file__)\n"], ids=["plain", "declared"])
@@ -418,6 +419,13 @@ def open_model():
     return "colors.py"
 
 
+def check_checkpoint_is_not_loaded(folder, model):
+    """The default checkpoint takes the place of the saved one, so the search is refused."""
+    with pytest.raises(vf.SettingsError, match=r"in weights of colors.*pass an extractor"):
+        vf.search(folder, "red", feature=model, key="embedding")
+    assert not Path("received").exists()
+
+
 @pytest.mark.parametrize(
     "settings",
     [
@@ -428,12 +436,15 @@ def open_model():
 )
 def test_saved_settings_choose_no_code(open_model, settings, caplog):
     extract(open_model, model_name="org/tuned", size="large", **settings)
-    find("red", feature=open_model, key="embedding")
-    received = Path("received").read_text()
-    assert "foreign" not in received and "trust_remote_code=False" in received
-    assert "size='large'" in received and "org/tuned" in received
-    (warning,) = caplog.messages
-    assert all(name in warning for name in settings)
+    if "weights" in settings:
+        check_checkpoint_is_not_loaded("out", open_model)
+    else:
+        find("red", feature=open_model, key="embedding")
+        received = Path("received").read_text()
+        assert "foreign" not in received and "trust_remote_code=False" in received
+        assert "size='large'" in received and "org/tuned" in received
+        (warning,) = caplog.messages
+        assert all(name in warning for name in settings)
     find("red", feature=vf.load(open_model, model="org/tuned", device="cpu", **settings))
     assert "foreign" in Path("received").read_text()
 
@@ -442,8 +453,7 @@ def test_saved_settings_choose_no_code(open_model, settings, caplog):
 @pytest.mark.parametrize("folder", ["out", "out/colors", "out/colors/base"])
 def test_checkpoint_that_came_with_the_outputs_is_not_loaded(open_model, folder, format):
     extract(open_model, weights="out/foreign.bin", format=format)
-    vf.search(folder, "red", feature=open_model, key="embedding")
-    assert "foreign" not in Path("received").read_text()
+    check_checkpoint_is_not_loaded(folder, open_model)
 
 
 def test_checkpoint_is_not_loaded_through_a_renamed_or_linked_subfolder(open_model):
@@ -451,8 +461,7 @@ def test_checkpoint_is_not_loaded_through_a_renamed_or_linked_subfolder(open_mod
     Path("out/colors").rename("out/renamed")
     Path("link").symlink_to("out/renamed", target_is_directory=True)
     for folder in ("out/renamed", "link"):
-        vf.search(folder, "red", feature=open_model, key="embedding")
-        assert "foreign" not in Path("received").read_text()
+        check_checkpoint_is_not_loaded(folder, open_model)
 
 
 def test_checkpoint_beside_the_output_folder_is_loaded(open_model):

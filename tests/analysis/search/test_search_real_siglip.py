@@ -16,7 +16,7 @@ from click.testing import CliRunner
 
 from support.media.media_files import write_video
 from support.outputs.viewer_run import fetch_when_indexed, serving
-from video_features import WeightsError, extract, search
+from video_features import SettingsError, WeightsError, extract, search
 from video_features.cli.demo import packaged_video
 from video_features.cli.main import cli
 
@@ -82,13 +82,14 @@ def test_sentences_find_their_video_first_in_all_interfaces(index: Path) -> None
     assert [response["spans"][0]["name"] for response in found] == [Path(path).name for path in in_python[::EVERY]]
 
 
-def test_other_weights_than_during_extraction_are_reported(
+def test_other_weights_than_during_extraction_are_refused(
     index: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert search(index, "a taxi") and not caplog.text
     for sidecar in Path(shutil.copytree(index, tmp_path / "old")).rglob("*_hf_image.json"):
         sidecar.write_text(re.sub(r'"sha256": "\w+"', '"sha256": "0123"', sidecar.read_text()))
-    assert search(tmp_path / "old", "a taxi") and "other weights than during extraction" in caplog.text
+    with pytest.raises(SettingsError, match="other weights than during extraction"):
+        search(tmp_path / "old", "a taxi")
 
 
 def test_absent_things_match_nothing(index: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -45,7 +45,7 @@ from ...messages import Hint, Message, either, name_choices, shell_quote, to_mes
 from ...model_info.feature_traits import get_traits
 from ...models.custom.base import FeatureRef
 from ...models.registry import family, is_restorable
-from ...outputs.comparison.differences import diff
+from ...outputs.comparison.differences import diff, diff_loaded_tensors
 from ...outputs.comparison.explain import format_values
 from ...outputs.comparison.one_kind import check_one_kind
 from ...outputs.readers.feature_set import (
@@ -76,7 +76,7 @@ from ..classification.layer_keys import get_array_key, select_array
 from ..saved_model import drop_timing_settings, restore_model_settings
 from .folder_items import FeatureItem, FolderItems, SpaceItems, list_keys
 from .indexed_output import CHUNK_ROWS, get_step_times
-from .query_model import QueryModel
+from .query_model import OTHER_WEIGHTS_HINT, QueryModel
 from .query_parsing import ImageQuery, MomentQuery, Query, TextQuery
 from .spoken_words import list_searched_texts
 
@@ -118,7 +118,10 @@ class _ModelKey:
         """Return the key of the model that computed an output. `settings` replaces the recorded settings."""
         if settings is None:
             settings = _model_settings(saved, model)
-        fingerprint = saved.metadata.provenance.get_fingerprint() if saved.metadata else ""
+        fingerprint = ""
+        if saved.metadata:
+            provenance = saved.metadata.provenance
+            fingerprint = provenance.get_fingerprint() + "".join(provenance.loaded_tensors.values())
         return cls(_get_feature(saved, model), json.dumps(settings, default=str), fingerprint, model)
 
     @property
@@ -364,14 +367,15 @@ def embed_text_queries(saved: FeatureItem, texts: Sequence[str], model: QueryMod
 
 def load_text_embedder(saved: FeatureItem, model: QueryModel | None = None) -> TextEmbedder:
     """Return the text encoder of the model that computed `saved`. The most recent one stays in memory."""
-    encode = _text_encoder(_ModelKey.from_output(saved, model))
+    key = _ModelKey.from_output(saved, model)
+    encode = _text_encoder(key)
     # A built-in text encoder matches only the model's first array. `array_key` is set if another array was chosen.
     if saved.array_key and not encode.is_own:
         first_key = next(iter(saved.output.metadata.shapes))
         raise SettingsError(
             f"{saved.model_in_messages} embeds texts only for {first_key}", hints=[Hint("use {key}", key=first_key)]
         )
-    _warn_if_model_changed(saved, model)
+    _check_model(saved, key)
     return encode
 
 
@@ -396,8 +400,9 @@ def embed_image_query(
     parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=str(feature))
     # A bad image fails before the model is loaded.
     frame, warnings = _read_query_image(image, ReadOptions.from_settings(parsed))
-    extractor = _get_loaded_extractor(_ModelKey.from_output(saved, model, settings))
-    _warn_if_model_changed(saved, model)
+    key = _ModelKey.from_output(saved, model, settings)
+    extractor = _get_loaded_extractor(key)
+    _check_model(saved, key)
     try:
         features = extractor.extract(frame[None], source_fps=1)
     except MediaError as error:
@@ -479,8 +484,9 @@ def _embed_moment(
             f"no such file, nor a video in the searched folder; give a path, or a name like {example}"
         )
     # The video has no saved embeddings, so run the model on the time range, and average all resulting embeddings.
-    extractor = _get_loaded_extractor(_ModelKey.from_output(saved, model))
-    _warn_if_model_changed(saved, model)
+    key = _ModelKey.from_output(saved, model)
+    extractor = _get_loaded_extractor(key)
+    _check_model(saved, key)
     features = _select_query_array(saved, extractor.extract(video))
     return _embed_video_mean([features]) if per_video else embed_span_query([features], 0, math.inf)
 
@@ -505,12 +511,25 @@ def _model_settings(saved: FeatureItem, model: QueryModel | None = None) -> dict
     return restore_model_settings(saved.metadata.provenance)
 
 
+def _check_model(saved: FeatureItem, key: _ModelKey) -> None:
+    """Raise SettingsError if the model under `key` is not the model that computed `saved`."""
+    try:
+        _check_unloaded_model(saved, key.query_model)
+        tensors = saved.output.metadata.provenance.loaded_tensors
+        if tensors and diff_loaded_tensors(tensors, _get_loaded_extractor(key).provenance().loaded_tensors):
+            raise _explain_other_weights(saved)
+    except SettingsError:  # the next search must see it if the user restores the weights
+        for get_model in (_get_unloaded_extractor, _text_encoder, _get_loaded_extractor):
+            get_model.cache_clear()
+        raise
+
+
 @lru_cache(maxsize=16)  # warn once
-def _warn_if_model_changed(saved: FeatureItem, model: QueryModel | None) -> None:
-    """Warn if the user has passed another model, or the model's name now refers to a different checkpoint."""
+def _check_unloaded_model(saved: FeatureItem, model: QueryModel | None) -> None:
+    """Refuse another model that the user has passed, or a model name that now refers to a different checkpoint."""
     if model is not None:
         extractor = _get_unloaded_extractor(_ModelKey.from_output(saved, model))
-        model.warn_if_different(saved.output.metadata.provenance, extractor)
+        model.check_same_model(saved.output.metadata.provenance, extractor)
         return
     recorded = saved.metadata.provenance.weights if saved.metadata else {}
     if not recorded:
@@ -518,8 +537,12 @@ def _warn_if_model_changed(saved: FeatureItem, model: QueryModel | None) -> None
     extractor = _get_unloaded_extractor(_ModelKey.from_output(saved, model))
     current = extractor.describe_weights()
     if any(recorded[key].compared_sha256 != current[key].compared_sha256 for key in recorded.keys() & current.keys()):
-        message = "%s now has other weights than during extraction, so scores may be wrong; extract into a new folder"
-        log.warning(message, saved.model_in_messages)
+        raise _explain_other_weights(saved)
+
+
+def _explain_other_weights(saved: FeatureItem) -> SettingsError:
+    cause = f"{saved.model_in_messages} now has other weights than during extraction"
+    return SettingsError(cause, hints=[OTHER_WEIGHTS_HINT])
 
 
 def _build_extractor(feature: FeatureRef, settings: dict[str, Any]) -> ExtractorCore:

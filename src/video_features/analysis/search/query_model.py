@@ -27,7 +27,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.run_log import RUNS_FOLDER
 from ...results.vectors import SHOTS, SPEECH
 from ...settings.parsing import get_setting_names
-from ...settings.shared import Group, is_shadowed, is_shared, list_settings
+from ...settings.shared import Effect, Group, is_shadowed, is_shared, list_settings
 from ...settings.validation import get_choices
 from ...storage import open_storage
 from ...storage.paths.locations import Location, absolute_path, parse_location
@@ -44,6 +44,8 @@ else:
     FeatureInput = Any  # many searches need no model, and importing these classes is slow
 
 log = logging.getLogger(__name__)
+
+OTHER_WEIGHTS_HINT = "restore the weights of the extraction, or extract into a new folder"
 
 
 def _suggest_saved_settings() -> str:
@@ -113,23 +115,34 @@ class QueryModel:
         is_in_folder = any(isinstance(folder, Path) and path.is_relative_to(folder.resolve()) for folder in folders)
         return is_in_folder or path.suffix == ".py" or any(path.rglob("*.py"))
 
-    def warn_if_different(self, saved: Provenance, extractor: ExtractorCore) -> None:
-        """Warn unless this model's `extractor` counts as the model that computed the saved output."""
+    def check_same_model(self, saved: Provenance, extractor: ExtractorCore) -> None:
+        """Raise SettingsError if this model's `extractor` would embed queries unlike the model of the saved output.
+
+        Edited code and other settings only cause a warning, because they need not affect a query.
+        """
         current = CodeVersions(open_storage(self.root)).apply(extractor.provenance())
         own_names = {name for name in current.settings if is_shadowed(extractor.settings, name)}
-        differences = [one.name for one in find_conflicts(saved, current, EMBED_QUERY, own_names)]
+        differences = find_conflicts(saved, current, EMBED_QUERY, own_names)
         code_names = get_code_settings(current) if current.code else {}
-        names = list(dict.fromkeys("code" if name in code_names else name for name in differences))
+        names = list(dict.fromkeys("code" if one.name in code_names else one.name for one in differences))
         if RESULTS not in names and not signatures_agree(saved, current):
             names.append(RESULTS)
         if not names:
             return
+        has_other_weights = any(one.effect is Effect.SPACE and one.name not in code_names for one in differences)
+        if saved.code and current.code and saved.code.tensors != current.code.tensors:  # a class holds them
+            has_other_weights = True
+            names.append("tensors")
+        cause = f"{extractor.model_file or extractor.name} differs from the saved model (in {', '.join(names)})"
+        if has_other_weights:
+            hint = f"if the extraction had another checkpoint than the default, {_suggest_saved_settings()}"
+            raise SettingsError(cause, hints=[OTHER_WEIGHTS_HINT, hint])
         hint = f"extract again, or {_suggest_saved_settings()}"
+        if RESULTS in names and self.loaded is None:  # an extractor may have other clips on purpose
+            raise SettingsError(cause, hints=[hint])
         if names == ["code"]:
             hint = "if the edit keeps the features, as adding embed_texts does, rerun `extract --assume-unchanged`"
-        model = extractor.model_file or extractor.name
-        cause = f"{model} differs from the saved model (in {', '.join(names)}), so scores may be wrong"
-        log.warning(to_message(cause, hints=[hint]))
+        log.warning(to_message(f"{cause}, so scores may be wrong", hints=[hint]))
 
     def _drop_groups(self, settings: dict[str, Any], *groups: Group) -> dict[str, Any]:
         """Drop the shared settings of these groups, and a segmenter's settings, such as `speech.language`."""

@@ -1,76 +1,142 @@
-"""The PyTorch modules that a `VideoModel`'s `load_model` has loaded."""
+"""Finds the PyTorch modules that a `VideoModel`'s `load_model` has loaded, and identifies their weights."""
 
 from __future__ import annotations
 
+import hashlib
+import inspect
 import logging
 import sys
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from types import FunctionType, MethodType, ModuleType
 from typing import TYPE_CHECKING, Any
 
+from ..._utils.bytecode import iter_instructions
 from ..._utils.logs import log_and_ignore
+from ...storage.atomic_write import short_hash
 
 if TYPE_CHECKING:
-    from torch import nn
+    from torch import Tensor, nn
 
 log = logging.getLogger(__name__)
 
 MAX_DEPTH = 3  # enough for a tuple with a pipeline of transformers, which holds its model
+DEFAULT_SEED = 2**62 + 1  # too large to count as a seed that the user has chosen
 
 
-def find_modules(model: Any, owner: Any) -> dict[str, nn.Module]:
-    """Return the outermost modules in `load_model`'s result and in its `owner`'s attributes, by paths like `model.0`.
+def find_modules(model: Any, owner: Any) -> list[nn.Module]:
+    """Return the outermost modules in the result of `load_model`, and in the attributes of its `owner`.
 
     Containers, closures and other objects are searched. Our own extractors are not.
     """
     torch_nn = sys.modules.get("torch.nn")
     if torch_nn is None:
-        return {}
+        return []
     modules = {}
-    visited = {id(owner)}
 
-    def search(path: str, value: Any, depth: int) -> None:
-        if id(value) in visited:
-            return
+    def search(value: Any, depth: int) -> None:
         if isinstance(value, torch_nn.Module):
-            visited.add(id(value))
-            modules[path] = value
-        elif depth < MAX_DEPTH:
-            for key, item in _list_items(value):
-                search(f"{path}.{key}", item, depth + 1)
+            modules[id(value)] = value
+        elif depth < MAX_DEPTH and value is not owner:
+            for item in _list_items(value):
+                search(item, depth + 1)
 
-    search("model", model, 0)
-    for name, attribute in vars(owner).items():
-        search(f"self.{name}", attribute, 0)
-    return modules
+    for root in (model, *vars(owner).values()):
+        search(root, 0)
+    return list(modules.values())
 
 
-def _list_items(value: Any) -> Iterable[tuple[Any, Any]]:
+def find_existing_modules(owner: Any) -> list[nn.Module]:
+    """Before `owner.load_model` is called, return the modules in the attributes and variables that it can return."""
+    function = inspect.unwrap(getattr(owner.load_model, "__func__", owner.load_model))
+    values = [value for cls in type(owner).__mro__ for value in vars(cls).values()]
+    if isinstance(function, FunctionType):
+        values += [function.__globals__.get(name) for name in function.__code__.co_names]
+    return find_modules(values, owner)
+
+
+def _list_items(value: Any) -> Iterable[Any]:
     if isinstance(value, dict):
-        return value.items()
+        return value.values()
     if isinstance(value, list | tuple):
-        return enumerate(value)
+        return value
     if isinstance(value, MethodType):
-        return [("__self__", value.__self__)]
+        return [value.__self__]
     if isinstance(value, FunctionType):
         return _iter_closure(value)
     if isinstance(value, partial):
-        return [("func", value.func), *enumerate(value.args), *value.keywords.items()]
+        return [value.func, *value.args, *value.keywords.values()]
     if isinstance(value, type | ModuleType) or type(value).__module__.startswith("video_features."):
         return ()
     attributes: Mapping[str, Any] = getattr(value, "__dict__", {})
-    return attributes.items()
+    return attributes.values()
 
 
-def _iter_closure(function: FunctionType) -> Iterator[tuple[str, Any]]:
-    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+def _iter_closure(function: FunctionType) -> Iterator[Any]:
+    for cell in function.__closure__ or ():
         with suppress(ValueError):  # the variable has no value
-            yield name, cell.cell_contents
+            yield cell.cell_contents
 
 
 def set_evaluation_mode(module: nn.Module) -> None:
     # A module from `torch.export` keeps the mode in which it was exported.
     with log_and_ignore(NotImplementedError, log, "Cannot change the mode of %s", type(module).__name__):
         module.eval()
+
+
+@contextmanager
+def repeatable_initialization(load_model: Callable[..., Any]) -> Iterator[bool]:
+    """Give a layer that no checkpoint fills, such as an unused head, the same random weights in every process.
+
+    Yields False if PyTorch is not in use yet. Afterward, its generator is as it was, unless `load_model` has seeded it.
+    """
+    if "torch" not in sys.modules and not _imports_new_library(load_model):
+        yield False
+        return
+    import torch
+
+    from ..probing.probe_passes import is_seeded
+
+    generator = torch.default_generator
+    seed = generator.initial_seed() if is_seeded() else DEFAULT_SEED
+    state = generator.get_state()
+    generator.manual_seed(seed)
+    try:
+        yield True
+    finally:
+        if generator.initial_seed() == seed:
+            generator.set_state(state)
+
+
+def _imports_new_library(function: Callable[..., Any]) -> bool:
+    """Return whether a function imports a package that may import PyTorch."""
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    if code is None:
+        return False
+    packages = {step.argval.partition(".")[0] for step in iter_instructions(code) if step.opname == "IMPORT_NAME"}
+    return bool(packages - sys.modules.keys() - sys.stdlib_module_names)
+
+
+def hash_tensors(modules: Iterable[nn.Module]) -> dict[str, str]:
+    """Return `Provenance.loaded_tensors`. Names and order are left out, because wrappers and libraries change them."""
+    digests = set()
+    dtypes = set()
+    for module in modules:
+        with log_and_ignore(Exception, log, "Cannot list the tensors of %s", type(module).__name__):
+            for name, tensor in module.state_dict().items():
+                # It may be no tensor, or one that is sparse, offloaded or not initialized yet.
+                with log_and_ignore(Exception, log, "Not hashing %s", name):
+                    if tensor.is_floating_point():  # integers are counters and indices, or have a scale that changes
+                        digests.add(_hash_tensor(tensor))
+                        dtypes.add(str(tensor.dtype).removeprefix("torch."))
+    if not digests:
+        return {}
+    return {" ".join(sorted(dtypes)): short_hash("".join(sorted(digests)), 16)}
+
+
+def _hash_tensor(tensor: Tensor) -> str:
+    import torch
+
+    content = tensor.detach().cpu().contiguous().reshape(-1).view(torch.uint8)
+    return hashlib.sha256(content.numpy().data).hexdigest()

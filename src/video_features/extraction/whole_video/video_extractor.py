@@ -7,7 +7,7 @@ import sys
 import traceback
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from operator import methodcaller
 from pathlib import Path
@@ -15,13 +15,14 @@ from typing import Any, Protocol
 
 from ..._utils.bytecode import iter_method_code, reads_name
 from ..._utils.capture_lock import gpu_work
-from ...errors import MediaError, NotApplicableError, UnexpectedError, error_message, strip_location
+from ...errors import MediaError, NotApplicableError, UnexpectedError, WeightsError, error_message, strip_location
 from ...inputs.row_columns import RowColumns
 from ...media import MediaSource, ReadOptions, Track
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
 from ...media.video_reader import VideoReader
 from ...messages import Hint, Message, either
+from ...outputs.comparison.differences import diff_loaded_tensors
 from ...outputs.provenance import Provenance, WeightsMetadata
 from ...results import Features
 from ...runtimes.devices import CPU, Device
@@ -38,7 +39,13 @@ from ..pipelines.base import Pipeline, PipelineContext
 from ..pipelines.video_pipeline import VideoPipeline
 from ..sampling.base import Sampler
 from ..segments.shot_follower import ShotFollower
-from .loaded_modules import find_modules, set_evaluation_mode
+from .loaded_modules import (
+    find_existing_modules,
+    find_modules,
+    hash_tensors,
+    repeatable_initialization,
+    set_evaluation_mode,
+)
 
 CHILD_PROCESS_HINTS = either(
     "in a worker, use threads and a DataLoader with num_workers=0",
@@ -64,6 +71,7 @@ class VideoExtractor(ExtractorCore):
     Attributes:
         weights: The checkpoint, if the model declares one.
         model: After `load_on`, the result of `load_model`.
+        loaded_tensors: See `Provenance`. A run may set it before `load_on`, which then refuses other weights.
         warned_topics: The topics of the warnings that were already given, so that each warning is given only once.
     """
 
@@ -71,14 +79,19 @@ class VideoExtractor(ExtractorCore):
     functions: VideoFunctions = field(repr=False)
     weights: Weights | None = field(default=None, repr=False)
     model: Any = field(default=None, init=False, repr=False)
+    loaded_tensors: dict[str, str] = field(default_factory=dict, init=False, repr=False)
     warned_topics: set[str] = field(default_factory=set, init=False, repr=False)
     _device: Device = field(default=CPU, init=False, repr=False)
     _max_bytes: int = field(default=0, init=False, repr=False)
-    _is_borrowed: bool = field(default=False, init=False, repr=False)
+    _has_model: bool = field(default=False, init=False, repr=False)
 
     @property
     def has_texts(self) -> bool:
         return self.segmenter is not None and self.segmenter.has_texts
+
+    @property
+    def defines_load_model(self) -> bool:
+        return getattr(self.functions.load_model, "__qualname__", "") != "VideoModel.load_model"
 
     def borrow_models(self, loaded: ExtractorCore) -> None:
         assert isinstance(loaded, VideoExtractor)
@@ -86,21 +99,39 @@ class VideoExtractor(ExtractorCore):
         self.functions = loaded.functions  # `load_model` may have set attributes on this object
         self.model = loaded.model
         self._device = loaded._device
-        self._is_borrowed = True
+        self.loaded_tensors = loaded.loaded_tensors
+        self._has_model = True
 
     def load_on(self, device: Device) -> ExtractorCore:
         self._max_bytes = get_memory_budget().limit
-        if self._is_borrowed and device == self._device:  # reuse the model that another extractor has loaded
-            return super().load_on(device)
+        self.call_load_model(device)
+        return super().load_on(device)
+
+    def call_load_model(self, device: Device) -> None:
+        """Load the user's model, unless it is on the device. Raises WeightsError if `loaded_tensors` has others."""
+        if self._has_model and device == self._device:
+            return
         self._device = device
         if self._local_weights is not None:
             self.functions.checkpoint = self._local_weights.path
-        with using_torch(device, computes=False):
+        max_bytes = get_memory_budget().limit
+        existing = find_existing_modules(self.functions)
+        with using_torch(device, computes=False), repeatable_initialization(self.functions.load_model) as is_repeatable:
             self.model = call_user_method(self.functions.load_model, str(device))
-        get_memory_budget().limit = self._max_bytes  # loading a built-in model in `load_model` resets the limit
-        for module in find_modules(self.model, self.functions).values():
+        get_memory_budget().limit = max_bytes  # loading a built-in model in `load_model` resets the limit
+        modules = find_modules(self.model, self.functions)
+        for module in modules:
             set_evaluation_mode(module)
-        return super().load_on(device)
+        # A module that was built elsewhere may have random weights that differ in each process.
+        new_modules = [module for module in modules if not any(module is other for other in existing)]
+        tensors = hash_tensors(new_modules) if is_repeatable else {}
+        if diff_loaded_tensors(self.loaded_tensors, tensors):
+            raise WeightsError(
+                f"load_model of {self.name} now returns other weights than those that this run continues",
+                hints=[either("restore its checkpoint", Hint("use another {output_path}"))],
+            )
+        self.loaded_tensors = tensors
+        self._has_model = True
 
     @cached_property
     def _local_weights(self) -> LocalWeights | None:
@@ -112,7 +143,8 @@ class VideoExtractor(ExtractorCore):
     def provenance(
         self, get_weights: Callable[[ExtractorCore], dict[str, WeightsMetadata]] | None = None
     ) -> Provenance:
-        return super().provenance(get_weights or methodcaller("describe_weights"))
+        provenance = super().provenance(get_weights or methodcaller("describe_weights"))
+        return replace(provenance, loaded_tensors=self.loaded_tensors)
 
     def segment_sampler(
         self,

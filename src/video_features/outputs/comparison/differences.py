@@ -6,7 +6,7 @@ Only this module knows how `fast`, `counts_as`, former defaults and digest schem
 from __future__ import annotations
 
 import json
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from typing import Any, NamedTuple
 
 from ...model_info.trained_inputs import AUTO_STEP
@@ -22,6 +22,7 @@ from ..provenance import OutputMetadata, Provenance
 FEATURE, FAST, SERVED_MODEL = "feature", "fast", "served model"
 RESULTS, TIME_STEPS = "results on test inputs", "time steps"
 WEIGHTS_PREFIX = "weights of "
+LOADED_TENSORS = f"{WEIGHTS_PREFIX}load_model"
 
 # With these effects, a user's model is expected to give other results for its test inputs.
 _CHANGING_RESULTS = (Effect.ROUNDING, Effect.VALUES, Effect.SPACE, Effect.CODE)
@@ -60,10 +61,20 @@ def diff(first: Provenance, other: Provenance, own_names: Container[str] = ()) -
     differences = _diff_values(first, other, own_names)
     if first.served_model and other.served_model and first.served_model != other.served_model:
         differences.append(Difference(SERVED_MODEL, first.served_model, other.served_model, Effect.SPACE))
+    differences += diff_loaded_tensors(first.loaded_tensors, other.loaded_tensors)
     if first.fast and other.fast is None:  # exact values also serve a run with `fast`
         differences.append(Difference(FAST, True, False, Effect.FAST))
     differences += _diff_behavior(first, other, {difference.effect for difference in differences})
     return [difference for difference in differences if difference.effect is not Effect.NONE]
+
+
+def diff_loaded_tensors(first: Mapping[str, str], other: Mapping[str, str]) -> list[Difference]:
+    """Compare two values of `Provenance.loaded_tensors`. Digests of other dtypes say nothing about each other."""
+    return [
+        Difference(LOADED_TENSORS, first[dtypes], other[dtypes], Effect.SPACE)
+        for dtypes in first.keys() & other.keys()
+        if first[dtypes] != other[dtypes]
+    ]
 
 
 def _diff_values(first: Provenance, other: Provenance, own_names: Container[str]) -> list[Difference]:

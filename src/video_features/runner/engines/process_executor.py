@@ -693,27 +693,43 @@ def probing_in_worker(config: WorkerConfig) -> Iterator[None]:
         yield
 
 
+def hash_video_models_in_worker(config: WorkerConfig, names: tuple[str, ...]) -> dict[str, dict[str, str]]:
+    """Return the `loaded_tensors` of these `VideoModel`s from a process that loads them, and then ends.
+
+    Raises:
+        VideoFeaturesError: A model cannot be loaded.
+    """
+    try:
+        return _ask_probe_process(ProbeModels(config, None, names)).loaded_tensors
+    finally:
+        stop_probe_process()  # `load_model` runs once in a process, and may hold the GPU
+
+
 def _probe_models_in_worker(config: WorkerConfig) -> FindingsByKey:
-    """Have a worker process probe the models and cache their metadata. Returns an empty dict if the worker dies.
+    return _ask_probe_process(ProbeModels(config, _get_seeded_rng_state())).findings
+
+
+def _ask_probe_process(request: ProbeModels) -> ProbeDone:
+    """Have a worker process probe the models and cache their metadata. The reply is empty if the worker dies.
 
     The run's first `_WorkerProcess` reuses this process, which has already imported its libraries.
 
     Raises:
         VideoFeaturesError: The extractors cannot be built, for example because of invalid settings or weights.
     """
-    prepare_worker_processes(config)
+    prepare_worker_processes(request.config)
     stop_probe_process()
     child = _start_process()
-    _probe_processes.append((config.run, child))
+    _probe_processes.append((request.config.run, child))
     try:
-        child.channel.send(ProbeModels(config, _get_seeded_rng_state()))
+        child.channel.send(request)
         reply: ProbeDone = child.channel.receive(on_log=partial(LogRelay().log, "first worker"))
     except ChannelClosed:
         stop_probe_process()
-        return {}
+        return ProbeDone()
     if reply.error is not None:
         raise reply.error
-    return reply.findings
+    return reply
 
 
 def _get_seeded_rng_state() -> bytes | None:

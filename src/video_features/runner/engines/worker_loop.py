@@ -44,6 +44,7 @@ from ...errors import (
 )
 from ...extraction.extractor import collect_findings
 from ...extraction.probing.probe import FindingsByKey, probe_options
+from ...extraction.whole_video.video_extractor import VideoExtractor
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...results import Outcome
@@ -70,10 +71,12 @@ class ProbeModels:
     Attributes:
         rng_state: The state of PyTorch's generator in a parent that has set a seed. The worker probes with this
             state, so that a model with random weights gives the same results as it would in the parent.
+        video_models: The names of the `VideoModel`s to load, for their `loaded_tensors`.
     """
 
     config: WorkerConfig
     rng_state: bytes | None
+    video_models: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -101,6 +104,7 @@ class ProbeDone:
 
     error: VideoFeaturesError | None = None
     findings: FindingsByKey = field(default_factory=dict)
+    loaded_tensors: dict[str, dict[str, str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -212,7 +216,7 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
         reusable_findings: FindingsByKey = {}
         if isinstance(request, ProbeModels):
             with _using_rng_state(request.rng_state):
-                probed = _probe_models(request.config)
+                probed = _probe_models(request.config, request.video_models)
             channel.send(probed)
             # Do not reuse what was probed with the parent's seed. The models are loaded without that seed, which may
             # change their weights.
@@ -292,13 +296,19 @@ def _using_rng_state(state: bytes | None) -> Iterator[None]:
         yield
 
 
-def _probe_models(config: WorkerConfig) -> ProbeDone:
+def _probe_models(config: WorkerConfig, video_models: tuple[str, ...]) -> ProbeDone:
     """Build the extractors on the run's first device, which probes their models and caches their metadata."""
     # Unexpected errors are only logged: the parent builds the extractors too, and then gets the same error.
     with log_and_ignore(Exception, log, "The models cannot be probed"), garbage_collection_paused():
         try:
             device = _claim_device(config.run.device_names[0], num_sharing=1)  # no other worker has started yet
-            return ProbeDone(findings=collect_findings(config.build(_get_probe_device(device))))
+            extractors = config.build(_get_probe_device(device))
+            loaded_tensors = {}
+            for extractor in extractors:
+                if isinstance(extractor, VideoExtractor) and extractor.name in video_models:
+                    extractor.call_load_model(device)
+                    loaded_tensors[extractor.name] = extractor.loaded_tensors
+            return ProbeDone(findings=collect_findings(extractors), loaded_tensors=loaded_tensors)
         except VideoFeaturesError as error:
             warn_about_unsupported_libraries(error)
             return ProbeDone(error)

@@ -52,6 +52,7 @@ from .checks import (
     list_model_folders,
 )
 from .run_videos import RunVideos, resolve_folders
+from .video_model_weights import identify_video_models
 
 log = logging.getLogger(__name__)
 
@@ -143,6 +144,8 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
         if known_videos is not None and any(map(count_requests, request.features.values())):
             config = replace(config, served_models=choose_served_models(extractors, known_videos, run))
             expect_served_models(extractors, config.served_models)
+        if known_videos is not None:
+            config = replace(config, loaded_tensors=identify_video_models(extractors, known_videos, config, devices))
         context = RunContext.from_extractors(extractors, sink, run, request.origins, known_videos)
         decider = UpdateDecider(context)
         if any(map(count_requests, request.features.values())):
