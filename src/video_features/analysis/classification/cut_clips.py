@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 from collections.abc import Iterable
-from dataclasses import dataclass
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
 from ..._utils.csv_parser import load_csv_parser
+from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError
 from ...inputs.tables.clip_tables import CLIP_TABLE_NAME, CUT_JOURNAL_NAME, is_clip_table
 from ...outputs.readers.index import OutputIndex
-from ...storage import open_storage
-from ...storage.journal import Journal, WrittenFile
 from ...storage.paths.locations import is_remote
 from .samples import Samples
 
@@ -22,11 +22,6 @@ log = logging.getLogger(__name__)
 
 CLIP_COLUMN = "file_name"
 OWN_COLUMNS = {"path", CLIP_COLUMN, "actual_start_seconds"}  # other datasets have a metadata.csv too
-
-
-@dataclass(frozen=True)
-class _ClipEntry(WrittenFile):
-    source_digest: str | None = None
 
 
 def labels_extracted_clips(file: str | os.PathLike[str], index: OutputIndex) -> bool:
@@ -66,11 +61,13 @@ def count_sources(samples: Samples) -> int:
 def _read_source_ids(folder: str) -> dict[str, str]:
     """Return `{clip: its source's digest}`. Without the journal, which copies may lack, the source's name is used."""
     sources = _read_source_names(Path(folder))
-    if sources and is_clip_table(Path(folder, CLIP_TABLE_NAME)):
-        journal = Journal(open_storage(Path(folder)), CUT_JOURNAL_NAME, _ClipEntry)
-        for clip, versions in journal.versions.items():
-            if versions[-1].source_digest:
-                sources[clip] = versions[-1].source_digest
+    if sources:
+        with log_and_ignore(OSError, log, "Telling the sources of %s apart by their names", folder):
+            for line in Path(folder, CUT_JOURNAL_NAME).read_bytes().splitlines():
+                with suppress(ValueError):  # a line that a crash left unfinished
+                    entry = json.loads(line)
+                    if entry.get("source_digest"):
+                        sources[entry["file"]] = entry["source_digest"]
     return sources
 
 
