@@ -81,7 +81,7 @@ def test_compare_names_the_videos_that_it_left_out(folder):
 
 def test_table_rounds_no_integer(tmp_path, caplog):
     extract_results([{"hash": 2**60 + 1}, {"hash": 2**50 + 1}], tmp_path)
-    assert [row.mine_hash for row in vf.table(tmp_path)] == [None, 2**50 + 1]
+    assert [row.hash for row in vf.table(tmp_path)] == [None, 2**50 + 1]
     assert_warnings(get_warnings(caplog), "hash has integers that a table would round")
 
 

@@ -18,7 +18,7 @@ from torch.nn import functional
 
 from support.media.media_files import gray_frames, write_video
 from support.warning_lists import assert_warnings
-from video_features import compare, extract, load
+from video_features import SettingsError, compare, extract, load
 from video_features.cli.main import cli
 from video_features.models.i3d import modeling_i3d
 from video_features.weights import read_checkpoint
@@ -101,7 +101,10 @@ def test_legacy_features_are_found_by_extract_and_compare(
     metadata = json.loads(sidecar.read_text())
     del metadata["versions"]["video_features_revision"]
     sidecar.write_text(json.dumps(metadata))
-    assert ("outdated" in str(compare(out, out).warnings)) == is_outdated
+    assert ("outdated" in str(compare(out, out, force=is_outdated).warnings)) == is_outdated
+    if is_outdated:
+        with pytest.raises(SettingsError, match="outdated features"):
+            compare(out, out)
     outcomes = extract(videos, recipe="fvd", overwrite=True, **settings)
     assert [outcome.status == "done" for outcome in outcomes] == [is_outdated, False, False, False]
 

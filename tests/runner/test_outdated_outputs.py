@@ -18,7 +18,7 @@ from support.models.random_checkpoints import save_tokenizer
 from support.models.tiny_hf_video import checkpoint
 from support.running import extract_all, extract_refused
 from support.warning_lists import assert_warnings
-from video_features import compare, status
+from video_features import SettingsError, compare, status
 from video_features.extraction import ImageTransform, WithHead
 from video_features.extraction.sampling import change_filter
 from video_features.inputs.tables.precut import PrecutDetector, Verdict
@@ -182,7 +182,9 @@ def test_compare_reports_legacy_pwc(videos: list[Path], monkeypatch: pytest.Monk
     warnings = compare(root, root).warnings
     assert_warnings(warnings, "biased upward", "correlated", "the same 2 videos", "no real-vs-real baseline")
     backdate(root, computed_by=2)
-    assert "outdated flow features" in str(compare(root, root).warnings)
+    with pytest.raises(SettingsError, match="outdated flow features"):
+        compare(root, root)
+    assert "outdated flow features" in str(compare(root, root, force=True).warnings)
 
 
 @pytest.mark.parametrize(

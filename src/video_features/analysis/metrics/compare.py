@@ -86,7 +86,7 @@ def compare(
         sample_rows: Maximum number of embeddings per set for `kd`, `kad`, `prdc`, `fad_inf` and `inception_score`.
             By default, 10,000.
         ddof: `fd` divides covariances by N − ddof (0 or 1). By default, as in the published metric, or else 1.
-        force: Compare features extracted with different weights or settings. The result lists the mismatches.
+        force: Compare features with different weights or settings, or with a known bug. The result lists these.
         progress: Show progress bars on standard error.
 
     Raises:
@@ -105,6 +105,9 @@ def compare(
     metadata = [side.metadata for side in sets]
     provenance = fake.metadata.made_by[0]
     forced_mismatches = check_comparable(metadata, force)
+    outdated = [caveat for side in sets for caveat in _iter_outdated_caveats(side)]
+    if outdated and not force:
+        raise SettingsError(outdated[0], hints=[Hint("{force} compares them as they are", force=True)])
     metric_classes = _select_metrics(metric_classes, real, fake, has_texts=texts is not None)
     if not metric_classes and output is None:
         raise SettingsError(

@@ -108,7 +108,7 @@ def _load_summary(file: Location) -> ComparedSet:
 def _list_left_out(index: OutputIndex, feature_set: FeatureSet, key: str) -> list[str]:
     """Return the videos that have no output, or only NaN. They have no folders, since protocols are published."""
     locations = list(index.find_unfinished(feature_set.provenance.model_label))
-    locations += [video.source for video in feature_set.videos if not video.count_measured(key)]
+    locations += [video.name for video in feature_set.videos if not video.count_measured(key)]
     return sorted(PureWindowsPath(location).name for location in locations)
 
 
