@@ -130,6 +130,8 @@ def test_replaced_checkpoint_is_a_conflict(project, isolate, output_format):
 
 @pytest.mark.parametrize("isolate", ISOLATION)
 def test_same_checkpoint_resumes_despite_a_random_head(project, isolate):
+    if isolate:
+        torch.default_generator.manual_seed(2**40)  # as in a program without a seed; workers do not get a program's
     assert extract_tuned("a.mp4") == ["done"]
     save_checkpoint(1.0)
     assert extract_tuned(["a.mp4", "b.mp4"], isolate=isolate) == ["skipped", "done"]

@@ -225,20 +225,21 @@ def test_path_of_an_undeclared_checkpoint_still_counts():
     assert "changed: file)" in get_conflict(run_file(write_toy(body="file = Path('last.pt').absolute()"))["Toy"])
 
 
-def add_noise(image):
-    return np.asarray(image).T + np.random.default_rng().normal(0, 99, (3, 1, 1))
+class NoisyPool(nn.AdaptiveAvgPool2d):
+    def forward(self, batch):
+        return super().forward(batch) + torch.rand(1)
 
 
-@pytest.mark.parametrize("transform", [None, add_noise])
-def test_path_in_a_module_is_no_change_if_results_can_be_compared(transform):
-    module = nn.AdaptiveAvgPool2d(1)
+@pytest.mark.parametrize("module_class", [nn.AdaptiveAvgPool2d, NoisyPool])
+def test_path_in_a_module_is_no_change_if_results_can_be_compared(module_class):
+    module = module_class(1)
     module.loaded_from = str(Path("job1/best.pt").absolute())
-    run(module, transform=transform)
+    run(module)
     module.loaded_from = str(Path("job2/best.pt").absolute())
-    if transform is None:
-        assert run(module) == ["skipped"]
+    if module_class is NoisyPool:
+        assert "other code" in get_conflict(module)
     else:
-        assert "other code" in get_conflict(module, transform=transform)
+        assert run(module) == ["skipped"]
 
 
 def test_globals_count_only_if_the_user_changes_them():

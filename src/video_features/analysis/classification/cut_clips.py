@@ -78,7 +78,7 @@ def _read_source_names(folder: Path) -> dict[str, str]:
     try:
         with table.open(newline="", encoding="utf-8-sig", errors="replace") as file:
             lines = parser.reader(file)
-            header = next(lines, [])
+            header: list[str] = next(lines, [])
             if not OWN_COLUMNS.issubset(header):
                 return {}
             rows = (dict(zip(header, cells, strict=False)) for cells in lines)

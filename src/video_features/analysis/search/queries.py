@@ -484,9 +484,9 @@ def _embed_moment(
             f"no such file, nor a video in the searched folder; give a path, or a name like {example}"
         )
     # The video has no saved embeddings, so run the model on the time range, and average all resulting embeddings.
-    key = _ModelKey.from_output(saved, model)
-    extractor = _get_loaded_extractor(key)
-    _check_model(saved, key)
+    model_key = _ModelKey.from_output(saved, model)
+    extractor = _get_loaded_extractor(model_key)
+    _check_model(saved, model_key)
     features = _select_query_array(saved, extractor.extract(video))
     return _embed_video_mean([features]) if per_video else embed_span_query([features], 0, math.inf)
 

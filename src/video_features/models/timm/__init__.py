@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 import re
 import sys
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
@@ -175,7 +175,7 @@ class Timm(FrameModel):
         folder = None if settings.weights is None else find_library_folder("timm", str(settings.weights.parent))
         if folder is None or settings.model_name not in cls.list_models():
             return
-        kwargs: Mapping[str, Any] = settings.model_kwargs or {}
+        kwargs: dict[str, Any] = settings.model_kwargs or {}
         try:
             saved = _inspect_model(_Architecture(folder.library_name, kwargs, folder.hash_config()))
             used = _inspect_model(_Architecture(settings.model_name, kwargs, ""))
