@@ -12,8 +12,8 @@ from pathlib import Path
 
 from .._utils.logs import log_and_ignore
 from ..errors import MediaError, NotApplicableError
-from ..extraction.segments.segmentation import warn_if_beyond_end
-from ..media import FrameTrack, MediaSource, open_source
+from ..extraction.segments.segmentation import check_not_beyond_end
+from ..media import FrameTrack, MediaSource, Track, open_source
 from ..media.audio.audio_track import AudioFileTrack
 from ..media.containers.container import MATROSKA
 from ..media.containers.media_file import MediaFile
@@ -142,7 +142,7 @@ class SourceCutter:
         duration = video.end_seconds
         if duration and audio is not None:  # the audio may outlast the last frame
             duration = max(duration, audio.end_seconds or duration)
-        warn_if_beyond_end(source, video, [task.segment for task in self._tasks], duration)
+        yield from self._fail_rows_beyond_end(source, video, duration)
         self._declared_end = video.end_seconds
         if end := video.end_seconds:
             ranges = (task.segment.overlap(video.start_seconds, end) for task in self._tasks)
@@ -154,6 +154,17 @@ class SourceCutter:
             yield from CopyingPass(source, video, audio, self._create_path).run(self._tasks)
         else:
             raise MediaError(f"{source.location}: images have no video stream to copy", hints=[REENCODE_HINT])
+
+    def _fail_rows_beyond_end(
+        self, source: MediaSource, track: Track, duration: Fraction | None = None
+    ) -> Iterator[CutResult]:
+        """Yield an error for each row that reaches far beyond the source's end, and remove its task."""
+        for task in self._tasks.copy():
+            try:
+                check_not_beyond_end(source, track, [replace(task.segment, is_from_table=True)], duration)
+            except MediaError as error:
+                self._tasks.remove(task)
+                yield task, error
 
     def _transcode(self, source: MediaSource, video: FrameTrack, audio: AudioReader | None) -> Iterator[CutResult]:
         def create_encoder(task: ClipTask) -> VideoClipEncoder:
@@ -167,7 +178,7 @@ class SourceCutter:
 
     def _cut_audio(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
         reader = stack.enter_context(closing(self._create_audio_reader(source)))
-        warn_if_beyond_end(source, reader.track, [task.segment for task in self._tasks])
+        yield from self._fail_rows_beyond_end(source, reader.track)
         for task in self._tasks:
             try:
                 result: CutResult = task, encode_audio_clip(self._create_path(), task.segment, source, reader)

@@ -64,7 +64,7 @@ from .sampling.frame_sampler import FrameSampler
 from .sampling.sampler_factory import SamplerFactory
 from .sampling.trained_rate_samplers import TrainedRateSampler
 from .segments.segment_processor import Inference
-from .segments.segmentation import Segmentation, clip_segments, to_segment, warn_if_beyond_end
+from .segments.segmentation import Segmentation, check_not_beyond_end, clip_segments, to_segment
 from .segments.shot_follower import ShotFollower
 from .stream import Stream, copy_with, flatten_streams
 
@@ -416,7 +416,7 @@ class ExtractorCore:
         Raises MediaError if no segment lies in the source's time range. A transcript without sentences is no error.
         """
         if source.segment is not None:
-            self._warn_if_beyond_end(source, [source.segment])
+            self._check_not_beyond_end(source, [source.segment])
         _, reduction = get_segmentation_settings(self.settings)  # how each segment is pooled, if at all
         read_frame_times = cache(source.read_frame_times)
         create_sampler = partial(self.segment_sampler, source, read_frame_times=read_frame_times, has_own_grid=True)
@@ -431,7 +431,7 @@ class ExtractorCore:
             segments = list(map(to_segment, shots.start_seconds.tolist(), shots.end_seconds.tolist(), strict=False))
         elif self.table is not None:
             listed = self.table.get_segments(source)
-            self._warn_if_beyond_end(source, listed)
+            self._check_not_beyond_end(source, listed)
             segments = listed
         else:
             return None
@@ -446,9 +446,9 @@ class ExtractorCore:
             sampler.count_frames_now()
         return Segmentation(sorted(clipped, key=lambda segment: segment.start), create_sampler, reduction, texts)
 
-    def _warn_if_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
+    def _check_not_beyond_end(self, source: MediaSource, segments: Sequence[Segment]) -> None:
         sampler = self.sampler(source)
-        warn_if_beyond_end(source, sampler.track, segments, sampler.end_seconds)
+        check_not_beyond_end(source, sampler.track, segments, sampler.end_seconds)
 
     def can_follow(self, follower: ShotFollower, source: MediaSource) -> bool:
         """Return whether this feature can process a shot's frames before the shot's end is known."""

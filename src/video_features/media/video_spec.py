@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -47,6 +47,7 @@ class Video:
     end_seconds: float | None = None
     id: str | None = None
     columns: Mapping[str, Any] | None = field(default=None, kw_only=True, repr=False, compare=False)
+    _is_from_table: bool = field(default=False, kw_only=True, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         is_plain = self.start_seconds is None and self.end_seconds is None and self.id is None
@@ -88,7 +89,10 @@ class Video:
     @property
     def segment(self) -> Segment | None:
         """The time range to extract from, or None for the entire video."""
-        return make_segment(self.start_seconds, self.end_seconds)
+        segment = make_segment(self.start_seconds, self.end_seconds)
+        if segment is not None and self._is_from_table:
+            return replace(segment, is_from_table=True)
+        return segment
 
     @property
     def path(self) -> str:
@@ -166,6 +170,6 @@ def create_listed_video(
     *,
     columns: Mapping[str, Any] | None = None,
 ) -> Video:
-    """Like `Video`, but accept an empty time range."""
+    """Return the `Video` of a table's row, whose time range may be empty."""
     cls = EmptyRangeVideo if is_empty_range(start_seconds, end_seconds) else Video
-    return cls(source, start_seconds, end_seconds, id, columns=columns)
+    return cls(source, start_seconds, end_seconds, id, columns=columns, _is_from_table=True)

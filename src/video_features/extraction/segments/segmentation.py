@@ -67,7 +67,7 @@ def clip_segments(segments: Iterable[Segment | None], bounds: Segment) -> list[S
     return [segment for segment in clipped if segment]
 
 
-def warn_if_beyond_end(
+def check_not_beyond_end(
     source: MediaSource, track: Track, segments: Sequence[Segment], duration: Fraction | None = None
 ) -> None:
     """Raise MediaError if a table's segments end later than twice the source's duration, as times in frames or ms do.
