@@ -376,7 +376,8 @@ class ExtractI3D(BaseExtractor):
     def _compute_timestamps_ms(self, features: Features, video_path: PathLike) -> Array:
         settings = self._collect_settings()
         chosen = {name for name, value in settings.items() if value is not None}
-        if not chosen.isdisjoint([*TIME_SETTINGS, "tail", "extraction_total", "video_stream"]):
+        has_last_clip = settings.get("tail", "drop") != "drop"
+        if has_last_clip or not chosen.isdisjoint([*TIME_SETTINGS, "extraction_total", "video_stream"]):
             return features.end_timestamps_ms - 1000 / features.fps
         if "extraction_fps" in settings:
             num_frames = round((features.end_seconds[-1] - features.start_seconds[0]) * features.fps)

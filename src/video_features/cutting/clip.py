@@ -143,6 +143,9 @@ class CutSettings:
     background: str | None = None
     box: Sequence[int] | str | None = None
     tone_map: str | None = None
+    as_stored: bool = False
+    salvage: bool = False
+    has_texts: bool = False  # whether `text_column` is given
 
     def __post_init__(self) -> None:
         for name in ("fps", "source_fps"):
@@ -209,20 +212,32 @@ class CutSettings:
         return None if self.box is None else Box(*map(int, self.box))
 
     @property
+    def is_for_training(self) -> bool:
+        """Whether the clips are for a trainer, which reads pixels as they are stored and so needs every correction."""
+        is_prepared = self.size is not None or self.fps is not None or self.has_texts
+        return is_prepared and not self.as_stored and not self.copy
+
+    @property
     def read_options(self) -> ReadOptions:
-        """Unlike a player, `cut` keeps the pixel shape, the fields and both stereo views, if it keeps whole frames."""
+        """Those of `extract`, except that a plain excerpt keeps both stereo views.
+
+        The encoder bypasses the other corrections that a clip can declare: its pixel shape, its fields and HDR.
+        """
+        corrects = not self.as_stored
+        corrects_pixels = corrects and not self.copy
         return ReadOptions(
             audio_stream=None if self.audio_stream is None else str(self.audio_stream),
             video_stream=None if self.video_stream is None else str(self.video_stream),
-            one_view=self.box is not None or self.size is not None,
-            deinterlace=self.deinterlace,
-            background=self.background,
-            reports_lost_alpha=True,
-            tone_map=self.tone_map or "mobius",
-            # The color matrix matters only with a background, because frames are otherwise not converted to RGB.
-            colours="bt601" if self.background is None else "tagged",
-            container_crop=True,
-            salvage=True,
+            as_stored=not corrects_pixels,
+            ignores_roles=self.as_stored,
+            one_view=corrects and (self.box is not None or self.is_for_training),
+            square_pixels="auto" if corrects_pixels else False,
+            deinterlace=self.deinterlace or ("auto" if corrects_pixels else False),
+            background=self.background or ("auto" if corrects_pixels else None),
+            tone_map=self.tone_map or ("mobius" if corrects_pixels else None),
+            colours="tagged",
+            container_crop=corrects,
+            salvage=self.salvage,
         )
 
     @property

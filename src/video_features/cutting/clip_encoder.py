@@ -21,7 +21,7 @@ from ..media.encoding.spatial_tags import SpatialTags, read_spatial_tags
 from ..media.encoding.video_encoder import MAX_SHAPE_ERROR, FrameFormatter, VideoEncoder, open_output
 from ..media.rendering.alpha import may_have_alpha
 from ..media.rendering.container_crop import find_container_crop
-from ..media.rendering.render_plan import get_pixel_aspect
+from ..media.rendering.render_plan import NEARLY_SQUARE_TOLERANCE
 from ..media.seeking.range_readers import AudioReader
 from ..media.timeline.frame_ranges import ROUNDING_SECONDS, SLIDE_SECONDS
 from ..media.timeline.segments import Segment
@@ -31,8 +31,6 @@ from ..settings import VisualSettings
 from .clip import CutSettings, TooShort, WrittenClip
 
 log = logging.getLogger(__name__)
-
-ALPHA_CHECK_INTERVAL = 25  # frames between checks for transparency, because each check converts a frame to RGB
 
 
 class VideoClipEncoder:
@@ -116,65 +114,63 @@ class VideoClipEncoder:
     def _write(self, frame: Frame) -> None:
         raise_if_stopped()
         if self._output is None:
-            formatter = self._create_formatter(frame)
-            self._output = _Output(self._path, frame, formatter, self.sampler, self._settings, self._audio_reader)
-        self._warn_about_losses(frame, self._output)
+            formatter = self._choose_formatter(frame)
+            first = self._prepare(frame, formatter)
+            self._output = _Output(self._path, first, formatter, self.sampler, self._settings, self._audio_reader)
         end = frame.end_seconds
         until = self.sampler.segment.end
         if self._settings.fps is None and until is not None and frame.seconds < until <= end - SLIDE_SECONDS:
             # The frame lasts far beyond the segment, as in a slide show, so end it with the segment.
             end = until
-        self._output.write(frame, end)
-
-    def _create_formatter(self, first: Frame) -> FrameFormatter:
-        """Choose the clip's frame size and pixel format from its first frame. Warns if the size must be made even."""
-        track = self.sampler.track
-        pixel_aspect = Fraction(1)
-        cropped_lines = 0  # lines cropped at the top; an odd number swaps the fields of an interlaced frame
-        is_transparent = _has_alpha(first)
-        if isinstance(track, VideoFileTrack):
-            pixel_aspect = get_pixel_aspect(track.stream)
-            if is_interlaced(first):
-                cropped_lines = find_container_crop(track.container, track.stream).top
-            is_transparent |= track.container.is_heif  # HEIF stores alpha as a separate stream
-        box = self._settings.region
-        if box is not None:
-            cropped_lines += box.y
-        formatter = FrameFormatter(
-            first,
-            self._settings.frame_size,
-            pixel_aspect,
-            has_shifted_fields=cropped_lines % 2 == 1,
-            is_blended=is_transparent and self._settings.background is not None,
-            box=box,
-            tone_map=self._settings.tone_map,
-        )
-        if formatter.is_hdr and (self._settings.size is not None or self._settings.fps is not None):
+        self._output.write(self._prepare(frame, self._output.formatter), end)
+        if self._output.formatter.has_added_bars:
             self._source.warnings.add(
-                "the clips stay HDR, which a trainer reads with under half of its saturation",
-                hints=[Hint("{tone_map} converts them to SDR", tone_map="mobius")],
+                "the frames change their shape within a clip, and get black bars",
+                hints=["end the clip where the shape changes"],
             )
-        if self._settings.size is None and formatter.size != formatter.source_size:
+
+    def _prepare(self, frame: Frame, formatter: FrameFormatter) -> Frame:
+        return frame.with_fields() if formatter.keeps_fields else frame
+
+    def _choose_formatter(self, first: Frame) -> FrameFormatter:
+        """Choose the clip's format from its first frame, with its fields if their order survives."""
+        settings = self._settings
+        formatter = None
+        if not settings.deinterlace and not settings.is_for_training:
+            formatter = self._create_formatter(first.with_fields())
+        if formatter is None or not formatter.keeps_fields:
+            formatter = self._create_formatter(first)
+        if formatter.keeps_size and formatter.size != formatter.source_size:
             old, new = ("{}×{}".format(*size) for size in (formatter.source_size, formatter.size))
             unit = " for each field" if formatter.keeps_fields else ""
             self._source.warnings.add(f"H.264 needs an even size{unit}, so {old} becomes {new}")
         return formatter
 
-    def _warn_about_losses(self, frame: Frame, output: _Output) -> None:
-        if is_interlaced(frame) and not output.formatter.keeps_fields:
-            self._source.warnings.add(
-                "interlaced frames lose their field order in a clip that is resized, rotated, cropped or partly "
-                "progressive, so motion looks combed or blurred",
-                hints=[Hint("{deinterlace} avoids that", deinterlace=True)],
-            )
-        if output.formatter.has_added_bars:  # the decoder does not report the shape of each frame's pixels
-            self._source.warnings.add(
-                "the frames change their shape within a clip, and get black bars; if the shape of the pixels changes "
-                "too, as in TV recordings, they are distorted",
-                hints=["end the clip where the shape changes"],
-            )
-        if output.frames % ALPHA_CHECK_INTERVAL == 0 and _has_alpha(frame):
-            _ = frame.rgb  # converting to RGB has the side effect of warning if transparency is lost
+    def _create_formatter(self, first: Frame) -> FrameFormatter:
+        settings, track = self._settings, self.sampler.track
+        box = settings.region
+        cropped_lines = 0 if box is None else box.y  # an odd number swaps the fields of an interlaced frame
+        if isinstance(track, VideoFileTrack) and track.options.container_crop and is_interlaced(first):
+            cropped_lines += find_container_crop(track.container, track.stream).top
+        # Compositing gives SDR, which the opaque frames of the same clip must match.
+        needs_sdr = settings.is_for_training or _may_be_transparent(first)
+        return FrameFormatter(
+            first,
+            settings.frame_size or self._choose_square_size(first),
+            has_shifted_fields=cropped_lines % 2 == 1,
+            is_one_view=settings.read_options.one_view or settings.size is not None or box is not None,
+            box=box,
+            tone_map=settings.read_options.tone_map if needs_sdr else settings.tone_map,
+        )
+
+    def _choose_square_size(self, first: Frame) -> int | None:
+        """For a trainer, return the shorter side at which a frame with other pixels gets square ones."""
+        decoded = first.decoded() if self._settings.is_for_training else None
+        if decoded is None or abs(decoded.pixel_aspect - 1) <= NEARLY_SQUARE_TOLERANCE:
+            return None
+        box = self._settings.region
+        side = min(first.shape if box is None else (box.width, box.height))
+        return max(2, side - side % 2)
 
 
 class _Output:
@@ -280,7 +276,7 @@ def _choose_spatial_tags(
         return SpatialTags()
     tags = read_spatial_tags(track, None if audio is None else audio.track)
     decoded = first.decoded()
-    is_rotated = decoded is not None and (decoded.is_transposed or bool(decoded.mirrored))
+    is_rotated = first.is_transposed or (decoded is not None and bool(decoded.mirrored))
     shape_change = Fraction(*formatter.size) / Fraction(*formatter.source_size)
     is_center_cropped = isinstance(settings.frame_size, tuple) and abs(shape_change - 1) > MAX_SHAPE_ERROR
     if is_rotated or is_center_cropped or settings.box is not None:
@@ -328,10 +324,10 @@ def empty_range_error(source: MediaSource, noun: str, end: Fraction | None) -> M
 
 
 def is_interlaced(frame: Frame) -> bool:
-    decoded = frame.decoded()
+    decoded = frame.with_fields().decoded()
     return decoded is not None and bool(decoded.pixels.interlaced_frame)
 
 
-def _has_alpha(frame: Frame) -> bool:
+def _may_be_transparent(frame: Frame) -> bool:
     decoded = frame.decoded()
-    return decoded is not None and may_have_alpha(decoded.pixels.format.name)
+    return decoded is None or may_have_alpha(decoded.pixels.format.name)

@@ -22,6 +22,7 @@ from ..media.audio.stream_probes import complete_times, read_packets_start
 from ..media.containers.container import get_stream, get_time_base, iter_packets
 from ..media.containers.ffmpeg_calls import FFMPEG_ERRORS, ffmpeg_error_text
 from ..media.encoding.remuxing import REENCODE_HINT, CopyPlanner, CopyRange, Remuxer, choose_suffix
+from ..media.losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE
 from ..media.parsers.h264 import NalParser
 from ..media.seeking.seek import DELIVERY_CODECS, can_start_at, is_seekable
 from ..media.seeking.stream_start import find_first_dependent_keyframe
@@ -47,6 +48,8 @@ class _Copy:
     span: CopyRange
     path: Path
     remuxer: Remuxer | None = None
+    num_erased: int = 0  # video packets
+    num_erased_in_a_row: int = 0
 
 
 class CopyingPass:
@@ -144,7 +147,7 @@ class CopyingPass:
                 copy.remuxer = Remuxer(copy.path, self._suffix, copy.span, self._video, self._audio)
             remuxer = copy.remuxer
             if packet is not None:
-                self._write(remuxer, copy.span, packet)
+                self._write(remuxer, copy, packet)
                 if remuxer.missing_packets or not self._has_all_audio(copy.span):
                     return  # the clip needs more packets
             result: CutResult = copy.task, self._finish(copy, remuxer)
@@ -157,7 +160,8 @@ class CopyingPass:
         self._active.remove(copy)
         yield result
 
-    def _write(self, remuxer: Remuxer, span: CopyRange, packet: Packet[Stream]) -> None:
+    def _write(self, remuxer: Remuxer, copy: _Copy, packet: Packet[Stream]) -> None:
+        span = copy.span
         if get_stream(packet).type != "video":
             remuxer.add_audio(packet)
             return
@@ -167,8 +171,21 @@ class CopyingPass:
         if not any(memoryview(packet)[:ERASED_BYTES]) and self._video.codec in DELIVERY_CODECS:
             seconds = self._video.container.to_seconds(self._video.stream, packet.pts or 0)
             if span.start_seconds <= seconds < span.end_seconds:
-                self._source.warnings.add("a copied clip has frames that were erased by damage", hints=[REENCODE_HINT])
+                self._note_erased_frame(copy, seconds)
+        else:
+            copy.num_erased_in_a_row = 0
         remuxer.add_video(packet)
+
+    def _note_erased_frame(self, copy: _Copy, seconds: Fraction) -> None:
+        """Raise MediaError if the loss exceeds the limits of decoding."""
+        video = self._video
+        copy.num_erased += 1
+        copy.num_erased_in_a_row += 1
+        is_gap = copy.num_erased_in_a_row > max(Fraction(1), MAX_LOSS_SECONDS * video.fps)
+        if is_gap or copy.num_erased > MAX_LOST_SHARE * video.frame_count():
+            cause = f"{self._source.location}: damage has erased the frames before {float(seconds):.2f} s"
+            video.raise_unless_salvaging(MediaError(cause))
+        self._source.warnings.add("a copied clip has frames that were erased by damage", hints=[REENCODE_HINT])
 
     def _check_keyframe(self, packet: Packet[Stream]) -> None:
         """Raise MediaError if a file cannot start with this packet."""

@@ -72,6 +72,8 @@ def cut(
     background: str | None = None,
     box: Sequence[int] | str | None = None,
     tone_map: Literal["mobius", "hable"] | None = None,
+    as_stored: bool = False,
+    salvage: bool = False,
     text_column: str | None = None,
     overwrite: bool = False,
     prune: bool = False,
@@ -101,10 +103,15 @@ def cut(
         audio_stream: The audio stream to keep: its index in ffprobe, or its language, such as "eng". By default, the
             main audio.
         video_stream: The video stream to keep, selected like `audio_stream`.
-        deinterlace: Deinterlace with FFmpeg's yadif filter. By default, interlaced frames keep their fields.
-        background: The color behind transparent pixels: a CSS name such as "white", or "#rrggbb".
+        deinterlace: Deinterlace every frame with FFmpeg's yadif filter. By default, interlaced frames are deinterlaced
+            with `size`, `fps` or `text_column`, and wherever their field order would be lost.
+        background: The color behind transparent pixels: a CSS name such as "white", or "#rrggbb". By default, middle
+            gray.
         box: Keep only this region of the displayed frame: (left, top, width, height) in pixels. It comes before `size`.
-        tone_map: Convert HDR frames to 8-bit SDR with this curve, as `extract` does. By default, HDR stays HDR.
+        tone_map: Convert HDR frames to 8-bit SDR with this curve, as `extract` does. By default, "mobius" with `size`,
+            `fps` or `text_column`; otherwise, HDR stays HDR.
+        as_stored: Apply none of the corrections of `extract`, except those that other arguments ask for.
+        salvage: Cut a time range however much of it is lost to damage or truncation.
         text_column: Write each row's cell in this column as a text file beside its clip, with the clip's stem. A file
             that you have edited is kept, and `metadata.csv` gets its text. Its row fails only if the cell changes too.
         overwrite: Replace clips that were cut from another source or range, or with other settings. Clips that `cut`
@@ -143,6 +150,8 @@ def cut(
         background=background,
         box=box,
         tone_map=tone_map,
+        as_stored=as_stored,
+        salvage=salvage,
     )
     job = CutJob(
         table,
@@ -197,7 +206,7 @@ class CutJob:
         if text_column is not None:
             check_text_column(text_column, self.rows)
         self._text_column = text_column
-        self._settings = settings
+        self._settings = replace(settings, has_texts=text_column is not None)
         self._uses_source_fps: dict[str, bool] = {}  # by the source's path
         self._overwrite, self._prune = overwrite, prune
         self.removed: list[Path] = []
@@ -427,7 +436,10 @@ def _describe_origin(path: str, start: float | None, end: float | None) -> tuple
 
 
 def _describe_settings(settings: CutSettings) -> dict[str, Any]:
-    return {f"{name} setting": value for name, value in asdict(settings).items()}
+    """`salvage` changes no clip that succeeds without it, and texts change only the clips that need a correction."""
+    return {
+        f"{name} setting": value for name, value in asdict(settings).items() if name not in ("salvage", "has_texts")
+    }
 
 
 def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], Hint]) -> tuple[list[ClipTask], dict[int, Clip]]:

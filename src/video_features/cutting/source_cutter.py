@@ -15,7 +15,8 @@ from ..errors import MediaError, NotApplicableError
 from ..extraction.segments.segmentation import check_not_beyond_end
 from ..media import FrameTrack, MediaSource, Track, open_source
 from ..media.audio.audio_track import AudioFileTrack
-from ..media.containers.container import MATROSKA
+from ..media.checks.unsupported_colors import has_unsupported_matrix
+from ..media.containers.container import get_same_stream
 from ..media.containers.media_file import MediaFile
 from ..media.containers.stream_selection import select_video_stream
 from ..media.encoding.remuxing import REENCODE_HINT
@@ -121,10 +122,11 @@ class SourceCutter:
 
     def _select_video(self, source: MediaSource) -> FrameTrack:
         options = self._settings.read_options
-        if self._settings.copy and isinstance(source, MediaFile) and source.container.format == MATROSKA:
-            options = replace(options, reports_lost_alpha=False)  # a stream copy keeps WebM's alpha
-        if isinstance(source, MediaFile):
-            require_frame_rate(source.container, select_video_stream(source.container, options.video_stream))
+        if isinstance(source, MediaFile) and not self._settings.as_stored:
+            stream = select_video_stream(source.container, options.video_stream)
+            require_frame_rate(source.container, stream)
+            if not self._settings.is_for_training and has_unsupported_matrix(stream):
+                options = replace(options, as_stored=True)  # a plain excerpt declares the same matrix
         return source.frame_track(options)
 
     def _cut(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
@@ -151,7 +153,7 @@ class SourceCutter:
             audio_reader = None if audio is None else self._open_audio_reader(stack)
             yield from self._transcode(source, video, audio_reader)
         elif isinstance(video, VideoFileTrack):
-            yield from CopyingPass(source, video, audio, self._create_path).run(self._tasks)
+            yield from self._copy(source, video, audio, stack)
         else:
             raise MediaError(f"{source.location}: images have no video stream to copy", hints=[REENCODE_HINT])
 
@@ -165,6 +167,21 @@ class SourceCutter:
             except MediaError as error:
                 self._tasks.remove(task)
                 yield task, error
+
+    def _copy(
+        self, source: MediaSource, video: VideoFileTrack, audio: AudioFileTrack | None, stack: ExitStack
+    ) -> Iterator[CutResult]:
+        if audio is not None and audio.options.merged_streams:
+            raise MediaError(
+                f"{source.location}: its audio has {audio.channels} mono streams, of which a copy would keep only one",
+                hints=[REENCODE_HINT, Hint("{audio_stream} copies that stream", audio_stream=audio.stream.index)],
+            )
+        if audio is not None and audio.container is not video.container:  # the file declares its audio late
+            audio = stack.enter_context(audio.reopen())
+            video = VideoFileTrack(
+                audio.container, get_same_stream(audio.container.handle, video.stream), video.options
+            )
+        yield from CopyingPass(source, video, audio, self._create_path).run(self._tasks)
 
     def _transcode(self, source: MediaSource, video: FrameTrack, audio: AudioReader | None) -> Iterator[CutResult]:
         def create_encoder(task: ClipTask) -> VideoClipEncoder:

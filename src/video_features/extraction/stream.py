@@ -406,7 +406,7 @@ class Stream:
         """Return how many frames or audio windows one embedding needs. `padded` assumes that `tail` is "pad"."""
         required = 1
         for stream in reversed(self.chain()):
-            is_padded = stream.window.tail != "drop" or (padded and stream is self)
+            is_padded = stream.window.repeats_items or (padded and stream is self)
             if not is_padded:
                 required = (required - 1) * stream.window.step + stream.window.size - stream.window.spare
         return required

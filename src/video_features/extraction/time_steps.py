@@ -81,6 +81,11 @@ class TimeSteps:
         windows = window.rows(frames)
         if not windows:
             return 0
+        if window.adds_final_window(frames):  # it is joined to the window before it in the middle of their overlap
+            final_start = frames - window.size
+            middle = Fraction(final_start + (windows - 2) * window.step + window.size, 2)
+            num_replaced = math.ceil((middle - final_start) / self.frames)
+            return math.ceil(middle / self.frames) + math.ceil(window.size / self.frames) - num_replaced
         last = min(window.size, frames - (windows - 1) * window.step)  # frames in the last window
         before_last = (windows - 1) * min(window.step, window.size)
         return before_last // self.frames + math.ceil(last / self.frames)

@@ -26,6 +26,7 @@ from ..messages import Hint, Message
 from ..settings import ClipSettings, ResizeSettings, setting
 from ..settings.sampling_choices import list_unused_settings
 from ..settings.shared import Group
+from ..settings.visual_settings import AUTO_TAIL_HELP
 from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, check_pooled_shape
@@ -233,11 +234,11 @@ class HfVideoSettings(ClipSettings, ResizeSettings):
         metavar="FPS",
         changes_model=False,
     )
-    tail: Literal["drop", "pad"] | None = setting(  # type: ignore[assignment]
+    tail: Literal["auto", "drop", "pad"] | None = setting(  # type: ignore[assignment]
         None,
         "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last frame. "
-        "With pad, an extra output array, padded_frames, counts the repeated frames in each clip.  [default: pad if "
-        "the model has a text encoder, so that search covers the end of a video; otherwise drop]",
+        f"{AUTO_TAIL_HELP} With pad, an extra output array, padded_frames, counts the repeated frames in each clip.  "
+        "[default: pad if the model has a text encoder, so that search covers the end of a video; otherwise auto]",
         changes_model=False,
     )
     pred_texts: tuple[str, ...] | None = setting(
@@ -379,14 +380,14 @@ def _with_defaults(settings: HfVideoSettings, traits: EncoderTraits, declared_fr
     if not pool:
         pool = "mean" if OutputSelection.from_settings(settings).modules else traits.default_pool
     has_tail = settings.extraction_total is None and "tail" not in list_unused_settings(settings)
-    covers_end = traits.has_text_encoder and has_tail
+    default_tail: Literal["auto", "pad"] = "pad" if traits.has_text_encoder else "auto"
     return replace(
         settings,
         pool=pool,
         stack_size=clip_length,
         step_size=settings.step_size or clip_length,
         extraction_fps=fps,
-        tail=settings.tail or ("pad" if covers_end else "drop"),
+        tail=settings.tail or (default_tail if has_tail else "drop"),
     )
 
 

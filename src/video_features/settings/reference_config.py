@@ -53,15 +53,18 @@ IGNORE_CLONE_HINT = "config=null ignores the clone's config file"
 MATCHING_SETTINGS = {"weights", "crop_rounding", "colours"}
 # The model inputs of the reference's interfaces, where they differ from our defaults. The reference pins OpenCV 4.7 and
 # PyAV 10, which ignore a video's color tag. Features that it lacks get the input of their usual extraction scripts.
-_EVERY_FRAME = {"frame_step": None}
+_FULL_CLIPS = {"tail": "drop"}
+_EVERY_FRAME = {"frame_step": None} | _FULL_CLIPS
 _SCRIPT_RANGE = {"mean": None, "std": None}  # see `model_info.trained_inputs.UNSET_PIXEL_SETTINGS`
 MODEL_INPUTS: dict[str, dict[str, Any]] = {
-    "hf_video": {"tail": "drop", "mean": None, "std": None},  # the range of the checkpoint's processor
+    "hf_video": _FULL_CLIPS | {"mean": None, "std": None},  # the range of the checkpoint's processor
     "i3d": _EVERY_FRAME,
     "i3d_resnet50": _EVERY_FRAME | _SCRIPT_RANGE,
-    "pe_av": {"tail": "drop"},
+    "pe_av": _FULL_CLIPS,
     "r21d": _EVERY_FRAME,
-    "s3d": {"resize": None} | _SCRIPT_RANGE,
+    "s3d": _FULL_CLIPS | {"resize": None} | _SCRIPT_RANGE,
+    "slowfast": _FULL_CLIPS,
+    "synchformer": _FULL_CLIPS,
     "torchvision_video": _EVERY_FRAME,
     "vggish": {"before_relu": False},
     "videomae_v2": _EVERY_FRAME | _SCRIPT_RANGE,

@@ -63,6 +63,11 @@ class SamplingChoices:
         return self.trained_rate.choose_step(video_fps)
 
     @property
+    def variable_video_fps(self) -> Fraction | None:
+        """The rate at which `frame_step="auto"` samples a video with a variable frame rate."""
+        return None if self.trained_rate is None else Fraction(self.trained_rate.lowest)
+
+    @property
     def has_steps(self) -> bool:
         return self.every is not None or self.steps is not None
 

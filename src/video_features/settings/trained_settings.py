@@ -19,7 +19,7 @@ from ..model_info.trained_inputs import (
 )
 from .feature_settings import FrameStep, processing_setting
 from .shared import Group
-from .visual_settings import ClipSettings, ResizeSettings
+from .visual_settings import ClipSettings, ResizeSettings, auto_tail_setting
 
 
 def mean_setting(default: tuple[float, float, float]) -> Any:
@@ -45,6 +45,7 @@ class TrainedSettings(ClipSettings, ResizeSettings):
     """Stores `mean`, `std` and `resize` as None if they have the same effect as None."""
 
     feature: ClassVar[str]  # the family's name in `model_info.trained_inputs`
+    tail: Literal["auto", "drop", "pad"] = auto_tail_setting()  # type: ignore[assignment]
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -62,7 +63,8 @@ class TrainedRateSettings(TrainedSettings):
         Message(
             "Sample every Nth frame (0, N, 2N and so on) instead of using {extraction_fps}; 1 keeps every frame. auto "
             "chooses the step for each video, to approach the frame rate that the model was trained at. It repeats no "
-            "frame, and uses a smaller step if the video would be too short for one clip."
+            "frame, and uses a smaller step if the video would be too short for one clip. A video with a variable "
+            "frame rate is sampled by time instead, which repeats the frames of a still screen."
         ),
         group=Group.FRAMES,
         metavar="N|auto",

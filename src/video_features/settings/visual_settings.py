@@ -463,6 +463,21 @@ def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
     return float(min_gap), float(max_gap)
 
 
+AUTO_TAIL_HELP = "auto drops them unless they are over a fifth of the video, and then adds a clip that ends with it."
+
+
+def auto_tail_setting() -> Any:
+    """Return the setting `tail` of the built-in clip models."""
+    return setting(
+        AUTO,
+        "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last "
+        f"frame. {AUTO_TAIL_HELP} With pad, an extra output array, padded_frames, counts the repeated frames in each "
+        "clip.",
+        group=Group.CLIPS,
+        changes_model=False,
+    )
+
+
 @shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ClipSettings(VisualSettings, OutputSettings):
@@ -510,6 +525,9 @@ class ClipSettings(VisualSettings, OutputSettings):
         has_default_rate = self.extraction_fps == self.__dataclass_fields__["extraction_fps"].default
         if is_set(self, "extraction_total") and has_default_rate:
             object.__setattr__(self, "extraction_fps", None)  # the total replaces the family's default rate
+        is_single_length = is_set(self, "extraction_total") or is_set(self, "first_clip")
+        if is_single_length and get_shared(self, "tail") == AUTO:  # the user has chosen the frames of every video
+            object.__setattr__(self, "tail", "drop")
         super().__post_init__()
 
 

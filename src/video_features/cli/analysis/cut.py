@@ -64,8 +64,8 @@ if TYPE_CHECKING:
 @click.option(
     "--tone-map",
     type=click.Choice(["mobius", "hable"]),
-    help="Tone-map HDR frames (HLG, PQ) to 8-bit SDR, as `extract` does. SDR frames are not affected.  [default: HDR "
-    "stays HDR]",
+    help="Tone-map HDR frames (HLG, PQ) to 8-bit SDR, as `extract` does.  [default: mobius with --size, --fps or "
+    "--text-column; otherwise HDR stays HDR]",
 )
 @click.option(
     "--text-column",
@@ -82,9 +82,20 @@ if TYPE_CHECKING:
 @click.option(
     "--deinterlace",
     is_flag=True,
-    help="Deinterlace with FFmpeg's yadif filter.  [default: interlaced video stays interlaced]",
+    help="Deinterlace every frame with FFmpeg's yadif filter.  [default: interlaced frames, with --size, --fps or "
+    "--text-column, and wherever their field order would be lost]",
 )
-@click.option("--background", metavar="COLOR", help="Color behind transparent pixels, such as white or #rrggbb.")
+@click.option(
+    "--background",
+    metavar="COLOR",
+    help="Color behind transparent pixels, such as white or #rrggbb.  [default: middle gray]",
+)
+@click.option(
+    "--as-stored",
+    is_flag=True,
+    help="Apply none of the corrections of `extract`, except those that other options ask for.",
+)
+@click.option("--salvage", is_flag=True, help="Cut a time range however much of it is lost to damage or truncation.")
 @click.option("--crf", type=float, metavar="CRF", help="x264 quality, from 0 (lossless) to 51 (worst).  [default: 18]")
 @click.option("--preset", metavar="NAME", help="x264 preset, from ultrafast to veryslow.  [default: veryfast]")
 @click.option(

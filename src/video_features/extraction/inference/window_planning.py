@@ -23,7 +23,7 @@ class WindowPlanner:
     def __init__(self, window: Window, next_window: Window | None = None) -> None:
         self._requested = window
         # The items in gaps get no index, so in terms of indices the step is at most the size.
-        self._window = replace(window, step=min(window.step, window.size))
+        self._window = close_gaps(window)
         self._next_window = next_window
         self._num_windows = 0
         self._held_back: list[range] = []
@@ -52,19 +52,31 @@ class WindowPlanner:
     def end(self) -> list[range]:
         """Return the remaining windows. A window that needs padding is shorter than the others."""
         if self._next_window is not None:
-            return self._held_back if self._next_window.tail == "pad" else []
+            has_last_window = self._next_window.tail == "pad" or self._next_window.adds_final_window(self._num_windows)
+            return self._held_back if has_last_window else []
+        if self._window.adds_final_window(self.num_items):
+            return [range(self.num_items - self._window.size, self.num_items)]
         is_padded = self._window.rows(self.num_items) > self._num_windows
         return [range(self._next_start, self.num_items)] if is_padded else []
 
     @property
     def oldest_needed(self) -> int:
         """The index of the first item that a window may still need."""
+        if self._window.tail == "auto":
+            return max(0, min(self._next_start, self.num_items - self._window.size))
         return self._held_back[0].start if self._held_back else self._next_start
 
     @property
     def _next_start(self) -> int:
         """The index of the first item of the next window."""
         return self._num_windows * self._window.step
+
+
+def close_gaps(window: Window) -> Window:
+    """Return the window over the items that remain without those in the gaps between windows."""
+    if window.step <= window.size:
+        return window
+    return replace(window, step=window.size, tail="drop" if window.tail == "auto" else window.tail)
 
 
 class _Clip(NamedTuple):

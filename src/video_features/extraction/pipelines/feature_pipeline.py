@@ -305,7 +305,7 @@ class FeaturePipeline(Pipeline):
             warn(warning)
         num_too_short = sum(count_embeddings(streams, sampler, count) == 0 for count in counts)
         if num_too_short:
-            drops_tail = self._provenance.settings.get("tail") == "drop"
+            drops_tail = self._provenance.settings.get("tail") in ("auto", "drop")
             hints = [sampler.padding_hint] if drops_tail else []
             hints += suggest_total(self._name, streams, sampler)
             warn(f"too short for {self._name}: {num_too_short} of {num_segments} segments", hints=hints)
@@ -457,7 +457,7 @@ class FeaturePipeline(Pipeline):
         """Return the number of padded frames in each time step, or None if these settings never pad."""
         if self.sampler.step_grid is not None:
             return None
-        pads_windows = any(stream.window.tail != "drop" and not stream.join for stream in self._streams)
+        pads_windows = any(stream.window.repeats_items and not stream.join for stream in self._streams)
         if self.sampler.pads_tail or pads_windows:
             return np.array([span.padding for span in spans], np.int64)
         return None

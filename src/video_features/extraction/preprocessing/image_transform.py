@@ -13,6 +13,8 @@ import PIL.Image
 
 from ...errors import MediaError, SettingsError
 from ...media import RGB, Frame
+from ...media.rendering.box import get_wide_draft
+from ...media.source import LazyFrame
 from ...messages import Hint, Message
 from ...settings import CropSettings, FeatureSettings, check_covers
 from ...settings.visual_settings import parse_resize
@@ -290,29 +292,42 @@ def normalize_pixels(pixels: Any, mean: tuple[float, ...], std: tuple[float, ...
 def pad_to_square(frame: Frame) -> Frame:
     """Center a frame on a black square. If the padding is uneven, the extra pixel goes to the bottom or the right."""
 
-    def to_rgb() -> RGB:
-        height, width, _ = frame.rgb.shape
+    def pad(source: Frame) -> RGB:
+        """`source` is the frame, or a wider draft of it."""
+        height, width = frame.shape
         side = max(height, width)
-        top, left = (side - height) // 2, (side - width) // 2
-        square = np.zeros((side, side, 3), np.uint8)
-        square[top : top + height, left : left + width] = frame.rgb
+        stretch = source.shape[1] / width
+        top, left = (side - height) // 2, int((side - width) // 2 * stretch)
+        square = np.zeros((side, math.ceil(side * stretch), 3), np.uint8)
+        square[top : top + height, left : left + source.shape[1]] = source.rgb
         return square
 
     size = None if frame.size is None else (max(frame.size), max(frame.size))
-    padded = Frame(frame.seconds, frame.end_seconds, to_rgb, size, is_keyframe=frame.is_keyframe)
-    padded.source_seconds = frame.source_seconds
-    return padded
+    return _derive_frame(frame, pad, size, lambda: max(frame.shape))
 
 
 def reverse_channels(frame: Frame) -> Frame:
     """Return a frame whose pixels are in OpenCV's order, BGR."""
 
-    def to_bgr() -> RGB:
-        return np.ascontiguousarray(frame.rgb[..., ::-1])
+    def to_bgr(source: Frame) -> RGB:
+        return np.ascontiguousarray(source.rgb[..., ::-1])
 
-    reordered = Frame(frame.seconds, frame.end_seconds, to_bgr, frame.size, is_keyframe=frame.is_keyframe)
-    reordered.source_seconds = frame.source_seconds
-    return reordered
+    return _derive_frame(frame, to_bgr, frame.size, lambda: frame.shape[1])
+
+
+def _derive_frame(
+    frame: Frame, convert: Callable[[Frame], RGB], size: tuple[int, int] | None, get_width: Callable[[], int]
+) -> Frame:
+    """Return a lazily converted frame that keeps the detail of narrow pixels. `get_width` returns the new width."""
+
+    def convert_wide_draft(shape: tuple[int, int]) -> LazyFrame | None:
+        draft = get_wide_draft(frame, shape[1] / get_width())
+        return None if draft is None else LazyFrame(lambda: convert(draft))
+
+    pixels = LazyFrame(lambda: convert(frame), draft=convert_wide_draft if frame.has_draft else None)
+    derived = Frame(frame.seconds, frame.end_seconds, pixels, size, is_keyframe=frame.is_keyframe)
+    derived.source_seconds = frame.source_seconds
+    return derived
 
 
 def from_pil(transform: Callable[[PIL.Image.Image], Any]) -> Callable[[RGB], npt.NDArray[Any]]:

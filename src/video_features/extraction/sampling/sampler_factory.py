@@ -37,7 +37,8 @@ from .step_samplers import (
     StreamingAudioStepSampler,
 )
 from .timeline import StepGrid, get_audio_extent, get_timeline
-from .trained_rate_samplers import LiveTrainedRateSampler, TrainedRateSampler
+from .trained_rate_samplers import LiveTrainedRateSampler, TrainedRateSampler, VariableRateSampler
+from .variable_rate import has_variable_rate
 from .visual_sampler import FrameSource, VisualSampler, get_requested_fps
 
 # The longest step or window that is cut during decoding. The audio of several steps is then held in memory.
@@ -93,15 +94,24 @@ class SamplerFactory:
             return KeyframeSampler(settings, frames)
         if choices.frame_step is not None:
             return StrideSampler(settings, frames, limit=max_frames)
+        required = max(stream.required_items() for stream in self.streams)
+        if self._samples_by_time(frames):
+            timeline = get_timeline(frames.track, self.read_frame_times)
+            return VariableRateSampler(settings, frames, timeline, required=required, limit=max_frames)
         if choices.choose_frame_step(frames.track.fps) > 1 and not frames.track.is_picture:
             sampler_class = LiveTrainedRateSampler if self._is_live else TrainedRateSampler
-            required = max(stream.required_items() for stream in self.streams)
             return sampler_class(settings, frames, required=required, limit=max_frames)
         if choices.total is not None and choices.sampling != "middle":
             return TotalSampler(settings, frames, limit=max_frames)
         embeds_each_frame = not choices.has_steps and not takes_clips(settings, self.streams)
         pads_clips = not choices.has_steps and shared.tail == "pad"
         return FrameSampler(settings, frames, limit=max_frames, keeps_short_video=embeds_each_frame or pads_clips)
+
+    def _samples_by_time(self, frames: FrameSource) -> bool:
+        """Return whether the trained rate needs that. A live source's rate cannot be known in advance."""
+        if self._choices.trained_rate is None or self._is_live or frames.track.is_picture:
+            return False
+        return has_variable_rate(frames.track, self.read_frame_times)
 
     def _create_step_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
         if self.audio_rate is not None:
@@ -119,10 +129,11 @@ class SamplerFactory:
         choices = self._choices
         needs_next_frame = self.settings.shared.stack_size == self._frames_per_embedding - 1  # for flow
         extra = 1 if needs_next_frame else 0
+        fps = choices.variable_video_fps if self._samples_by_time(frames) else get_requested_fps(choices, frames.track)
         return ClipLayout(
             length=self._frames_per_embedding - extra,
             extra_frames=extra,
-            fps=get_requested_fps(choices, frames.track),
+            fps=fps,
             frame_step=choices.choose_frame_step(frames.track.fps),
             choices=choices,
         )

@@ -5,6 +5,8 @@ If that step would leave a video or segment without a clip, one clip is spread o
     frames      0 1 2 3 4 5 6 7 8 9        a step of 4, and clips of 4 frames
     step 4      0       4       8          too few
     step 10/4   0   2     5   7
+
+At a variable frame rate, frames are sampled by time instead.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Iterator
+from dataclasses import replace
 from fractions import Fraction
 from functools import cached_property
 
@@ -20,7 +23,9 @@ from ...errors import MediaError, pluralize
 from ...media import Frame
 from ...runtimes.memory_budget import get_memory_budget
 from ...settings import VisualSettings
+from .frame_sampler import FrameSampler
 from .index_samplers import StrideSampler
+from .timeline import FrameTimeline
 from .visual_sampler import FrameSource
 
 log = logging.getLogger(__name__)
@@ -69,6 +74,25 @@ class TrainedRateSampler(StrideSampler):
         if self._fills_clip(num_frames):
             return self._usual_step
         return max(Fraction(1), Fraction(num_frames, self._required))
+
+
+class VariableRateSampler(FrameSampler):
+    """Selects frames as `extraction_fps` does at the trained rate, or spreads one clip over a short time range."""
+
+    rate_hint = ""
+
+    def __init__(
+        self, settings: VisualSettings, frames: FrameSource, timeline: FrameTimeline, *, required: int, limit: int
+    ) -> None:
+        frames = replace(frames, read_frame_times=lambda: timeline.times)  # no scan during decoding
+        super().__init__(settings, frames, limit=limit)
+        start, end = self.segment.overlap(timeline.start, timeline.end)
+        rate = self.choices.variable_video_fps
+        assert rate is not None
+        if (end - start) * rate >= required + 1:  # a sampling time at either end may miss the frames
+            self._requested_fps = rate
+        elif (end - start) * rate >= required or len(timeline.find_frames(self.segment)) >= required:
+            self._total = required
 
 
 class LiveTrainedRateSampler(TrainedRateSampler):

@@ -36,7 +36,7 @@ from ..inference.batching import (
     estimate_frame_bytes,
 )
 from ..inference.model_host import ModelHost, is_small_frame
-from ..inference.window_planning import ClipPlanner, WindowPlanner
+from ..inference.window_planning import ClipPlanner, WindowPlanner, close_gaps
 from ..sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from ..sampling.base import Sampler
 from ..sampling.continuous_sampler import ContinuousSampler
@@ -228,7 +228,7 @@ class StreamChain:
             self._upstream = StreamChain(stream.over, sampler, inference, [stream, *consumers])
         window = stream.window
         if stream.over is not None:  # the items between windows are skipped upstream
-            window = replace(window, step=min(window.step, window.size))
+            window = close_gaps(window)
         # If the next model takes one item at a time, it needs every output, so this model can run in full batches.
         self._next_window = None if consumer is None or consumer.window == Window() else consumer.window
         self._planner: WindowPlanner | ClipPlanner

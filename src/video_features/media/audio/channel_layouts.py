@@ -53,12 +53,16 @@ def mix_channels(waveform: npt.NDArray[np.float32], weights: npt.NDArray[np.floa
 
 
 def choose_mono_weights(chunk: AudioChunk, count: int) -> npt.NDArray[np.float32]:
-    """Return the weights (count,) with which a player mixes a chunk's channels for one speaker."""
+    """Return the weights (count,) with which a player mixes a chunk's channels for one speaker.
+
+    Without a declared layout, the channels may be any microphones, and all count the same.
+    """
     mean = np.full(count, 1 / count, np.float32)
     if count <= 2:
         return mean
     if chunk.omnidirectional_channel is None:
-        weights = measure_downmix_weights(chunk.layout or f"{count} channels", count)
+        is_declared = chunk.layout not in ("", f"{count} channels")
+        weights = measure_downmix_weights(chunk.layout, count) if is_declared else None
         return mean if weights is None else weights
     weights = np.zeros(count, np.float32)
     weights[chunk.omnidirectional_channel] = 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
 from fractions import Fraction
 from functools import cached_property
 
@@ -12,6 +13,7 @@ from av.audio.layout import AudioLayout
 from ..source import INT16_FULL_SCALE, AudioChunk, AudioTrack
 from .audio_track import AudioFileTrack
 from .channel_layouts import choose_mono_weights, measure_downmix_weights, mix_channels
+from .omitted_channels import find_omitted_microphones, scan_omitted_microphones
 from .phase_cancellation import TimeRange, find_cancelled_ranges, measure_pieces
 
 MonoSamples = npt.NDArray[np.float32]
@@ -26,6 +28,7 @@ class Downmixer:
     def __init__(self, track: AudioTrack | None = None, channels: str = "mean", *, in_16_bits: bool = False) -> None:
         self.settings = channels, in_16_bits
         self._track = track
+        self._live_microphones: set[int] = set()  # see `_find_microphones`
 
     def mix(self, chunk: AudioChunk) -> MonoSamples:
         """Mix a chunk to mono: (n, channels) → (n,)."""
@@ -45,13 +48,42 @@ class Downmixer:
             return mix_channels(waveform, np.ones(count, np.float32)) / np.float32(count)
         if mode == "downmix":
             return mix_channels(waveform, _get_ffmpeg_weights(chunk, count))
-        weights = choose_mono_weights(chunk, count)
+        weights = self._choose_weights(chunk, count)
         mixed = mix_channels(waveform, weights)
         for piece in measure_pieces(chunk, waveform, weights):
             if piece.cancels and self._is_lasting_cancellation(*piece.locate(chunk)):
                 mixed[piece.samples] = waveform[piece.samples, piece.first_loud_channel]
                 _note_correction(chunk)
         return mixed
+
+    def _choose_weights(self, chunk: AudioChunk, count: int) -> MonoSamples:
+        """Return a player's weights, but leave out no channel that holds more than bass."""
+        weights = choose_mono_weights(chunk, count)
+        if weights.all() or chunk.omnidirectional_channel is not None:
+            return weights
+        microphones = [channel for channel in self._find_microphones(chunk) if channel < count and not weights[channel]]
+        if not microphones:
+            return weights
+        weights = weights.copy()
+        weights[microphones] = weights[weights > 0].mean()
+        return weights / weights.sum()
+
+    def _find_microphones(self, chunk: AudioChunk) -> Set[int]:
+        """In a live source, a channel counts from the first chunk on in which it holds more than bass."""
+        if self._scanned_microphones is not None:
+            return self._scanned_microphones
+        self._live_microphones |= find_omitted_microphones(chunk)
+        return self._live_microphones
+
+    @cached_property
+    def _scanned_microphones(self) -> frozenset[int] | None:
+        return None if self._file_track is None else scan_omitted_microphones(self._file_track)
+
+    @property
+    def _file_track(self) -> AudioFileTrack | None:
+        """The track, if it can be read ahead."""
+        track = self._track
+        return track if isinstance(track, AudioFileTrack) and not track.container.is_live else None
 
     def _is_lasting_cancellation(self, start: Fraction, end: Fraction) -> bool:
         if self._cancelled_ranges is None:
@@ -61,9 +93,7 @@ class Downmixer:
     @cached_property
     def _cancelled_ranges(self) -> list[TimeRange] | None:
         """None if the track cannot be read ahead. Ordinary audio never gets here, and so is decoded only once."""
-        if not isinstance(self._track, AudioFileTrack) or self._track.container.is_live:
-            return None
-        return find_cancelled_ranges(self._track)
+        return None if self._file_track is None else find_cancelled_ranges(self._file_track)
 
     def _select_channel(self, chunk: AudioChunk, count: int) -> int:
         """Return the index of the left, the right or the loudest of `count` channels."""

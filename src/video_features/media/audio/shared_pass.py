@@ -31,6 +31,7 @@ from ...errors import MediaError
 from ...storage.caches.spool import Budget, Spool
 from ..containers.container import get_same_stream
 from ..containers.file_track import decode_track
+from ..containers.late_audio import FullyProbedContainer
 from ..containers.media_file import MediaFile
 from ..containers.scan_cache import get_track_key
 from ..open_source import open_source
@@ -127,7 +128,7 @@ class SharedPass:
             assert isinstance(source, MediaFile)
             source.warnings.is_quiet = True  # each reader reports the warnings of the blocks that it reads
             stream = get_same_stream(source.container.handle, track.stream)
-            own_track = AudioFileTrack(source.container, stream, track.options)
+            own_track = type(track)(source.container, stream, track.options)
             self._source = stack.pop_all()
         self._unread = self._decode(own_track)
         self._num_decoded = 0
@@ -294,7 +295,7 @@ class SharedPasses:
         container = track.container
         packed = container.identity.packed
         is_temporary_copy = packed is not None and not packed.members[0].is_in_place  # deleted after each range
-        if container.is_live or is_temporary_copy:
+        if container.is_live or is_temporary_copy or isinstance(container, FullyProbedContainer):
             return None
         if not container.is_local and hash(key) not in self._seen_once:
             self._seen_once.append(hash(key))  # opening a URL again costs requests, so wait for a second range

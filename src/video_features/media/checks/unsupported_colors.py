@@ -20,8 +20,8 @@ from ..parsers.container_elements import (
     iter_sample_entry_boxes,
     unpack_at,
 )
-from ..rendering.render_plan import has_chroma
-from ..source import ReadOptions
+from ..rendering.scaler_tags import has_chroma
+from ..source import ReadOptions, SourceWarnings
 
 if TYPE_CHECKING:
     from av.video.stream import VideoStream
@@ -37,30 +37,51 @@ UNSUPPORTED_MATRICES = {
     16: "YCgCo-Re",
     17: "YCgCo-Ro",
 }
+DOLBY_MATRIX = 15
 RECORD_BOXES = (b"dvcC", b"dvvC", b"dvwC")
 MATROSKA_RECORD = (b"\x41\xe4", b"\x41\xed")  # BlockAdditionMapping, BlockAddIDExtraData
 MATROSKA_RECORD_TYPE = (b"\x41\xe4", b"\x41\xe7")  # BlockAdditionMapping, BlockAddIDType
 # The profiles for HEVC, AV1 and MV-HEVC that store IPT colors instead of YCbCr if their compatibility ID is 0.
 IPT_PROFILES = (5, 10, 20)
+IPT_PROFILES_BY_CODEC = {"hevc": 5, "av1": 10}  # for frames that declare such colors
 
 
 def check_colors(container: Container, stream: VideoStream, options: ReadOptions) -> None:
     """Raise MediaError if the frames would have wrong colors. Only warn if the options ask for the stored values."""
-    matrix = UNSUPPORTED_MATRICES.get(int(stream.codec_context.colorspace))
+    matrix = _find_unsupported_matrix(stream)
     profile = _find_ipt_profile(container, stream)
     if profile is not None:
-        cause = f"Dolby Vision profile {profile} needs Dolby's color transform, without which it looks green or purple"
-        remedy = "use an HDR10 or SDR version, or convert it with FFmpeg's libplacebo filter"
-    elif matrix is not None and has_chroma(stream.codec_context.format):
+        refuse_dolby_vision(profile, container.location, container.warnings, options)
+    elif matrix is not None:
         cause = f"the {matrix} color matrix is not supported, so frames would have wrong colors"
         remedy = "convert the video with `ffmpeg -i IN -vf zscale=matrix=709 OUT.mp4`"
-    else:
-        return
+        _refuse(cause, remedy, container.location, container.warnings, options)
+
+
+def has_unsupported_matrix(stream: VideoStream) -> bool:
+    """Return whether the matrix tag alone is the obstacle. Dolby Vision needs more than its tag."""
+    return _find_unsupported_matrix(stream) not in (None, UNSUPPORTED_MATRICES[DOLBY_MATRIX])
+
+
+def _find_unsupported_matrix(stream: VideoStream) -> str | None:
+    context = stream.codec_context
+    return UNSUPPORTED_MATRICES.get(int(context.colorspace)) if has_chroma(context.format) else None
+
+
+def refuse_dolby_vision(profile: int, location: str, warnings: SourceWarnings, options: ReadOptions) -> None:
+    """Like `check_colors`, for a profile that the container or a frame declares."""
+    cause = f"Dolby Vision profile {profile} needs Dolby's color transform, without which it looks green or purple"
+    _refuse(
+        cause, "use an HDR10 or SDR version, or convert it with FFmpeg's libplacebo filter", location, warnings, options
+    )
+
+
+def _refuse(cause: str, remedy: str, location: str, warnings: SourceWarnings, options: ReadOptions) -> None:
     if options.as_stored or options.colours == "bt601":
-        container.warnings.add(cause, hints=[remedy])
+        warnings.add(cause, hints=[remedy])
     else:
-        override = Hint("{colours} reads it with the wrong colors", colours="bt601")
-        raise MediaError(f"{container.location}: {cause}", hints=[remedy, override])
+        override = Hint("{as_stored} reads it with the wrong colors", as_stored=True)
+        raise MediaError(f"{location}: {cause}", hints=[remedy, override])
 
 
 def _find_ipt_profile(container: Container, stream: VideoStream) -> int | None:

@@ -440,12 +440,22 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
     reading: dict[Stream, AnyFileTrack] = {track.stream: track for track in active}
     ends: dict[Stream, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
     detectors = {track: SkipDetector.create(container, track.stream) for track in active}
+    merging = {index: track for track in active for index in track.options.merged_streams}
     bytes_before = 0  # see `PacketPlace`
     read_error: Exception | None = None
 
     def note_resync() -> None:
         for track in reading.values():
             track.note_resync()
+
+    def decode(track: AnyFileTrack, packet: Packet[Stream]) -> TrackSamples:
+        try:
+            for sample in track.decode(packet):
+                yield track, sample
+                del sample  # free a large frame before the next one is decoded
+        except MediaError as error:
+            del reading[track.stream]
+            yield track, error
 
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
@@ -455,13 +465,9 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
                 detector = detectors[track]
                 if detector is not None and (skipped := detector.check(packet, bytes_before)):
                     track.note_skipped_bytes(skipped)
-                try:
-                    for sample in track.decode(packet):
-                        yield track, sample
-                        del sample  # free a large frame before the next one is decoded
-                except MediaError as error:
-                    del reading[get_stream(packet)]
-                    yield track, error
+                yield from decode(track, packet)
+            if merging and (track := merging.get(packet.stream_index)) and track.stream in reading:
+                yield from decode(track, packet)
             bytes_before += packet.size + MAX_HEADER_BYTES
             for stream, track in list(reading.items()):
                 if track not in tracks:

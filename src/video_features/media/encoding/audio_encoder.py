@@ -13,6 +13,7 @@ from av.container import OutputContainer
 
 from ..audio.audio_track import MAX_OVERSHOOT, AudioFileTrack
 from ..audio.channel_layouts import is_custom
+from ..audio.omitted_channels import NARROW_LFE_CODECS
 
 if TYPE_CHECKING:
     from av.audio.stream import AudioStream
@@ -26,7 +27,6 @@ AAC_LAYOUTS = {"3.0", "4.0", "quad", "5.0", "5.0(side)"}
 # often an ordinary microphone. So these layouts are encoded as AAC only if the source's codec has already low-pass
 # filtered that channel.
 AAC_LFE_LAYOUTS = {"5.1", "5.1(side)", "7.1"}
-NARROW_LFE_CODECS = {"aac", "aac_latm", "ac3", "eac3"}
 MAX_FLAC_CHANNELS = 8
 # FLAC in MP4 stores only the channel count, so it preserves only the layouts that players assume for each count.
 MP4_FLAC_LAYOUTS = {*AAC_LFE_LAYOUTS, "6.1"}

@@ -22,7 +22,6 @@ from av.video.reformatter import ColorRange
 from ..rendering.box import Box
 from ..rendering.chroma_grid import ChromaUpsampler, is_on_chroma_grid
 from ..rendering.frame_filters import ACCURATE_SCALING, CENTERED_CHROMA, SHRUNK_HDR_FORMAT
-from ..rendering.render_plan import choose_pixel_aspect, stretch_width
 from ..rendering.renderer import tone_map
 from ..rendering.scaler_tags import YUV_MATRICES, FrameTags, create_hiding_filter
 from ..source import RGB, DecodedFrame, Frame
@@ -134,17 +133,16 @@ class FrameFormatter:
     Args:
         size: The shorter side, or the width and height, with square pixels. By default, frames are not resampled: they
             keep their pixel aspect ratio, and an odd width or height loses its last pixel.
-        pixel_aspect: The width of a stored pixel divided by its height, before rotation.
         has_shifted_fields: A crop has removed an odd number of lines at the top, so the declared field order is wrong.
-        is_blended: Use the RGB frames, in which transparent pixels are blended with a background.
+        is_one_view: The frames have lost any second stereo view.
         box: The region to keep of each displayed frame, as for `extract`, before `size` applies.
-        tone_map: The curve that converts HDR frames to SDR, which is tagged as BT.709. It applies after `size`.
+        tone_map: The curve that converts HDR frames to SDR. They, and SDR frames with wide primaries, become BT.709.
 
     Attributes:
         source_size: The size of the first frame after rotation and `box`.
-        is_hdr: Whether the converted frames are HDR.
         size: The size of the converted frames.
         pixel_aspect: The pixel aspect ratio of the converted frames.
+        keeps_size: Whether the frames are not resampled.
         keeps_fields: Whether the converted frames are interlaced.
     """
 
@@ -152,26 +150,22 @@ class FrameFormatter:
         self,
         first: Frame,
         size: int | Size | None = None,
-        pixel_aspect: Fraction = Fraction(1),
         *,
         has_shifted_fields: bool = False,
-        is_blended: bool = False,
+        is_one_view: bool = False,
         box: Box | None = None,
         tone_map: str | None = None,
     ) -> None:
         """Choose the size, pixel format and interlacing of all converted frames from the `first` frame."""
-        self._is_blended = is_blended
+        self._is_one_view = is_one_view
         self._curve = tone_map
-        self._keeps_size = size is None
+        self.keeps_size = size is None
         decoded = self._get_decoded(first)
-        self._source_aspect = 1 / pixel_aspect if first.is_transposed else pixel_aspect
-        self._box = None
-        if box is not None:
-            corrected = choose_pixel_aspect(pixel_aspect, square_pixels="auto")
-            self._box = _to_stored_pixels(box, decoded, 1 / corrected if first.is_transposed else corrected)
+        self._source_aspect = _get_rotated_aspect(decoded)
+        self._displayed_box = box
+        self._box = self._locate_box(first, decoded)  # in the pixels of the current frame
         self.source_size = self._measure(decoded)
         is_tone_mapped = self._is_tone_mapped(first.decoded())
-        self.is_hdr = decoded.hdr_colors is not None and not is_tone_mapped
         self._crops = isinstance(size, tuple)
         self.has_added_bars = False
         self.pixel_aspect = self._source_aspect if size is None else Fraction(1)
@@ -205,16 +199,17 @@ class FrameFormatter:
         width, height = self.size
         if height % INTERLACED_HEIGHT_STEP != 0:
             return False
-        if self._keeps_size:
+        if self.keeps_size:
             return True
         return height == source_height and width <= _round_to_even(source_width * self._source_aspect)
 
     def convert(self, frame: Frame) -> VideoFrame:
         decoded = self._get_decoded(frame)
+        self._box = self._locate_box(frame, decoded)
         if self._needs_full_chroma(decoded):
             decoded = decoded._replace(pixels=self._upsampler.upsample(decoded.pixels))
         pixels = decoded.pixels
-        width, height = self._choose_scaled_size(*self._measure(decoded))
+        width, height = self._choose_scaled_size(decoded)
         has_bars = (width, height) != self.size
         self.has_added_bars |= has_bars
         filters = self._list_cropping_filters(decoded, has_bars=has_bars)
@@ -252,28 +247,37 @@ class FrameFormatter:
         """Return the frame to convert. It is still HDR only if `convert` resizes it before tone mapping."""
         decoded = frame.decoded()
         is_tone_mapped = self._is_tone_mapped(decoded)
-        needs_rgb = self._is_blended or (is_tone_mapped and self._keeps_size)
-        if decoded is not None and not needs_rgb:
+        if decoded is not None and not (is_tone_mapped and self.keeps_size):
             return decoded
-        if is_tone_mapped:
-            return DecodedFrame(_to_bt709_frame(frame.rgb))
-        return DecodedFrame(VideoFrame.from_ndarray(frame.rgb, format="rgb24"))
+        rgb = frame.rgb
+        pixels = _to_bt709_frame(rgb) if frame.is_tone_mapped else VideoFrame.from_ndarray(rgb, format="rgb24")
+        if decoded is not None and (pixels.width, pixels.height) == _get_rotated_size(decoded):
+            return DecodedFrame(pixels, pixel_aspect=_get_rotated_aspect(decoded))
+        return DecodedFrame(pixels)
 
     def _is_tone_mapped(self, decoded: DecodedFrame | None) -> bool:
         return self._curve is not None and decoded is not None and decoded.hdr_colors is not None
 
-    def _measure(self, decoded: DecodedFrame) -> Size:
-        """Return the size of a frame after rotation and `box`. Raises MediaError if the box does not fit."""
+    def _locate_box(self, frame: Frame, decoded: DecodedFrame) -> Box | None:
+        """Convert the box from displayed pixels to those of the rotated frame. Raises MediaError if it does not fit."""
+        box = self._displayed_box
+        if box is None:
+            return None
+        displayed_height, displayed_width = frame.shape
+        box.check_fits(displayed_width, displayed_height)
         width, height = _get_rotated_size(decoded)
-        if self._box is None:
-            return width, height
-        self._box.check_fits(width, height)
-        return self._box.width, self._box.height
+        x, box_width = _rescale_range(box.x, box.width, displayed_width, width)
+        y, box_height = _rescale_range(box.y, box.height, displayed_height, height)
+        return Box(x, y, box_width, box_height)
+
+    def _measure(self, decoded: DecodedFrame) -> Size:
+        """Return the size of a frame after rotation and `box`."""
+        return _get_rotated_size(decoded) if self._box is None else (self._box.width, self._box.height)
 
     def _list_cropping_filters(self, decoded: DecodedFrame, *, has_bars: bool) -> list[Filter]:
         """Return the filters that rotate and crop a frame."""
         filters = [create_hiding_filter(hides_matrix=FrameTags.read(decoded.pixels).is_matrix_refused)]
-        if self._box is not None or not self._keeps_size or decoded.is_transposed or decoded.mirrored:
+        if self._is_one_view or decoded.is_transposed or decoded.mirrored:
             filters.append(("sidedata", "mode=delete:type=STEREO3D"))  # or x264 would declare the source's two views
         if decoded.is_transposed:
             filters.append(("transpose", "cclock_flip"))
@@ -282,7 +286,7 @@ class FrameFormatter:
         if self._box is not None:
             filters.append(("crop", "x={}:y={}:w={}:h={}:exact=1".format(*self._box)))
         if not has_bars:
-            filters.append(("crop", self._choose_crop(*self._measure(decoded))))
+            filters.append(("crop", self._choose_crop(decoded)))
         if not self.keeps_fields:
             filters.append(("setfield", "prog"))
         return filters
@@ -297,11 +301,12 @@ class FrameFormatter:
         graph.push(pixels)
         return cast(VideoFrame, graph.pull())
 
-    def _choose_scaled_size(self, width: int, height: int) -> Size:
-        """Return the part of the output that a frame of this size fills: all of it, unless the shape has changed."""
+    def _choose_scaled_size(self, decoded: DecodedFrame) -> Size:
+        """Return the part of the output that a frame fills: all of it, unless the shape has changed."""
         if self._crops:
             return self.size
-        aspect_change = Fraction(width, height) / Fraction(*self.source_size)  # above 1 if wider than at first
+        shape = Fraction(*self._measure(decoded)) * _get_rotated_aspect(decoded)
+        aspect_change = shape / (Fraction(*self.source_size) * self._source_aspect)  # above 1 if wider than at first
         if abs(aspect_change - 1) <= MAX_SHAPE_ERROR:
             return self.size
         full_width, full_height = self.size
@@ -309,11 +314,12 @@ class FrameFormatter:
             return full_width, _round_to_even(full_height / aspect_change)
         return _round_to_even(full_width * aspect_change), full_height
 
-    def _choose_crop(self, width: int, height: int) -> str:
+    def _choose_crop(self, decoded: DecodedFrame) -> str:
         """Return the options of FFmpeg's crop filter for the largest area that has the output's shape."""
-        if self._keeps_size and (width, height) == self.source_size:
+        width, height = self._measure(decoded)
+        if self.keeps_size and (width, height) == self.source_size:
             return f"{min(width, self.size[0])}:{min(height, self.size[1])}:0:0:exact=1"
-        shape = Fraction(*self.size) * self.pixel_aspect / self._source_aspect  # in the source's pixels
+        shape = Fraction(*self.size) * self.pixel_aspect / _get_rotated_aspect(decoded)  # in the source's pixels
         return f"{min(width, _round_to_even(height * shape))}:{min(height, _round_to_even(width / shape))}"
 
 
@@ -341,14 +347,14 @@ def _get_rotated_size(decoded: DecodedFrame) -> Size:
     return (height, width) if decoded.is_transposed else (width, height)
 
 
-def _to_stored_pixels(box: Box, decoded: DecodedFrame, aspect: Fraction) -> Box:
-    """Convert a box from square pixels to those of the rotated frame. Raises MediaError if it does not fit."""
-    width, height = _get_rotated_size(decoded)
-    displayed_width = stretch_width(width, aspect)
-    box.check_fits(displayed_width, height)
-    left = min(width - 1, round(box.x * width / displayed_width))
-    right = round((box.x + box.width) * width / displayed_width)
-    return box._replace(x=left, width=max(1, right - left))
+def _get_rotated_aspect(decoded: DecodedFrame) -> Fraction:
+    return 1 / decoded.pixel_aspect if decoded.is_transposed else decoded.pixel_aspect
+
+
+def _rescale_range(start: int, length: int, side: int, new_side: int) -> tuple[int, int]:
+    """Return the start and the length of a range of pixels, along a side that is resized."""
+    new_start = min(new_side - 1, round(start * new_side / side))
+    return new_start, max(1, round((start + length) * new_side / side) - new_start)
 
 
 def _is_bottom_field_first(frame: VideoFrame) -> bool:

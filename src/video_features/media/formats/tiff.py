@@ -15,8 +15,9 @@ from typing import IO, Any, cast
 import PIL.Image
 
 from ...errors import MediaError, NotApplicableError, one_line_message, pluralize, raise_if_out_of_resources
+from ...messages import Hint
 from ..identification.identity import Identity
-from ..parsers.tiff_hyperstacks import select_time_points
+from ..parsers.tiff_hyperstacks import find_unreadable_shape, select_time_points
 from ..parsers.tiff_pages import build_tiff_header, has_shared_palette, iter_tiff_pages
 from ..source import AudioTrack, ReadOptions
 from ..timeline.segments import Segment
@@ -25,6 +26,7 @@ from .stills import Stills, require_fps
 
 SINGLE_IMAGE_SECONDS = Fraction(1, 25)  # as in FFmpeg
 IMAGE_DESCRIPTION_TAG = 270  # where ImageJ and OME describe a stack
+SAMPLES_PER_PIXEL_TAG = 277
 
 
 class TiffStack(Animation):
@@ -36,7 +38,8 @@ class TiffStack(Animation):
     def __init__(self, file: IO[bytes], identity: Identity, fps: float | None, segment: Segment | None) -> None:
         pages = list(iter_tiff_pages(file))
         seconds = SINGLE_IMAGE_SECONDS if len(pages) < 2 else 1 / require_fps(fps, identity.location, self.kind)
-        description = _read_description(file, identity.location)
+        description, page_values = _describe_first_page(file, identity.location)
+        self._shape_problem = find_unreadable_shape(description, page_values, len(pages))
         _check_imagej_stack(description, len(pages), identity.location)
         self._all_pages = pages
         self._pages = [pages[number] for number in select_time_points(description, len(pages))]
@@ -51,6 +54,8 @@ class TiffStack(Animation):
 
     def frame_track(self, options: ReadOptions) -> Stills:
         pages = pluralize(len(self._all_pages), "page")
+        if self._shape_problem is not None:
+            self._refuse_shape(self._shape_problem, options)
         if self.is_hyperstack and options.ignores_roles:
             self.warnings.add(f"reading {pages} as consecutive frames, although they have several channels or depths")
         elif self.is_hyperstack:
@@ -59,6 +64,14 @@ class TiffStack(Animation):
                 hints=["to read another channel, a composite or a projection, save it as a stack of its own"],
             )
         return super().frame_track(options)
+
+    def _refuse_shape(self, problem: str, options: ReadOptions) -> None:
+        remedy = 'save it with `tifffile.imwrite(PATH, ARRAY, metadata={"axes": "TCYX"})`, using its own axes'
+        if options.as_stored:
+            self.warnings.add(f"{problem}: reading each page as a frame", hints=[remedy])
+        else:
+            override = Hint("{as_stored} reads each page as a frame", as_stored=True)
+            raise MediaError(f"{self.location}: {problem}", hints=[remedy, override])
 
     def _reduce_options(self, options: ReadOptions) -> ReadOptions:
         return replace(super()._reduce_options(options), ignores_roles=options.ignores_roles and self.is_hyperstack)
@@ -116,11 +129,14 @@ class _PageView:
         return getattr(self._file, name)
 
 
-def _read_description(file: IO[bytes], location: str) -> str:
+def _describe_first_page(file: IO[bytes], location: str) -> tuple[str, int]:
+    """Return the page's description, and its number of samples."""
     file.seek(0)
     try:
         with PIL.Image.open(file) as image:
-            return str(image.getexif().get(IMAGE_DESCRIPTION_TAG, ""))
+            tags = image.getexif()
+            num_values = image.width * image.height * int(tags.get(SAMPLES_PER_PIXEL_TAG, 1))
+            return str(tags.get(IMAGE_DESCRIPTION_TAG, "")), num_values
     except Exception as error:  # for damaged files, Pillow raises errors of any type
         raise_if_out_of_resources(location, error)
         raise MediaError(f"{location}: not a TIFF that Pillow can read ({one_line_message(error)})") from error

@@ -70,6 +70,27 @@ def select_time_points(description: str, num_pages: int) -> list[int]:
     return [pages[plane] for plane in first_channel if plane.depth == depths[len(depths) // 2]]
 
 
+def find_unreadable_shape(description: str, page_values: int, num_pages: int) -> str | None:
+    """Describe why the pages of an array that tifffile has saved are not its frames, or return None.
+
+    Args:
+        page_values: The number of samples in one page.
+    """
+    try:
+        array = json.loads(description.rstrip("\0"))
+        shape = [int(size) for size in array["shape"]]
+        names = str(array.get("axes", "")).ljust(len(shape), "Q")  # tifffile's letter for an unknown axis
+        num_planes = math.prod(shape) // page_values
+    except ArithmeticError, KeyError, RecursionError, TypeError, ValueError:  # another kind of description
+        return None
+    if num_planes > num_pages:
+        return f"a stack of {num_planes} images, of which the file lists {num_pages}"
+    page_axes = [axis for axis, size in enumerate(shape) if size > 1 and math.prod(shape[: axis + 1]) <= num_planes]
+    if len(page_axes) > 1 and any(names[axis] not in "CZT" for axis in page_axes):
+        return f"a stack of the shape {tuple(shape)} that does not declare which axis is time"
+    return None
+
+
 def _read_planes(description: str, num_pages: int) -> dict[_Plane, int]:
     """Return the page number of each plane, or nothing if the description does not assign the pages."""
     if description.startswith("ImageJ="):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import IO, NamedTuple
+from typing import IO, Any, NamedTuple
 
 TIFF_SUFFIXES = (".tif", ".tiff", ".btf", ".tf8", ".lsm", ".stk")  # including BigTIFF and microscopy formats
 TIFF_BYTE_ORDERS = {b"II*\0": "<", b"MM\0*": ">", b"II+\0": "<", b"MM\0+": ">"}  # by magic; `+` is BigTIFF
@@ -13,12 +13,17 @@ NEW_SUBFILE_TYPE, SUBFILE_TYPE = 254, 255  # the tags that mark previews and mas
 PREVIEW_OR_MASK = 1 | 4  # bits of NEW_SUBFILE_TYPE
 REDUCED_RESOLUTION = 2  # a value of SUBFILE_TYPE
 PHOTOMETRIC, COLOR_MAP = 262, 320  # the tags that say how samples become colors
-PALETTE_COLOR = 3  # a value of PHOTOMETRIC
+WHITE_IS_ZERO, PALETTE_COLOR = 0, 3  # values of PHOTOMETRIC
 MAX_ENTRIES = 1 << 16  # a page has each 16-bit tag at most once
 
 
 def is_tiff(head: bytes) -> bool:
     return head[:4] in TIFF_BYTE_ORDERS
+
+
+def is_white_zero(image: Any) -> bool:
+    """Return whether Pillow's image is a TIFF page in which 0 is white. Pillow follows that only up to 8 bits."""
+    return bool(image.format == "TIFF" and image.tag_v2.get(PHOTOMETRIC) == WHITE_IS_ZERO)
 
 
 def iter_tiff_pages(file: IO[bytes]) -> Iterator[int]:

@@ -6,6 +6,7 @@ WebM attaches alpha to the packets of VP8 and VP9. AVIF and HEIC store it as a g
 from __future__ import annotations
 
 import re
+import struct
 from bisect import bisect_right
 from functools import cache
 from itertools import islice
@@ -19,6 +20,7 @@ from ...errors import MediaError
 from ...messages import Hint
 from ..containers.container import (
     HEADER_BYTES,
+    MP4,
     Container,
     get_same_stream,
     get_time_base,
@@ -26,6 +28,7 @@ from ..containers.container import (
     once_per_stream,
 )
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS, decoding_error
+from ..parsers.container_elements import find_boxes, find_mp4_track, iter_sample_entry_boxes, unpack_at
 from .renderer import is_alpha_unused
 from .scaler_tags import UNSPECIFIED
 
@@ -36,6 +39,8 @@ LIBVPX_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}
 HEIF_ALPHA = re.compile(rb"urn:mpeg:(mpegB:cicp:systems:auxiliary:alpha|hevc:2015:auxid:1)")
 MAX_TRANSPARENT_FRAMES = 100  # a fade-in has begun by then
 MAX_HEIF_ALPHA_PIXELS = 1 << 30
+BLACK, WHITE = 0, 255
+MATTES = {0x101: WHITE, 0x102: BLACK}  # QuickTime's graphics modes for premultiplied alpha
 
 
 @cache
@@ -61,6 +66,30 @@ def has_unused_alpha(container: Container, stream: VideoStream) -> bool:
                 return False
             hides_content = hides_content or is_alpha_unused(rgba[..., :3], rgba[..., 3])
     return hides_content
+
+
+@once_per_stream
+def find_matte(container: Container, stream: VideoStream) -> int | None:
+    """Return the gray level that the colors are premultiplied with, or None if the file declares no such thing."""
+    if container.format != MP4:
+        return None
+    with container.open_binary() as file:
+        try:
+            track = find_mp4_track(file, stream.id)
+            if track is None:  # an image
+                meta = next(find_boxes(file, b"meta"))
+                references = next(find_boxes(file, b"iref", within=meta._replace(start=meta.start + 4)))
+                references = references._replace(start=references.start + 4)  # both begin with a version and flags
+                return BLACK if any(find_boxes(file, b"prem", within=references)) else None
+            if any(find_boxes(file, b"tref", b"prem", within=track)):  # an animation
+                return BLACK
+            # The mode is in the video header, or in the sample entry of Apple's HEVC with alpha.
+            offsets = [box.start + 4 for box in find_boxes(file, b"mdia", b"minf", b"vmhd", within=track)]
+            offsets += [box.start + 2 for box in iter_sample_entry_boxes(file, track) if box.name == b"almo"]
+            modes = [unpack_at(file, offset, ">H")[0] for offset in offsets]
+        except StopIteration, struct.error:
+            return None
+    return next((MATTES[mode] for mode in modes if mode in MATTES), None)
 
 
 def has_webm_alpha(container: Container, stream: VideoStream) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import NamedTuple
 
 from ...errors import MediaError
@@ -33,10 +34,32 @@ def crop_to_box(frame: Frame, box: Box) -> Frame:
 
     Reading the result's pixels raises MediaError if the box extends beyond the frame.
     """
-    pixels = LazyFrame(lambda: crop_rgb(frame, box), lambda: _crop_planes(frame.planes(), box))
+
+    def crop_wide_draft(shape: tuple[int, int]) -> LazyFrame | None:
+        height, width = frame.shape
+        box.check_fits(width, height)
+        draft = get_wide_draft(frame, shape[1] / box.width)
+        if draft is None:
+            return None
+        stretch = draft.shape[1] / width
+        left, right = round(box.x * stretch), round((box.x + box.width) * stretch)
+        return LazyFrame(lambda: crop_rgb(draft, box._replace(x=left, width=right - left)))
+
+    pixels = LazyFrame(
+        lambda: crop_rgb(frame, box),
+        lambda: _crop_planes(frame.planes(), box),
+        draft=crop_wide_draft if frame.has_draft else None,
+    )
     cropped = Frame(frame.seconds, frame.end_seconds, pixels, frame.size, is_keyframe=frame.is_keyframe)
     cropped.source_seconds = frame.source_seconds
     return cropped
+
+
+def get_wide_draft(frame: Frame, scale: float) -> Frame | None:
+    """For a frame that is enlarged by `scale`, return a draft with the columns that its narrow pixels have lost."""
+    height, width = frame.shape
+    draft = frame.draft((height, math.ceil(width * scale)))
+    return draft if draft.shape[1] > width else None
 
 
 def crop_rgb(frame: Frame, box: Box) -> RGB:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from functools import cache, partial
+from dataclasses import replace
+from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -14,14 +15,16 @@ from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
 from ..._utils.process import get_architecture, get_cpu_share, leak_after_fork
+from ..checks.low_bit_depth import check_peaks
 from ..checks.unsupported_colors import check_colors
-from ..containers.container import Container
+from ..containers.container import Container, get_same_stream, once_per_stream
 from ..containers.ffmpeg_calls import HAS_FFMPEG_9_1
 from ..source import RGB, DecodedFrame, Frame, HdrColors, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import (
     HeifAlpha,
     decode_first_frame,
     find_heif_alpha,
+    find_matte,
     has_unused_alpha,
     has_webm_alpha,
     may_have_alpha,
@@ -33,13 +36,14 @@ from .frame_filters import (
     CHROMA_BY_FIELD,
     SHRUNK_HDR_FORMAT,
     Cropper,
+    FieldMarker,
     Scaler,
     deinterlace,
 )
 from .gpu_frames import CUDA_FORMAT, frame_to_cpu, get_gpu_planes
 from .narrow_band import ColorModel, FfmpegInput, get_ffmpeg_path
 from .render_plan import BT601, RenderPlan, RenderPlanner, get_cropped_size, plan_draft
-from .renderer import HDR_TRANSFERS, Renderer
+from .renderer import MIN_OPAQUE_ALPHA, Renderer
 from .scaler_tags import UNSPECIFIED, FrameTags
 from .side_data import Orientation, read_display_layout
 
@@ -75,8 +79,11 @@ class FrameConverter:
         self._location = container.location
         self._scaler = Scaler(container.location)
         self._cropper = Cropper(container.location)
+        self._field_marker = FieldMarker(container.location)
         self._renderer = Renderer(options, container.warnings, _build_ffmpeg_input(container, stream))
         check_colors(container, stream, options)
+        if options.bit_depth is None and not options.as_stored and not container.is_live:
+            _check_bit_depth(container, stream)
         # A pool of idle reformatters, so that several threads can convert frames at once. Thread-local storage would
         # not be safe: a forked process frees the reformatters of the parent's other threads, and then waits forever for
         # their FFmpeg worker threads, which do not exist after a fork.
@@ -84,22 +91,23 @@ class FrameConverter:
         leak_after_fork(self._reformatters)
         self._heif_alpha: HeifAlpha | None = None
         self.needs_alpha_decoder = False
-        self._uses_alpha = options.background is not None or options.reports_lost_alpha
+        self._uses_alpha = options.background is not None
         if self._uses_alpha:
             self._prepare_alpha(container, stream)
 
     def _prepare_alpha(self, container: Container, stream: VideoStream) -> None:
         """Find out where the alpha channel is: beside the video (WebM, AVIF, HEIC), in its frames, or nowhere."""
         alpha_stream = find_heif_alpha(container, stream)
+        format = stream.codec_context.format
+        if alpha_stream is not None or (format is not None and may_have_alpha(format.name)):
+            self._renderer.matte = find_matte(container, stream)
         if alpha_stream is None and not has_webm_alpha(container, stream):
             if self._options.background == "auto" and not _is_image_file(container):
                 self._uses_alpha = not has_unused_alpha(container, stream)
                 self._renderer.trusts_alpha = True
             return
         self._renderer.trusts_alpha = True
-        if self._options.background is None:
-            self._renderer.warn_about_transparency()
-        elif alpha_stream is None:
+        if alpha_stream is None:
             self.needs_alpha_decoder = True
             self.planner.use_layout_of(decode_first_frame(container, stream))
         else:
@@ -125,17 +133,25 @@ class FrameConverter:
             self._applied_corrections.add("background")
         alpha = None if self._heif_alpha is None else self._heif_alpha.get_frame(decoded)
         get_pixels = self._defer_filters(decoded, neighbors, plan)
-        return self._wrap(decoded, get_pixels, alpha, plan)
+        pixels = self._wrap(decoded, get_pixels, alpha, plan)
+        if not plan.deinterlaces:
+            return pixels
+
+        def wrap_fields() -> LazyFrame:
+            interlaced = plan._replace(deinterlaces=False)
+            return self._wrap(decoded, self._defer_filters(decoded, neighbors, interlaced), alpha, interlaced)
+
+        return replace(pixels, with_fields=wrap_fields)
 
     def _wrap(
         self, decoded: VideoFrame, get_pixels: Callable[[], VideoFrame], alpha: VideoFrame | None, plan: RenderPlan
     ) -> LazyFrame:
         """`get_pixels` returns `decoded` after deinterlacing and cropping. `alpha` is a separate alpha channel."""
-        width, height = plan.size or get_cropped_size(decoded, plan.margins)
+        stored_size = get_cropped_size(decoded, plan.margins)
+        width, height = plan.size or stored_size
         is_transposed, _ = plan.orientation
         shape = (width, height) if is_transposed else (height, width)
         needs_cpu = plan.maps_tones or alpha is not None
-        hdr_colors = HdrColors(plan.matrix, plan.tags) if plan.tags.transfer in HDR_TRANSFERS else None
         # Compositing looks at the whole alpha channel. `bit_depth` rescales a frame in place, and so only once.
         is_divisible = not self.may_composite(decoded) and self._options.bit_depth is None
         has_regions = is_divisible and (plan.maps_tones or _can_convert_in_parts(decoded, plan))
@@ -145,13 +161,13 @@ class FrameConverter:
             return _orient(self._render_region(frame_to_cpu(get_pixels()), plan, *stored_region), plan.orientation)
 
         def wrap_draft(final_shape: tuple[int, int]) -> LazyFrame | None:
-            draft_plan = plan_draft(plan, (width, height), final_shape)
+            draft_plan = plan_draft(plan, (width, height), stored_size, final_shape)
             return None if draft_plan is None else self._wrap(decoded, get_pixels, alpha, draft_plan)
 
         return LazyFrame(
             to_rgb=lambda: self._render(frame_to_cpu(get_pixels()), plan, alpha),
             planes=lambda: None if needs_cpu else get_yuv_planes(get_pixels(), plan),
-            decoded=lambda: DecodedFrame(frame_to_cpu(get_pixels()), *plan.orientation, hdr_colors),
+            decoded=lambda: self._to_decoded(frame_to_cpu(get_pixels()), plan, alpha),
             is_transposed=is_transposed,
             is_tone_mapped=plan.maps_tones,
             shape=shape,
@@ -159,18 +175,32 @@ class FrameConverter:
             draft=wrap_draft if is_divisible and plan.has_draft else None,
         )
 
+    def _to_decoded(self, pixels: VideoFrame, plan: RenderPlan, alpha: VideoFrame | None) -> DecodedFrame | None:
+        """Return None for a frame that has to be composited, which only `_render` does."""
+        if self.may_composite(pixels):
+            opacity = self._read_alpha(pixels, plan, alpha)
+            if opacity is not None and opacity.min() < MIN_OPAQUE_ALPHA:
+                return None
+        hdr_colors = HdrColors(plan.matrix, plan.tags) if plan.tags.is_hdr or plan.maps_tones else None
+        return DecodedFrame(pixels, *plan.orientation, hdr_colors, plan.pixel_aspect)
+
     def _defer_filters(self, decoded: VideoFrame, neighbors: Neighbors, plan: RenderPlan) -> Callable[[], VideoFrame]:
         """Return a function that deinterlaces and crops the frame once, so that unused frames cost nothing."""
         if plan.deinterlaces:
-            return cache(lambda: self._crop(self._deinterlace(decoded, neighbors), plan))
-        if plan.margins != NO_MARGINS:
-            return cache(partial(self._crop, decoded, plan))
+            return cache(lambda: self._crop(self._deinterlace(decoded, neighbors, plan), plan))
+        if plan.margins != NO_MARGINS or plan.field_order is not None:
+            return cache(lambda: self._crop(self._mark_fields(decoded, plan), plan))
         return lambda: decoded
 
-    def _deinterlace(self, decoded: VideoFrame, neighbors: Neighbors) -> VideoFrame:
-        previous, following = (None if frame is None else frame_to_cpu(frame) for frame in neighbors)
+    def _deinterlace(self, decoded: VideoFrame, neighbors: Neighbors, plan: RenderPlan) -> VideoFrame:
+        previous, following = (None if frame is None else self._mark_fields(frame, plan) for frame in neighbors)
+        decoded = self._mark_fields(decoded, plan)
         only_flagged = self._options.deinterlace == "auto"
-        return deinterlace(previous, frame_to_cpu(decoded), following, self._location, only_flagged=only_flagged)
+        return deinterlace(previous, decoded, following, self._location, only_flagged=only_flagged)
+
+    def _mark_fields(self, decoded: VideoFrame, plan: RenderPlan) -> VideoFrame:
+        decoded = frame_to_cpu(decoded)
+        return decoded if plan.field_order is None else self._field_marker.mark(decoded, plan.field_order)
 
     def _crop(self, decoded: VideoFrame, plan: RenderPlan) -> VideoFrame:
         return decoded if plan.margins == NO_MARGINS else self._cropper.crop(frame_to_cpu(decoded), plan.margins)
@@ -182,12 +212,19 @@ class FrameConverter:
             rgb = self._renderer.render(self._to_hdr_rgb(decoded, plan), plan.tags)
         else:
             rgb = self._convert(decoded, "rgb24", plan)
-        if separate_alpha is not None:  # a gray image
-            alpha = self._convert(self._crop(separate_alpha, plan), "rgb24", plan)[..., 0]
+        alpha = self._read_alpha(decoded, plan, separate_alpha)
+        if alpha is not None:
             rgb = self._renderer.composite(rgb, alpha)
-        elif self._uses_alpha and may_have_alpha(decoded.format.name):
-            rgb = self._renderer.composite(rgb, self._convert(decoded, "rgba", plan)[..., 3])
         return _make_contiguous(_orient(rgb, plan.orientation))
+
+    def _read_alpha(
+        self, decoded: VideoFrame, plan: RenderPlan, separate_alpha: VideoFrame | None
+    ) -> npt.NDArray[np.uint8] | None:
+        if separate_alpha is not None:  # a gray image
+            return self._convert(self._crop(separate_alpha, plan), "rgb24", plan)[..., 0]
+        if self._uses_alpha and may_have_alpha(decoded.format.name):
+            return self._convert(decoded, "rgba", plan)[..., 3]
+        return None
 
     def _render_region(self, decoded: VideoFrame, plan: RenderPlan, rows: slice, columns: slice) -> RGB:
         """Return a region of an opaque frame before rotation, with the values that `_render` gives it."""
@@ -246,6 +283,19 @@ class FrameConverter:
             shares_row = chroma_rows % 2 == 1 and chroma_rows <= decoded.height // 2
             return CENTERED_CHROMA if shares_row else CHROMA_BY_FIELD
         return None
+
+
+@once_per_stream
+def _check_bit_depth(container: Container, stream: VideoStream) -> None:
+    """Raise MediaError for 16-bit frames that use few bits. Usually, the first frame proves the opposite."""
+    format = stream.codec_context.format
+    if format is None or not _has_16_bits(format.name):
+        return
+    with container.probe() as handle:
+        unread = get_same_stream(handle, stream)
+        unread.codec_context.thread_count = 1
+        frames = (frame for frame in handle.decode(unread) if _has_16_bits(frame.format.name))
+        check_peaks((max(int(plane.max()) for plane in _color_samples(frame)) for frame in frames), container.location)
 
 
 def _can_convert_in_parts(decoded: VideoFrame, plan: RenderPlan) -> bool:
@@ -343,7 +393,8 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
         The rotated frame, uint8 (height, width, 3). None if the frame needs more than BT.601 or BT.709, for example
             because it is HDR.
     """
-    planes, decoded = frame.planes(), frame.decoded()
+    planes = frame.planes()
+    decoded = None if planes is None else frame.decoded()
     if planes is None or decoded is None or planes.layout.matrix not in REFORMATTER_MATRICES:
         return None
     if decoded.is_transposed:

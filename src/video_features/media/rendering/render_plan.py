@@ -6,22 +6,23 @@ deinterlace → crop (container, stereo view) → resize and convert to RGB → 
 from __future__ import annotations
 
 from fractions import Fraction
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from av.video.format import VideoFormat
 from av.video.frame import VideoFrame
 
 from ...errors import MediaError
 from ...messages import Hint
+from ..checks.unsupported_colors import IPT_PROFILES_BY_CODEC, refuse_dolby_vision
 from ..containers.container import Container
 from ..containers.ffmpeg_calls import ratio_to_fraction
 from ..source import ReadOptions
 from .container_crop import NO_MARGINS, Margins, find_container_crop
-from .frame_filters import measure_pixel_aspect
+from .frame_filters import FieldOrder, measure_pixel_aspect
+from .frame_shapes import PixelShape, correct_field, correct_stereo_view
 from .gpu_frames import CUDA_FORMAT, frame_to_cpu
-from .renderer import HDR_TRANSFERS, ColorTags
-from .scaler_tags import UNSPECIFIED
-from .side_data import UPRIGHT, DisplayLayout, Orientation, read_display_layout
+from .renderer import ColorTags
+from .scaler_tags import UNSPECIFIED, has_chroma
+from .side_data import UPRIGHT, DisplayLayout, Orientation, has_ipt_colors, read_display_layout
 
 if TYPE_CHECKING:
     from av.video.stream import VideoStream
@@ -34,6 +35,11 @@ BT601 = "bt601"
 MAX_PIXEL_ASPECT = 32  # a more extreme pixel aspect ratio, in either direction, is an error in the header
 # Resizing with ffmpeg leaves ratios such as 1280:1281 in many datasets, to make up for a rounded size.
 NEARLY_SQUARE_TOLERANCE = Fraction(3, 100)
+MAX_ASPECT_ROUNDING = Fraction(1, 100)  # Matroska stores a display size in whole pixels
+CODECS_WITH_FRAME_ASPECT = {"dvvideo", "h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4", "vc1", "vvc"}
+# Their frames outrank the container, which also declares two fields for the progressive frames of soft telecine.
+CODECS_WITH_FIELD_FLAGS = {"h264", "hevc", "mpeg1video", "mpeg2video", "mpeg4", "vc1", "vvc"}
+FIELD_ORDERS: dict[int, FieldOrder] = {2: "tff", 3: "bff", 4: "tff", 5: "bff"}  # by AVFieldOrder, as FFmpeg writes it
 ADAM7_CODECS = ("png", "apng")  # FFmpeg flags these as interlaced if their pixels are stored from coarse to fine
 MIN_YADIF_SIDE = 6  # the filter needs three rows and columns in each plane
 DRAFT_SCALE = 2  # a draft's size over its final size, so that the model's own filter sets the sharpness
@@ -43,36 +49,43 @@ MAX_SDR_DRAFT_AREA = 1 / 2  # of the displayed frame; a larger draft takes FFmpe
 class RenderPlan(NamedTuple):
     """The steps for one frame. Equal plans give the same pixels."""
 
+    field_order: FieldOrder | None = None  # replaces the decoder's flag
     deinterlaces: bool = False
     margins: Margins = NO_MARGINS
     size: Size | None = None  # to resize to, before rotation
+    pixel_aspect: Fraction = Fraction(1)  # of the stored pixels, whether or not `size` makes them square
     matrix: str = BT601
     tags: ColorTags = ColorTags()
-    maps_tones: bool = False
+    maps_tones: bool = False  # also for SDR with wide primaries
     orientation: Orientation = UPRIGHT
     has_draft: bool = False  # see `Frame.draft`
     is_draft: bool = False
 
 
 class RenderPlanner:
-    """Plans the frames of one pass over a stream. Raises MediaError if the pixel aspect ratio is implausible."""
+    """Plans the frames of one pass over a stream. Raises MediaError if their shape or their colors are unusable."""
 
     def __init__(self, container: Container, stream: VideoStream, options: ReadOptions) -> None:
         context = stream.codec_context
         self._location = container.location
+        self._warnings = container.warnings
         self._options = options
+        self._codec: str = context.codec.canonical_name
         self._stream_tags = ColorTags(context.color_primaries, context.color_trc)
         self._margins = find_container_crop(container, stream) if options.container_crop else NO_MARGINS
-        self._may_have_fields = context.codec.canonical_name not in ADAM7_CODECS
-        self._declared_size = context.width, context.height
-        declared_aspect = get_pixel_aspect(stream)
-        self._pixel_aspect = self._choose_pixel_aspect(declared_aspect)
-        is_overridden = declared_aspect != (context.sample_aspect_ratio or 1)  # by the container, for all frames
+        self._declared_order = find_declared_field_order(stream) if options.deinterlace else None
+        self._declared_aspect = self._aspect = get_pixel_aspect(stream)
+        self._choose_pixel_aspect(self._aspect)
+        self._codec_aspect = ratio_to_fraction(context.sample_aspect_ratio or 1)
+        # A container's own ratio holds for all frames, unless it is only the codec's ratio, rounded.
+        is_overridden = abs(self._declared_aspect / self._codec_aspect - 1) > MAX_ASPECT_ROUNDING
         self._follows_frame_aspect = bool(options.square_pixels) and not is_overridden
+        self._is_broadcast = container.has_discontinuous_clock
+        self._size: Size = context.width, context.height  # of the latest frame
         self._layout: DisplayLayout | None = None
         self._rotation = 0  # of the frame that `_layout` was read from
-        self._has_seen_keyframe = False
         self.corrections = set[str]()  # the settings that have changed any plan so far
+        self._has_seen_frame = self._has_seen_keyframe = False
         self._latest: tuple[object, RenderPlan] | None = None  # a frame's properties, and the plan for them
 
     def use_layout_of(self, decoded: VideoFrame) -> None:
@@ -82,26 +95,51 @@ class RenderPlanner:
 
     def note_frame(self, decoded: VideoFrame) -> DisplayLayout:
         """Update the layout. A pass that does not plan all of its frames must call this for the others."""
+        starts_sequence = bool(decoded.key_frame) or not self._has_seen_frame
+        self._has_seen_frame = True
+        if starts_sequence and self._codec in IPT_PROFILES_BY_CODEC and has_ipt_colors(decoded):
+            refuse_dolby_vision(IPT_PROFILES_BY_CODEC[self._codec], self._location, self._warnings, self._options)
+        if self._follows_frame_aspect:
+            self._update_aspect(decoded, starts_sequence=starts_sequence)
         is_first_keyframe = not self._has_seen_keyframe and bool(decoded.key_frame)
         if self._layout is None or is_first_keyframe or decoded.rotation != self._rotation:
-            orientation, stereo = read_display_layout(decoded)
-            if stereo is None and self._layout is not None:
-                stereo = self._layout.stereo
-            self._layout = DisplayLayout(orientation, stereo)
+            layout = read_display_layout(decoded)
+            if layout.stereo is None and self._layout is not None:
+                layout = layout._replace(stereo=self._layout.stereo)
+            self._layout = layout
             self._rotation = decoded.rotation
             self._has_seen_keyframe |= is_first_keyframe
         return self._layout
 
+    def _update_aspect(self, decoded: VideoFrame, *, starts_sequence: bool) -> None:
+        """Follow a broadcast that switches between 4:3 and 16:9, or from 1440×1080 to 1920×1080."""
+        size = decoded.width, decoded.height
+        may_change = starts_sequence and self._codec in CODECS_WITH_FRAME_ASPECT
+        if decoded.format.name == CUDA_FORMAT and not self._is_broadcast:
+            may_change = False  # measuring would copy every keyframe from the GPU
+        if may_change or size != self._size:
+            self._size = size
+            measured = measure_pixel_aspect(frame_to_cpu(decoded))
+            is_as_declared = abs(measured - self._codec_aspect) * decoded.width <= 1
+            self._aspect = self._declared_aspect if is_as_declared else measured
+
     def needs_deinterlacing(self, decoded: VideoFrame) -> bool:
+        if self._is_single_field(decoded):
+            return False
         if self._options.deinterlace != "auto":
             return self._options.deinterlace
-        is_interlaced = bool(decoded.interlaced_frame) and self._may_have_fields
+        is_flagged = bool(decoded.interlaced_frame) and self._codec not in ADAM7_CODECS
+        is_interlaced = is_flagged or self._declared_order is not None
         return is_interlaced and min(decoded.width, decoded.height) >= MIN_YADIF_SIDE
+
+    def _is_single_field(self, decoded: VideoFrame) -> bool:
+        """HEVC codes each field as an image of half the height, and FFmpeg returns these as frames."""
+        return self._codec == "hevc" and bool(self._options.deinterlace) and bool(decoded.interlaced_frame)
 
     def plan(self, decoded: VideoFrame) -> RenderPlan:
         layout = self.note_frame(decoded)
         colors = decoded.format.name, decoded.colorspace, decoded.color_primaries, decoded.color_trc
-        properties = decoded.width, decoded.height, decoded.interlaced_frame, colors, layout
+        properties = decoded.width, decoded.height, self._aspect, decoded.interlaced_frame, colors, layout
         if self._latest is None or self._latest[0] != properties:
             self._latest = properties, self._create_plan(decoded, layout)
             self.corrections.update(self._list_corrections(self._latest[1], layout))
@@ -120,43 +158,61 @@ class RenderPlanner:
         return [name for name, value in is_applied.items() if value]
 
     def _create_plan(self, decoded: VideoFrame, layout: DisplayLayout) -> RenderPlan:
+        options = self._options
         margins = self._margins
-        if self._options.one_view and layout.stereo is not None:
+        if options.one_view and layout.stereo is not None:
             margins = layout.stereo.hide_right_view(margins, decoded.width, decoded.height)
         tags = self._stream_tags  # the container's, which apply if the bitstream has none
         if decoded.color_trc != UNSPECIFIED:
             tags = ColorTags(decoded.color_primaries, decoded.color_trc)
-        maps_tones = self._options.tone_map is not None and tags.transfer in HDR_TRANSFERS
-        size = self._choose_size(decoded, margins, is_transposed=layout.orientation[0])
+        converts_primaries = tags.is_wide_sdr and options.colours == "tagged"
+        maps_tones = options.tone_map is not None and (tags.is_hdr or converts_primaries)
+        cropped_size = get_cropped_size(decoded, margins)
+        pixels = self._choose_pixel_shape(decoded, layout, cropped_size)
+        size = self._choose_size(cropped_size, pixels, is_transposed=layout.orientation[0])
         # Drafts change the values slightly, so they are not for options that reproduce other extractions.
-        allows_draft = not self._options.as_stored and self._options.shorter_side is None
+        allows_draft = not options.as_stored and options.shorter_side is None
         return RenderPlan(
+            field_order=self._choose_field_order(decoded),
             deinterlaces=self.needs_deinterlacing(decoded),
             margins=margins,
             size=size,
-            matrix=self._choose_matrix(decoded, maps_tones=maps_tones),
+            pixel_aspect=pixels.overall_aspect,
+            matrix=self._choose_matrix(decoded, is_tone_mapped_hdr=maps_tones and tags.is_hdr),
             tags=tags,
             maps_tones=maps_tones,
             orientation=layout.orientation,
             has_draft=allows_draft and (maps_tones or size is not None),
         )
 
-    def _choose_matrix(self, decoded: VideoFrame, *, maps_tones: bool) -> str:
-        if maps_tones:
+    def _choose_field_order(self, decoded: VideoFrame) -> FieldOrder | None:
+        if self._is_single_field(decoded):
+            return "prog"
+        return None if decoded.interlaced_frame else self._declared_order
+
+    def _choose_matrix(self, decoded: VideoFrame, *, is_tone_mapped_hdr: bool) -> str:
+        if is_tone_mapped_hdr:
             return COLOR_MATRICES.get(int(decoded.colorspace), "bt2020")
         if _follows_matrix_tag(self._options) and (decoded.format.name == CUDA_FORMAT or has_chroma(decoded.format)):
             return COLOR_MATRICES.get(int(decoded.colorspace), BT601)
         return BT601
 
-    def _choose_size(self, decoded: VideoFrame, margins: Margins, *, is_transposed: bool) -> Size | None:
-        aspect = self._pixel_aspect
-        # A broadcast may switch from 1440×1080 to 1920×1080, and so from wide pixels to square ones.
-        if self._follows_frame_aspect and (decoded.width, decoded.height) != self._declared_size:
-            aspect = self._choose_pixel_aspect(measure_pixel_aspect(frame_to_cpu(decoded), self._location))
+    def _choose_pixel_shape(self, decoded: VideoFrame, layout: DisplayLayout, size: Size) -> PixelShape:
+        pixels = PixelShape(self._aspect)
+        if not self._options.square_pixels:
+            return pixels
+        if self._is_single_field(decoded):
+            pixels = correct_field(self._aspect)
+        if self._options.one_view and layout.stereo is not None and not layout.is_spherical:
+            pixels = correct_stereo_view(pixels, *size)
+        return pixels
+
+    def _choose_size(self, size: Size, pixels: PixelShape, *, is_transposed: bool) -> Size | None:
+        aspect = self._choose_pixel_aspect(pixels.aspect)
         shorter_side = self._options.shorter_side
-        if aspect == 1 and shorter_side is None:
+        if aspect == pixels.height_scale == 1 and shorter_side is None:
             return None
-        width, height = get_cropped_size(decoded, margins)
+        width, height = size[0], size[1] * pixels.height_scale
         if is_transposed:  # only the displayed width changes
             height = stretch_width(height, 1 / aspect)
         else:
@@ -166,30 +222,49 @@ class RenderPlanner:
         return _size_with_shorter_side(width, height, shorter_side, round_to_nearest=self._options.through_jpeg)
 
     def _choose_pixel_aspect(self, declared: Fraction) -> Fraction:
-        aspect = choose_pixel_aspect(declared, square_pixels=self._options.square_pixels)
-        if not Fraction(1, MAX_PIXEL_ASPECT) <= aspect <= MAX_PIXEL_ASPECT:
+        """Return the ratio that the setting `square_pixels` corrects: the declared one, or 1."""
+        corrects = self._options.square_pixels
+        if corrects == "auto":
+            corrects = abs(declared - 1) > NEARLY_SQUARE_TOLERANCE
+        if corrects and not Fraction(1, MAX_PIXEL_ASPECT) <= declared <= MAX_PIXEL_ASPECT:
             raise MediaError(
                 f"{self._location}: the file declares a pixel aspect ratio of "
-                f"{aspect.numerator}:{aspect.denominator}, expected at most {MAX_PIXEL_ASPECT}:1",
+                f"{declared.numerator}:{declared.denominator}, expected at most {MAX_PIXEL_ASPECT}:1",
                 hints=[Hint("{square_pixels} ignores it", square_pixels=False)],
             )
-        return aspect
+        return declared if corrects else Fraction(1)
 
 
-def plan_draft(plan: RenderPlan, size: Size, final_shape: tuple[int, int]) -> RenderPlan | None:
-    """Return the plan for a frame that is resized afterward, or None if a draft would save nothing.
+def find_declared_field_order(stream: VideoStream) -> FieldOrder | None:
+    """Return the container's field order, for a codec whose frames cannot declare their own."""
+    context = stream.codec_context
+    if context.codec.canonical_name in CODECS_WITH_FIELD_FLAGS:
+        return None
+    return FIELD_ORDERS.get(getattr(context, "field_order", 0))  # PyAV has it since version 19
+
+
+def plan_draft(plan: RenderPlan, size: Size, stored_size: Size, final_shape: tuple[int, int]) -> RenderPlan | None:
+    """Return the plan for a frame that is resized afterward, or None if a draft would gain nothing.
 
     Args:
         size: The size that `plan` gives the frame, before rotation.
+        stored_size: The frame's size before that.
         final_shape: The height and width to which the displayed frame is resized.
     """
     is_transposed, _ = plan.orientation
     final_width, final_height = final_shape if is_transposed else final_shape[::-1]
-    width, height = min(size[0], DRAFT_SCALE * final_width), min(size[1], DRAFT_SCALE * final_height)
+    width = _choose_draft_side(size[0], stored_size[0], final_width)
+    height = _choose_draft_side(size[1], stored_size[1], final_height)
+    keeps_detail = width > size[0] or height > size[1]
     area = width * height / (size[0] * size[1])
-    if area == 1 or (area > MAX_SDR_DRAFT_AREA and not plan.maps_tones):
+    if not keeps_detail and (area == 1 or (area > MAX_SDR_DRAFT_AREA and not plan.maps_tones)):
         return None
     return plan._replace(size=(width, height), has_draft=False, is_draft=True)
+
+
+def _choose_draft_side(displayed: int, stored: int, final: int) -> int:
+    """If narrow pixels shrink a side that is then enlarged again, it is not shrunk in the first place."""
+    return min(max(displayed, stored) if displayed < final else displayed, DRAFT_SCALE * final)
 
 
 def get_cropped_size(decoded: VideoFrame, margins: Margins) -> Size:
@@ -201,20 +276,9 @@ def get_pixel_aspect(stream: VideoStream) -> Fraction:
     return ratio_to_fraction(stream.sample_aspect_ratio or stream.codec_context.sample_aspect_ratio or 1)
 
 
-def choose_pixel_aspect(declared: Fraction, *, square_pixels: bool | Literal["auto"]) -> Fraction:
-    """Return the ratio that the setting `square_pixels` corrects: the declared one, or 1."""
-    if square_pixels == "auto":
-        square_pixels = abs(declared - 1) > NEARLY_SQUARE_TOLERANCE
-    return declared if square_pixels else Fraction(1)
-
-
 def stretch_width(width: int, aspect: Fraction) -> int:
     """Return the width with square pixels, rounded as by FFmpeg's `scale=iw*sar:ih`."""
     return int(width * (aspect.numerator / aspect.denominator)) or width
-
-
-def has_chroma(format: VideoFormat | None) -> bool:
-    return format is not None and not format.is_rgb and len(format.components) >= 3
 
 
 def _follows_matrix_tag(options: ReadOptions) -> bool:

@@ -4,11 +4,13 @@ Tone mapping converts HDR (PQ and HLG, ITU-R BT.2100) to SDR (BT.709). PyAV is b
 the equivalent of this FFmpeg filter chain:
 
     zscale=t=linear:npl=WHITE,format=gbrpf32le,zscale=p=bt709,tonemap=CURVE:desat=0:peak=1000/WHITE,zscale=t=bt709
+
+SDR with wider primaries needs only `zscale=p=bt709`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from typing import Any, NamedTuple
 
@@ -17,6 +19,7 @@ import numpy.typing as npt
 from PIL import Image, ImageColor
 
 from ...messages import Hint, Message
+from ..checks.low_bit_depth import is_low_bit_depth
 from ..source import RGB, ReadOptions, SourceWarnings
 from .narrow_band import ColorModel, FfmpegInput, ValueBand
 
@@ -36,12 +39,18 @@ MOBIUS_KNEE = 0.3  # darker values are unchanged
 SDR_GAMMA = 2.4  # ITU-R BT.1886
 STRIP_ROWS = 32  # pixel rows that are tone-mapped at once, so that they fit in the CPU cache
 # Linear RGB to BT.709, by color primaries in ITU-T H.273.
-BT709, BT2020, DISPLAY_P3 = 1, 9, 12
+BT709, BT2020, DCI_P3, DISPLAY_P3 = 1, 9, 11, 12
 TO_BT709 = {
     BT709: np.eye(3),
     BT2020: [[1.660491, -0.587641, -0.072850], [-0.124550, 1.132900, -0.008349], [-0.018151, -0.100579, 1.118730]],
+    DCI_P3: [[1.157516, -0.154962, -0.002554], [-0.041500, 1.045568, -0.004068], [-0.018050, -0.078578, 1.096628]],
     DISPLAY_P3: [[1.224940, -0.224940, 0], [-0.042057, 1.042057, 0], [-0.019638, -0.078636, 1.098274]],
 }
+WIDE_PRIMARIES = (BT2020, DCI_P3, DISPLAY_P3)  # those of SD video are so close to BT.709 that players ignore them
+# The display's gamma by transfer characteristics, except for sRGB. Logarithmic curves are left to a colorist.
+SDR_GAMMAS = {**dict.fromkeys((1, 2, 6, 7, 14, 15), SDR_GAMMA), 4: 2.2, 5: 2.8, 8: 1.0, 17: 2.6}
+SRGB = 13
+GAMMA_TABLE_SIZE = 1 << 16
 
 
 class ColorTags(NamedTuple):
@@ -49,6 +58,14 @@ class ColorTags(NamedTuple):
 
     primaries: int = 2
     transfer: int = 2
+
+    @property
+    def is_hdr(self) -> bool:
+        return self.transfer in HDR_TRANSFERS
+
+    @property
+    def is_wide_sdr(self) -> bool:
+        return self.primaries in WIDE_PRIMARIES and (self.transfer in SDR_GAMMAS or self.transfer == SRGB)
 
 
 class Renderer:
@@ -58,11 +75,17 @@ class Renderer:
 
     Attributes:
         trusts_alpha: Whether the source is known to use its alpha channel. Otherwise, see `is_alpha_unused`.
+        matte: If the colors are premultiplied with alpha, the gray level that they were blended with.
+        check_bit_depth: Called for a 16-bit frame that uses 12 bits or fewer, unless `bit_depth` is set.
+        peak_16_bit: The largest value in the 16-bit frames so far.
     """
 
     def __init__(self, options: ReadOptions, warnings: SourceWarnings, ffmpeg_input: FfmpegInput | None = None) -> None:
         self.options = options
         self.trusts_alpha = False
+        self.matte: int | None = None
+        self.check_bit_depth: Callable[[], object] = lambda: None
+        self.peak_16_bit = 0
         self._warnings = warnings
         self._band = warnings.share_value_band(ValueBand(options.bit_depth or 16, ffmpeg_input))
 
@@ -83,6 +106,9 @@ class Renderer:
         peak = max(int(plane.max()) for plane in planes)
         bits = self.options.bit_depth
         if bits is None:
+            self.peak_16_bit = max(self.peak_16_bit, peak)
+            if is_low_bit_depth(self.peak_16_bit):
+                self.check_bit_depth()
             self._warnings.note_16_bit_peak(peak)
             return
         if peak >= 1 << bits:
@@ -93,15 +119,9 @@ class Renderer:
         for plane in planes:
             plane[...] = np.minimum(plane, (1 << bits) - 1) << (16 - bits)
 
-    def warn_about_transparency(self) -> None:
-        self._warnings.add(
-            "transparency (the alpha channel) is ignored, so transparent areas show their hidden color, often black",
-            hints=[Hint("{background} or another color fills them", background="white")],
-        )
-
     def render(self, pixels: npt.NDArray[Any], tags: ColorTags) -> RGB:
         """Convert RGB or RGBA, uint8 or uint16 (H, W, 3 or 4), to uint8 (H, W, 3)."""
-        if tags.transfer in HDR_TRANSFERS and self.options.tone_map:
+        if self.options.tone_map and (tags.is_hdr or tags.is_wide_sdr):
             rgb = tone_map(pixels[..., :3], tags, self.options.tone_map)
         else:
             rgb = _upper_byte(pixels[..., :3])
@@ -111,8 +131,6 @@ class Renderer:
         """Blend a frame over `background`, if there is one."""
         color = self.options.background
         if color is None:
-            if self.options.reports_lost_alpha and alpha.min() < MIN_OPAQUE_ALPHA and alpha.any():
-                self.warn_about_transparency()
             return rgb
         if color == "auto":
             if alpha.min() >= MIN_OPAQUE_ALPHA or (not self.trusts_alpha and is_alpha_unused(rgb, alpha)):
@@ -120,6 +138,10 @@ class Renderer:
             background = MIDDLE_GRAY
         else:
             background = ImageColor.getrgb(color)[:3]
+        if self.matte is not None:
+            transparency = (1 - alpha / np.float32(255))[..., None]
+            blended = rgb + transparency * (np.array(background, np.float32) - self.matte)
+            return np.asarray(np.rint(blended).clip(0, 255), np.uint8)
         # Blend at full size. Shrinking first would let hidden colors bleed into the edges, unless the frame is
         # premultiplied, which costs as much as blending.
         canvas = Image.new("RGB", alpha.shape[::-1], background)
@@ -133,7 +155,9 @@ def is_alpha_unused(rgb: RGB, alpha: npt.NDArray[np.uint8]) -> bool:
 
 
 def tone_map(pixels: npt.NDArray[Any], tags: ColorTags, curve: str) -> RGB:
-    """Tone-map full-range HDR RGB, uint8 or uint16 (H, W, 3). Unknown primaries count as BT.2020."""
+    """Map full-range RGB, uint8 or uint16 (H, W, 3), to BT.709. In HDR, unknown primaries count as BT.2020."""
+    if not tags.is_hdr:
+        return _convert_primaries(pixels, tags)
     white = WHITE_NITS[curve]
     to_linear = _nits(tags.transfer, np.iinfo(pixels.dtype).max) / white  # lookup table; 1 is SDR white
     to_bt709 = np.asarray(TO_BT709.get(tags.primaries, TO_BT709[BT2020]), np.float32)
@@ -146,6 +170,37 @@ def tone_map(pixels: npt.NDArray[Any], tags: ColorTags, curve: str) -> RGB:
         linear *= compress(brightest, PEAK_NITS / white) / brightest  # one gain per pixel preserves the hue
         rgb[rows] = np.rint(255 * linear.clip(0, 1) ** (1 / SDR_GAMMA)).transpose(1, 2, 0)
     return rgb
+
+
+def _convert_primaries(pixels: npt.NDArray[Any], tags: ColorTags) -> RGB:
+    """Convert SDR to the primaries of BT.709, and clip the colors beyond them. Grays stay as they are."""
+    to_linear = _get_sdr_curve(tags.transfer, np.iinfo(pixels.dtype).max)
+    to_level = _invert_sdr_curve(tags.transfer)
+    to_bt709 = np.asarray(TO_BT709[tags.primaries], np.float32)
+    rgb = np.empty(pixels.shape, np.uint8)
+    for top in range(0, len(pixels), STRIP_ROWS):
+        rows = slice(top, top + STRIP_ROWS)
+        linear = np.einsum("ij,jhw->ihw", to_bt709, to_linear.take(pixels[rows].transpose(2, 0, 1)))  # (3, rows, W)
+        indices = np.sqrt(linear.clip(0, 1)) * (GAMMA_TABLE_SIZE - 1)
+        rgb[rows] = to_level.take(indices.astype(np.uint16)).transpose(1, 2, 0)
+    return rgb
+
+
+@cache
+def _get_sdr_curve(transfer: int, max_value: int) -> Floats:
+    """Return the linear light of each code value, from 0 to 1."""
+    signal = np.linspace(0, 1, max_value + 1)
+    if transfer == SRGB:  # IEC 61966-2-1
+        return np.where(signal <= 0.04045, signal / 12.92, ((signal + 0.055) / 1.055) ** 2.4).astype(np.float32)
+    return np.asarray(signal ** SDR_GAMMAS[transfer], np.float32)
+
+
+@cache
+def _invert_sdr_curve(transfer: int) -> npt.NDArray[np.uint8]:
+    """Return the 8-bit levels for evenly spaced square roots of linear light, which resolve dark colors well."""
+    linear = np.linspace(0, 1, GAMMA_TABLE_SIZE) ** 2
+    levels = np.interp(linear, _get_sdr_curve(transfer, GAMMA_TABLE_SIZE - 1), np.linspace(0, 255, GAMMA_TABLE_SIZE))
+    return np.rint(levels).astype(np.uint8)
 
 
 def _upper_byte(samples: npt.NDArray[Any]) -> npt.NDArray[np.uint8]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from av.video.format import VideoFormat
 from av.video.frame import VideoFrame
 
 UNSPECIFIED = 2
@@ -35,6 +36,10 @@ class FrameTags(NamedTuple):
         frame.color_primaries, frame.color_trc = self.primaries, self.transfer
         if self.is_matrix_refused and frame.colorspace == UNSPECIFIED:  # otherwise, a filter has converted RGB to YUV
             frame.colorspace = self.matrix
+
+
+def has_chroma(format: VideoFormat | None) -> bool:
+    return format is not None and not format.is_rgb and len(format.components) >= 3
 
 
 def create_hiding_filter(*, hides_matrix: bool = False) -> tuple[str, str]:

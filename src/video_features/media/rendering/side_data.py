@@ -19,6 +19,7 @@ SIDE_DATA_TYPES = 64  # an upper bound: FFmpeg 8 has 32 types
 # Values of FFmpeg's AVStereo3DType. The other packings interleave the views, and have no seam.
 SIDE_BY_SIDE, TOP_BOTTOM, SIDE_BY_SIDE_QUINCUNX = 1, 2, 5
 RIGHT_VIEW_FIRST = 1  # AV_STEREO3D_FLAG_INVERT
+DOVI_HEADER = struct.Struct("=4xB5xB")  # `vdr_rpu_profile` and `bl_video_full_range_flag` of AVDOVIRpuDataHeader
 
 
 class StereoPacking(NamedTuple):
@@ -44,12 +45,25 @@ class StereoPacking(NamedTuple):
 class DisplayLayout(NamedTuple):
     orientation: Orientation
     stereo: StereoPacking | None
+    is_spherical: bool = False
 
 
 def read_display_layout(decoded: VideoFrame) -> DisplayLayout:
     """Return a frame's layout. What a container declares is on each frame, but H.264's packing only on keyframes."""
     side_data = read_side_data(decoded)
-    return DisplayLayout(_parse_orientation(side_data.get("DISPLAYMATRIX")), _parse_packing(side_data.get("STEREO3D")))
+    orientation, stereo = _parse_orientation(side_data.get("DISPLAYMATRIX")), _parse_packing(side_data.get("STEREO3D"))
+    return DisplayLayout(orientation, stereo, is_spherical=side_data.get("SPHERICAL") is not None)
+
+
+def has_ipt_colors(decoded: VideoFrame) -> bool:
+    """Return whether a frame's Dolby Vision metadata declares colors that only Dolby's transform makes right."""
+    metadata = read_side_data(decoded).get("DOVI_METADATA")
+    if metadata is None:
+        return False
+    content = bytes(metadata)
+    (header_offset,) = struct.unpack_from("N", content)
+    profile, is_full_range = DOVI_HEADER.unpack_from(content, header_offset)
+    return bool(profile == 0 and is_full_range)  # as in FFmpeg's `ff_dovi_guess_profile_hevc`
 
 
 def read_side_data(decoded: VideoFrame) -> Any:

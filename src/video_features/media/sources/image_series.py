@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import combinations, pairwise
-from statistics import median_low
+from statistics import median_high, median_low
 from typing import NamedTuple
 
 NUMBER_FIELD = re.compile(r"%(\d{0,2})d")
@@ -23,6 +23,16 @@ SECOND_AND_FRAME = re.compile(r"(t|frame_?|img_?)?(\d{1,4}|[1-9]\d+)\.%(02)?d\.\
 MAX_CAMERA_DIGITS = 2  # in a name with two numbers, such as cam1_0042.jpg, a camera number has at most this many digits
 MAX_LISTED_SAMPLES = 5  # a WebDataset shard has thousands of samples
 MAX_COMPARED_SERIES = 100
+LAST_OF_TIME_UNITS = {
+    23,
+    24,
+    25,
+    28,
+    29,
+    30,
+    31,
+    59,
+}  # the last hour of a day, frame of a second, day of a month, or second
 # Matches dates and times in file names, whose short numbers must not be mistaken for camera numbers.
 DATE_OR_TIME = re.compile(
     r"""(?<!\d)(
@@ -76,6 +86,24 @@ def find_consecutive_series(names: Sequence[str]) -> tuple[str, int] | None:
     if any(name != template % number for number, name in enumerate(names, first_number)):
         return None
     return template, first_number
+
+
+def number_frames_around_holes(names: Sequence[str]) -> list[int] | None:
+    """If the names count up in steps of 1, but some numbers are missing, return each name's number, counted from 0.
+
+    Returns None for all other names, such as a regular stride, or times whose last digits start again at 00.
+    """
+    matches = [match for match in map(LAST_NUMBER.fullmatch, names) if match is not None]
+    if len(matches) < max(2, len(names)) or len({match[1] for match in matches}) > 1:
+        return None
+    numbers = [int(match[2]) for match in matches]
+    steps = [later - earlier for earlier, later in pairwise(numbers)]
+    if min(steps) < 1 or max(steps) == 1 or median_high(steps) > 1:
+        return None
+    has_carry = any(earlier % 100 in LAST_OF_TIME_UNITS and later % 100 <= 1 for earlier, later in pairwise(numbers))
+    if has_carry and all(number % 100 < 60 for number in numbers):
+        return None
+    return [number - numbers[0] for number in numbers]
 
 
 def find_overlapping_series(names: Sequence[str]) -> list[str]:

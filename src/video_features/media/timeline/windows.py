@@ -10,9 +10,10 @@ from typing import Literal, get_args
 
 from .frame_rates import round_half_away
 
-Tail = Literal["drop", "pad", "cycle"]
+Tail = Literal["auto", "drop", "pad", "cycle"]
 AudioTail = Literal["drop", "pad", "shift", "all"]
 TAILS: tuple[str, ...] = get_args(Tail)
+MAX_DROPPED_SHARE = Fraction(1, 5)  # of a video, with tail="auto"
 
 
 @dataclass(frozen=True)
@@ -23,12 +24,14 @@ class Window:
         windows          0 1 2 3
                                3 4 5 6
                                      6 7 8 8        only with tail="pad"
+                                   5 6 7 8          only with tail="auto"
 
     Attributes:
         size: Items per window, at least 1.
         step: Items from the start of one window to the start of the next, at least 1.
         tail: What to do with the items after the last full window: "drop" them, "pad" them by repeating the last
-            item, or "cycle" through them (see `cycled`).
+            item, or "cycle" through them (see `cycled`). "auto" drops them, unless they are more than a fifth of
+            all items. It then adds a window that ends with the last item.
         spare: The number of items at the end of each window that the model ignores. A video that is shorter than one
             window by at most this many items still yields one window.
     """
@@ -41,6 +44,20 @@ class Window:
     def __post_init__(self) -> None:
         if self.size < 1 or self.step < 1 or self.tail not in TAILS:
             raise ValueError(f"expected size and step of at least 1 and a tail of {' or '.join(TAILS)}, found {self}")
+
+    @property
+    def repeats_items(self) -> bool:
+        """Whether the last window is filled with repeated items, so that one item is enough for a window."""
+        return self.tail in ("pad", "cycle")
+
+    def adds_final_window(self, items: int) -> bool:
+        """Return whether tail="auto" adds a window. It does not if the step leaves gaps, which are intended."""
+        if self.tail != "auto" or items < self.size or self.step > self.size:
+            return False
+        return (items - self.size) % self.step > MAX_DROPPED_SHARE * self._count_frames(items)
+
+    def _count_frames(self, items: int) -> int:
+        return items
 
     def holds(self, item: int) -> bool:
         """Whether the item at this index lies in a window, and not in a gap between windows."""
@@ -59,7 +76,7 @@ class Window:
         # The items that lie in a full window, or in the gap after one. Any item after them starts a padded window.
         covered = max((full - 1) * self.step + self.size, full * self.step) if full else 0
         has_padded_window = self.tail == "pad" and items > covered
-        return full + 1 if has_padded_window else full
+        return full + 1 if has_padded_window or self.adds_final_window(items) else full
 
     def cycled(self, items: int) -> int:
         """Return how many of the last items `tail="cycle"` repeats to fill a last window; 0 for none.
@@ -71,6 +88,13 @@ class Window:
         if self.tail != "cycle" or is_rest_negligible:
             return 0
         return max(0, items - self.rows(items) * self.step)
+
+
+class FlowWindow(Window):
+    """A window over flow fields. They are one fewer than the frames, but must give the same clips."""
+
+    def _count_frames(self, items: int) -> int:
+        return items + 1
 
 
 @dataclass(frozen=True)

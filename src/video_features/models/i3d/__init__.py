@@ -32,11 +32,12 @@ from ...extraction.layers.selection import ModelStructure, OutputSelection
 from ...extraction.preprocessing.image_transform import normalize_pixels
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...extraction.stream import flatten_streams
+from ...media.timeline.windows import FlowWindow
 from ...messages import Hint, Message, Setting, join_messages
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import Bounds, setting
 from ...settings.trained_settings import TrainedRateSettings
-from ...settings.visual_settings import check_crop_size
+from ...settings.visual_settings import AUTO_TAIL_HELP, check_crop_size
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, disk_cached, read_checkpoint, select_weights
 from ...weights.resolve import resolve_weights
 from ...weights.selection import LoadOptions
@@ -160,11 +161,12 @@ class I3DSettings(TrainedRateSettings):
         64, f"Frames per clip, at least {MIN_FRAMES}. Each clip spans one more, for its flow.", metavar="N"
     )
     step_size: int = setting(64, "Stride between consecutive clips, in frames.", metavar="N")
-    tail: Literal["drop", "pad", "cycle"] = setting(  # type: ignore[assignment]
-        "drop",
+    tail: Literal["auto", "drop", "pad", "cycle"] = setting(  # type: ignore[assignment]
+        "auto",
         "Frames left over after the last full clip: discard them (drop), or fill one more clip by repeating the last "
         "frame (pad) or by looping the leftover frames (cycle). If you choose cycle, leftovers shorter than a fifth "
-        "of a clip are dropped. An extra output array, padded_frames, counts the repeated frames in each clip.",
+        "of a clip are dropped. An extra output array, padded_frames, counts the repeated frames in each clip. "
+        f"{AUTO_TAIL_HELP}",
         changes_model=False,
     )
 
@@ -292,6 +294,7 @@ class I3D(ClipModel):
             model="i3d_flow",
             weights=select_weights(self.files.get("flow"), self.weights["i3d_flow"]),
             weights_setting="weights.flow",
+            window=FlowWindow(self.settings.stack_size, self.settings.step_size, self.settings.tail),
             build_model=partial(self.build_model, channels=2),
             preprocess=partial(
                 preprocess, crops=self.settings.crops, size=preprocess_rgb.with_settings(self.settings).output_size
@@ -353,7 +356,7 @@ def get_rgb_window(settings: I3DSettings) -> Window:
     if is_rgb_only and settings.first_clip:
         return Window(settings.stack_size, settings.step_size, settings.tail)
     # Without flow, a video of exactly `stack_size` frames still yields one clip, although it lacks the extra frame.
-    spare = 1 if is_rgb_only and settings.tail == "drop" else 0
+    spare = 1 if is_rgb_only and settings.tail in ("auto", "drop") else 0
     return Window(settings.stack_size + 1, settings.step_size, settings.tail, spare)
 
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import cv2
 import numpy as np
 import numpy.typing as npt
+from numpy.lib.stride_tricks import sliding_window_view
 
 from ...media import RGB
 
@@ -30,6 +31,8 @@ MIN_FLAT_SHARE = 0.8  # of a bar's pixels; the rest may be subtitles or a logo
 MIN_EDGE_SHARE = 0.6  # of a bar's length, along which its flat level must end at one straight line
 MIN_SHARE_WITHIN_FLAT_BARS = 0.25  # of the frame. A phone's video in 16:9 has more; a title on a plain background less
 MAX_BACKGROUND_SHARE = 0.5  # of the image between flat bars may have their level. More is the background of a slide
+MIN_TEXT_LEVELS = 40  # text differs from its background by more, and compression noise by less
+MIN_TEXT_SHARE = 0.001  # of the pixels in the margins of a slide
 MAX_ASPECT_RATIO = 8  # a more elongated image is squeezed to this ratio, to limit its number of pixels
 EDGE_LINES = 2  # scaling and compression smear the edge of a bar over this many lines
 REBLUR_SIGMA = 1.25  # the blur with which sharpness is measured, in pixels: 0.5% of `SHORTER_SIDE`
@@ -40,6 +43,8 @@ TILE_SIDE = 25  # pixels; sharpness is measured in tiles of about this size
 # A tile's weight is its gradient energy, up to this quantile of all tiles. So text weighs no more than other detail.
 MAX_WEIGHT_QUANTILE = 0.6
 MIN_DETAIL_ENERGY = 2.0  # the limit is at least this, so that a little detail outweighs much blank sky or wall
+# A sharp subject fills a region of this many tiles: half of the frame's height. Subtitles and logos are lower.
+SUBJECT_ROWS, SUBJECT_COLUMNS = 5, 3
 
 
 class ActiveArea(NamedTuple):
@@ -171,7 +176,9 @@ def _find_flat_bars(gray: Gray) -> Margins | None:
     if level <= MAX_BLACK_LEVEL:
         return None
     deviation = cv2.absdiff(gray, np.full_like(gray, level))
-    top, bottom, left, right = _find_margins(deviation > MAX_BLACK_LEVEL)
+    top, bottom, left, right = found = _find_margins(deviation > MAX_BLACK_LEVEL)
+    if _is_slide(deviation, found):
+        return None
     if not _are_flat_bars(deviation, top, bottom):
         top = bottom = 0
     if not _are_flat_bars(deviation.T, left, right):
@@ -182,6 +189,17 @@ def _find_flat_bars(gray: Gray) -> Margins | None:
         return None
     is_background = (inside <= FLAT_LEVELS).mean() > MAX_BACKGROUND_SHARE
     return None if is_background else margins
+
+
+def _is_slide(deviation: Gray, margins: Margins) -> bool:
+    """Return whether an image has margins on all four sides, and text in them."""
+    if min(margins) <= EDGE_LINES:
+        return False
+    is_text = deviation > MIN_TEXT_LEVELS
+    top, bottom, left, right = (thickness - EDGE_LINES for thickness in margins)
+    height, width = deviation.shape
+    is_text[top : height - bottom, left : width - right] = False
+    return bool(is_text.sum() > MIN_TEXT_SHARE * (deviation.size - margins.crop(deviation).size))
 
 
 def _are_flat_bars(deviation: Gray, first: int, last: int) -> bool:
@@ -233,7 +251,8 @@ def _measure_sharpness(image: Floats) -> float:
 
     Unlike the variance of the Laplacian, this ratio does not depend on contrast or on the number of edges. For edges
     with a Gaussian profile of width σ, it is 1 − σ / √(σ² + REBLUR_SIGMA²). The result is a weighted median of the
-    tiles' ratios, because one line of sharp text has more energy than all the rest of a blurry frame.
+    tiles' ratios, because one line of sharp text has more energy than all the rest of a blurry frame. If a region is
+    sharper throughout, as a subject before a blurred background is, that region's ratio counts instead.
     """
     gradients = _compute_gradients(image)
     # Over the whole image, g · blur(blur(g)) sums to the energy of blur(g). Unlike blur(g)², it is 0 wherever g is 0,
@@ -245,10 +264,19 @@ def _measure_sharpness(image: Floats) -> float:
     if not has_energy.any():
         return 0.0
     max_weight = max(float(np.quantile(energy, MAX_WEIGHT_QUANTILE)), MIN_DETAIL_ENERGY)
-    ratios = 1 - remaining[has_energy] / energy[has_energy]
-    ratio = _compute_weighted_median(ratios, np.minimum(energy[has_energy], max_weight))
+    ratios = 1 - np.divide(remaining, energy, out=np.ones_like(energy), where=has_energy)
+    ratio = _compute_weighted_median(ratios[has_energy], np.minimum(energy[has_energy], max_weight))
+    ratio = max(ratio, _measure_sharpest_region(np.where(energy >= MIN_DETAIL_ENERGY, ratios, 0)))
     mean_energy = float(energy.mean())
     return min(max(ratio, 0.0), 1.0) * mean_energy / (mean_energy + NOISE_ENERGY)
+
+
+def _measure_sharpest_region(ratios: Floats) -> float:
+    """Return the ratio of the best region, given those of the tiles. A region is as sharp as its blurriest row."""
+    if ratios.shape[0] < SUBJECT_ROWS or ratios.shape[1] < SUBJECT_COLUMNS:
+        return 0.0
+    regions = sliding_window_view(ratios, (SUBJECT_ROWS, SUBJECT_COLUMNS))
+    return float(np.median(regions, axis=-1).min(axis=-1).max())
 
 
 def _compute_gradients(image: Floats) -> list[Floats]:
@@ -257,10 +285,10 @@ def _compute_gradients(image: Floats) -> list[Floats]:
 
 
 def _average_tiles(values: Floats) -> Floats:
-    """(H, W) → (tiles,)."""
+    """(H, W) → (rows of tiles, columns of tiles)."""
     rows, columns = (max(1, round(side / TILE_SIDE)) for side in values.shape)
     means: Floats = cv2.resize(values, (columns, rows), interpolation=cv2.INTER_AREA)
-    return means.ravel()
+    return means
 
 
 def _compute_weighted_median(values: Floats, weights: Floats) -> float:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from fractions import Fraction
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
@@ -42,6 +43,7 @@ from ...settings.shared import SAMPLING_GROUPS, list_settings
 from ...weights import Weights
 from ...weights.resolve import find_packaged_file
 from ..base import ModelFamily
+from .high_rates import SteppedWindows, choose_step
 
 if TYPE_CHECKING:
     from torch import nn
@@ -134,19 +136,32 @@ class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class ShotStream(Stream):
-    shrink_yuv: bool = False
+    settings: Settings
+    stepped: SteppedWindows | None = None  # for one video with a high frame rate
+
+    def for_frame_rate(self, fps: Fraction) -> Stream:
+        step = choose_step(fps)
+        if step == 1 or self.settings.as_stored:
+            return self
+        stepped = SteppedWindows(step, self.settings.window_frames, MARGIN, self.settings.threshold)
+        join = partial(ShotAssembler, self.settings, stepped)
+        return replace(self, stepped=stepped, window=stepped.window, collate=stepped.collate, join=join)
 
     def preprocess_frame(self, frame: Frame) -> RGB:
-        frame = frame.draft((HEIGHT, WIDTH))
-        small = shrink_to_rgb(frame, WIDTH, HEIGHT) if self.shrink_yuv else None
-        return self.preprocess(frame.rgb) if small is None else small
+        draft = frame.draft((HEIGHT, WIDTH))
+        small = shrink_to_rgb(draft, WIDTH, HEIGHT) if self.settings.shrink_yuv else None
+        if small is None:
+            small = self.preprocess(draft.rgb)
+        if self.stepped is not None:
+            self.stepped.thumbnails[frame.seconds] = small
+        return small
 
     def get_margin(self) -> int:
-        return MARGIN
+        return MARGIN if self.stepped is None else self.stepped.margin
 
 
 class ShotStreamFields(StreamFields):
-    shrink_yuv: bool
+    settings: Settings
 
 
 class Shots(ModelFamily):
@@ -175,7 +190,7 @@ class Shots(ModelFamily):
         size = self.settings.window_frames
         return {
             **super().get_stream_fields(),
-            "shrink_yuv": self.settings.shrink_yuv,
+            "settings": self.settings,
             "window": Window(size, size - 2 * MARGIN, "pad"),
             "steps": TimeSteps(frames=1),
             "collate": np.stack,
@@ -218,16 +233,20 @@ class ShotAssembler:
             above the default, because too many frames would be buffered while waiting for their scores.
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, stepped: SteppedWindows | None = None) -> None:
         self._settings = settings
+        self._stepped = stepped
         self._frames: list[FrameScores] = []
         tracker = ShotTracker(self._frames, settings.threshold, drop_transitions=settings.transitions == "drop")
         looks_far_ahead = settings.min_seconds or settings.max_seconds or settings.window_frames > AUTHORS_WINDOW
         self.tracker = None if looks_far_ahead else tracker
 
     def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
-        frames = zip(output.steps[MARGIN:-MARGIN], output.value[MARGIN:].tolist(), strict=False)
-        self._frames += (FrameScores(span.seconds, span.end_seconds, *scores) for span, scores in frames)
+        if self._stepped is None:
+            frames = zip(output.steps[MARGIN:-MARGIN], output.value[MARGIN:].tolist(), strict=False)
+            self._frames += (FrameScores(span.seconds, span.end_seconds, *scores) for span, scores in frames)
+        else:
+            self._frames += self._stepped.spread_scores(output.steps, output.value)
         # Normally nothing is returned until `finish`. An output with NaN or infinity is returned, so that the caller
         # reports an error for the video. Otherwise NaN would silently count as "no cut".
         return iter(() if np.isfinite(output.value).all() else [output])

@@ -28,7 +28,7 @@ from ...extraction.preprocessing.array_ops import repeat_last
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
 from ...settings import ClipSettings, ResizeSettings, setting
-from ...settings.visual_settings import check_crop_size
+from ...settings.visual_settings import auto_tail_setting, check_crop_size
 from ...weights import Weights
 from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
@@ -167,6 +167,7 @@ class SlowFastFamily(ClipModel):
         step_size: int | None = setting(
             None, "Stride between consecutive clips, in frames.  [default: 64, or 128 for the 16x8 model]", metavar="N"
         )
+        tail: Literal["auto", "drop", "pad"] = auto_tail_setting()  # type: ignore[assignment]
         preprocessing: Literal["pytorchvideo", "hero"] = setting(
             "pytorchvideo",
             "How frames are sampled and resized: pytorchvideo (256 × 256 pixels, the authors' evaluation setup), or "

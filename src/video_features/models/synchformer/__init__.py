@@ -13,14 +13,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.layers.selection import ModelStructure
 from ...messages import Hint, Message
 from ...settings import ClipSettings, ResizeSettings, setting
-from ...settings.visual_settings import check_crop_size
+from ...settings.visual_settings import auto_tail_setting, check_crop_size
 from ...weights import Weights
 from ..base import ClipModel
 
@@ -84,6 +84,7 @@ class Synchformer(ClipModel):
         )
         stack_size: int = setting(FRAMES, f"Frames per clip, always {FRAMES}.", metavar="N")
         step_size: int = setting(8, "Stride between consecutive clips, in frames.", metavar="N")
+        tail: Literal["auto", "drop", "pad"] = auto_tail_setting()  # type: ignore[assignment]
 
         def __post_init__(self) -> None:
             super().__post_init__()

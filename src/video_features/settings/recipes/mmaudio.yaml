@@ -10,6 +10,7 @@ clip:
   colours: tagged
 synchformer:
   extraction_fps: 25
+  tail: drop
   as_stored: true
   colours: tagged
 files:

@@ -7,6 +7,7 @@ videomae_v2:
   frame_step: null  # every frame
   mean: 0
   std: 1
+  tail: drop
   as_stored: true
   colours: tagged
 files:

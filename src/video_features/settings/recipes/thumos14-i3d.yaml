@@ -7,6 +7,7 @@ i3d:
   epsilon: 0.001
   flow_type: tvl1
   frame_step: null  # every frame
+  tail: drop
   as_stored: true
   colours: bt601
 files:

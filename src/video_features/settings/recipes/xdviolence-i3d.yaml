@@ -6,6 +6,7 @@ i3d:
   stack_size: 16
   step_size: 16
   crops: 5
+  tail: drop
   as_stored: true
   colours: bt601
 vggish:

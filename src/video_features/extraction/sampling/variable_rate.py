@@ -1,0 +1,78 @@
+"""Detects a variable frame rate, at which every Nth frame is no fixed rate.
+
+jitter      |  |  | |   |  |  |  |  |  |      each second has about the same number of frames
+variable    ||||||||||               |   |
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from fractions import Fraction
+from itertools import pairwise
+from weakref import WeakKeyDictionary
+
+import numpy as np
+import numpy.typing as npt
+
+from ..._utils.logs import log_and_ignore
+from ...errors import MediaError
+from ...media import FrameTrack
+from ...media.containers.container import MP4, get_time_base
+from ...media.formats.stills import ImageFolder
+from ...media.timeline.timestamps import FrameTimes, GapFinder
+from ...media.video.video_track import VideoFileTrack
+from .timeline import get_timeline
+
+log = logging.getLogger(__name__)
+
+# By how much a second's worth of frames may last longer or shorter. A phone's jitter and a dropped frame stay below it.
+MAX_DEVIATION = 1 / 8
+
+_verdicts: WeakKeyDictionary[FrameTrack, bool] = WeakKeyDictionary()
+
+
+def has_variable_rate(track: FrameTrack, read_frame_times: Callable[[], FrameTimes]) -> bool:
+    """Return whether the rate varies, apart from lost frames. The first call may scan the file, except for an MP4."""
+    if track not in _verdicts:
+        _verdicts[track] = False
+        if not _is_known_to_be_constant(track):
+            with log_and_ignore(MediaError, log, "Cannot read the frame times"):  # decoding reports the error
+                times = get_timeline(track, read_frame_times).times
+                _verdicts[track] = _varies(_measure_intervals(track, times), track.fps)
+    return _verdicts[track]
+
+
+def _is_known_to_be_constant(track: FrameTrack) -> bool:
+    if not isinstance(track, VideoFileTrack):
+        return track.has_constant_rate or isinstance(track, ImageFolder)  # missing images are lost frames
+    entries = track.stream.index_entries
+    if track.container.format != MP4 or len(entries) < max(1, track.stream.frames) or not track.stream.frames:
+        return False
+    ticks = np.array([entry.timestamp for entry in entries if not entry.is_discard])
+    return not _varies(np.diff(ticks) * float(get_time_base(track.stream)), track.fps)
+
+
+def _measure_intervals(track: FrameTrack, times: FrameTimes) -> npt.NDArray[np.float64]:
+    """Return the seconds between consecutive frames, except across lost frames and gaps in the recording."""
+    starts = times.edges[:-1]
+    is_intact = np.ones(max(0, len(starts) - 1), bool)
+    if isinstance(track, VideoFileTrack):
+        holes = [(lost.start, lost.end) for lost in track.container.warnings.list_lost_ranges(track.kind)]
+        if track.has_gap is not None:
+            ranges = times.continuous_ranges(GapFinder(track.fps, track.has_gap))
+            holes += [(before[1], after[0]) for before, after in pairwise(ranges)]
+        for start, end in holes:
+            middle = float(start + end) / 2
+            is_intact &= (starts[1:] <= middle) | (starts[:-1] > middle)
+    return np.diff(starts)[is_intact]
+
+
+def _varies(intervals: npt.NDArray[np.float64], fps: Fraction) -> bool:
+    """Return whether any second's worth of frames lasts unlike the others, or unlike the average rate implies."""
+    count = min(max(1, round(fps)), len(intervals))
+    if not count:
+        return False
+    ends = np.concatenate([[0], np.cumsum(intervals)])
+    durations = ends[count:] - ends[:-count]
+    return bool(np.abs(durations * float(fps) / count - 1).max() > MAX_DEVIATION)

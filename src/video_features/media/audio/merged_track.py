@@ -1,0 +1,128 @@
+"""Reads several mono streams as the channels of one recording, as cameras store their microphones in MXF and MOV."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from fractions import Fraction
+from typing import TYPE_CHECKING, cast
+
+import numpy as np
+import numpy.typing as npt
+
+from ...errors import MediaError
+from ...messages import Hint
+from ..checks.skipped_bytes import SkippedBytes
+from ..containers.container import Container, get_same_stream
+from ..source import AudioChunk, ReadOptions
+from .audio_track import MIN_CHUNK_SECONDS, AudioFileTrack
+
+if TYPE_CHECKING:
+    from av.audio.stream import AudioStream
+    from av.packet import Packet
+    from av.stream import Stream
+
+# Muxers keep their streams within this distance. A stream that lags further has paused or ended.
+MAX_LAG_SECONDS = 10
+
+
+class MergedAudioTrack(AudioFileTrack):
+    """Has one channel for `stream`, and one for each of `options.merged_streams`. All have the same sample rate."""
+
+    def __init__(self, container: Container, stream: AudioStream, options: ReadOptions) -> None:
+        super().__init__(container, stream, options)
+        others = [cast("AudioStream", container.handle.streams[index]) for index in options.merged_streams]
+        single = replace(options, merged_streams=())
+        self._channels = {one.index: _Channel(AudioFileTrack(container, one, single)) for one in (stream, *others)}
+        # Another track of the same pass may decode one of these streams too, so they need their own decoders.
+        with container.probe() as handle:
+            for channel in self._channels.values():
+                channel.track.decoder = get_same_stream(handle, channel.track.stream).codec_context
+        self.channels = len(self._channels)
+        self.layout = f"{self.channels} channels"
+        self._position: int | None = None  # of the next sample, where sample 0 is at 0 s
+
+    def decode(self, packet: Packet[Stream]) -> Iterator[AudioChunk]:
+        channel = self._channels[packet.stream_index]
+        channel.extend(channel.track.decode(packet))
+        stops = [one.stop for one in self._channels.values() if one.stop is not None]
+        if stops:
+            overdue = max(stops) - MAX_LAG_SECONDS * self.rate
+            has_all_streams = len(stops) == self.channels
+            yield from self._take_until(max(overdue, min(stops)) if has_all_streams else overdue)
+
+    def finish(self, file_end: Fraction) -> Iterator[AudioChunk]:
+        errors = []
+        for channel in self._channels.values():
+            try:
+                channel.extend(channel.track.finish(file_end))
+            except MediaError as error:
+                errors.append(error)
+        stops = [channel.stop for channel in self._channels.values() if channel.stop is not None]
+        if stops:
+            yield from self._take_until(max(stops), is_last=True)
+        if errors:
+            raise errors[0]
+
+    def flush_after_error(self, error: Exception) -> Iterator[AudioChunk]:
+        for channel in self._channels.values():
+            channel.extend(channel.track.flush_after_error(error))
+        return iter(())
+
+    def note_skipped_bytes(self, skipped: SkippedBytes) -> None:
+        self._channels[self.stream.index].track.note_skipped_bytes(skipped)
+
+    def list_final_warnings(self) -> list[str]:
+        return [warning for channel in self._channels.values() for warning in channel.track.list_final_warnings()]
+
+    def close(self) -> None:
+        super().close()
+        for channel in self._channels.values():
+            channel.track.close()
+
+    def _take_until(self, stop: int, *, is_last: bool = False) -> Iterator[AudioChunk]:
+        """Yield the samples before `stop`, in chunks of the usual length."""
+        length = round(MIN_CHUNK_SECONDS * self.rate)
+        first = self._position
+        if first is None:
+            first = min(channel.pieces[0][0] for channel in self._channels.values() if channel.pieces)
+        while stop - first >= (1 if is_last else length):
+            self._position = end = min(stop, first + length)
+            waveform = np.stack([channel.take(first, end) for channel in self._channels.values()], axis=1)
+            times = Fraction(first, self.rate), Fraction(end, self.rate)
+            yield AudioChunk(*times, self.rate, waveform=waveform, layout=self.layout, warnings=self.container.warnings)
+            first = end
+
+
+class _Channel:
+    """The decoded samples of one stream, which wait for those of the other streams."""
+
+    def __init__(self, track: AudioFileTrack) -> None:
+        self.track = track
+        self.pieces: deque[tuple[int, npt.NDArray[np.float32]]] = deque()  # (index of the first sample, samples)
+        self.stop: int | None = None  # the end of the decoded samples
+
+    def extend(self, chunks: Iterable[AudioChunk]) -> None:
+        for chunk in chunks:
+            if chunk.rate != self.track.rate:
+                raise MediaError(
+                    f"{self.track.container.location}: one of its mono streams changes the sample rate",
+                    hints=[Hint("{audio_stream} selects a single stream")],
+                )
+            first = round(chunk.seconds * chunk.rate) if self.stop is None else self.stop  # chunks have no gaps
+            self.pieces.append((first, chunk.waveform.mean(axis=1)))
+            self.stop = first + len(chunk.waveform)
+
+    def take(self, first: int, stop: int) -> npt.NDArray[np.float32]:
+        """Return the samples [first, stop), with silence where the stream has none, and forget the earlier ones."""
+        taken = np.zeros(stop - first, np.float32)
+        while self.pieces:
+            start, samples = self.pieces[0]
+            since, until = max(first, start), min(stop, start + len(samples))
+            if since < until:
+                taken[since - first : until - first] = samples[since - start : until - start]
+            if start + len(samples) > stop:
+                break
+            self.pieces.popleft()
+        return taken

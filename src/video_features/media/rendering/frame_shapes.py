@@ -1,0 +1,55 @@
+"""Finds the true shape of frames that hold half of an image: one view of stereo video, or one field of HEVC.
+
+No tag says whether two stereo views have their full size, or are squeezed into the size of one. Muxers also disagree on
+whether the display size describes one view or both. So the shape of the view decides:
+
+    frame    view    true shape
+    32:9     16:9    16:9          side by side, at full size
+    16:9      8:9    16:9          side by side, at half the width
+    16:9     32:9    16:9          stacked, at half the height
+"""
+
+from __future__ import annotations
+
+from fractions import Fraction
+from typing import NamedTuple
+
+MIN_USUAL_SHAPE, MAX_USUAL_SHAPE = 1.3, 2.45  # width over height, from 4:3 to CinemaScope
+OTHER_USUAL_SHAPES = (1, 3 / 4)
+SHAPE_TOLERANCE = 0.02
+# The pixels of interlaced formats are at least 8:9, and half of any is less than this.
+MIN_FRAME_PIXEL_ASPECT = Fraction(4, 5)
+
+
+class PixelShape(NamedTuple):
+    """How to stretch stored pixels: the width by `aspect`, and the height by `height_scale`."""
+
+    aspect: Fraction
+    height_scale: int = 1
+
+    @property
+    def overall_aspect(self) -> Fraction:
+        return self.aspect / self.height_scale
+
+
+def correct_field(aspect: Fraction) -> PixelShape:
+    """Return the shape of a field's pixels. HEVC declares that of the whole frame, unless someone has corrected it."""
+    return PixelShape(aspect if aspect >= MIN_FRAME_PIXEL_ASPECT else 2 * aspect, height_scale=2)
+
+
+def correct_stereo_view(pixels: PixelShape, width: int, height: int) -> PixelShape:
+    """Stretch a view of this stored size by a factor of two, if that turns an unusual shape into a usual one."""
+    shape = float(pixels.overall_aspect * width / height)
+    if _is_landscape(shape) or any(abs(shape / usual - 1) < SHAPE_TOLERANCE for usual in OTHER_USUAL_SHAPES):
+        return pixels
+    if _is_landscape(2 * shape):
+        return pixels._replace(aspect=2 * pixels.aspect)
+    if not _is_landscape(shape / 2):
+        return pixels
+    if pixels.aspect / 2 >= MIN_FRAME_PIXEL_ASPECT:
+        return pixels._replace(aspect=pixels.aspect / 2)
+    return pixels._replace(height_scale=2 * pixels.height_scale)
+
+
+def _is_landscape(shape: float) -> bool:
+    return MIN_USUAL_SHAPE <= shape <= MAX_USUAL_SHAPE
