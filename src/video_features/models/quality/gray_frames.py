@@ -177,13 +177,14 @@ def _find_flat_bars(gray: Gray) -> Margins | None:
         return None
     deviation = cv2.absdiff(gray, np.full_like(gray, level))
     top, bottom, left, right = found = _find_margins(deviation > MAX_BLACK_LEVEL)
-    if _is_slide(deviation, found):
-        return None
     if not _are_flat_bars(deviation, top, bottom):
         top = bottom = 0
     if not _are_flat_bars(deviation.T, left, right):
         left = right = 0
     margins = Margins(top, bottom, left, right)
+    # Margins on all four sides are those of a slide if it has text, either in them or between them and its image.
+    if min(found) > EDGE_LINES and (margins != found or _has_text_in_margins(deviation, found)):
+        return None
     inside = margins.crop(deviation)
     if not any(margins) or inside.size < MIN_SHARE_WITHIN_FLAT_BARS * gray.size:
         return None
@@ -191,10 +192,7 @@ def _find_flat_bars(gray: Gray) -> Margins | None:
     return None if is_background else margins
 
 
-def _is_slide(deviation: Gray, margins: Margins) -> bool:
-    """Return whether an image has margins on all four sides, and text in them."""
-    if min(margins) <= EDGE_LINES:
-        return False
+def _has_text_in_margins(deviation: Gray, margins: Margins) -> bool:
     is_text = deviation > MIN_TEXT_LEVELS
     top, bottom, left, right = (thickness - EDGE_LINES for thickness in margins)
     height, width = deviation.shape
