@@ -14,6 +14,7 @@ import logging
 import os
 import random
 import tempfile
+import weakref
 from collections.abc import Iterable, Mapping, MutableMapping
 from contextlib import ExitStack
 from dataclasses import fields, replace
@@ -43,6 +44,7 @@ from .runner.job import print_arrays
 from .runner.notices import describe_idle_tensor_cores
 from .runner.resume.bare_arrays import find_other_clip_count
 from .runner.resume.reencoded_outputs import REENCODING_SETTINGS
+from .runner.uncorrected_inputs import UncorrectedInputs
 from .runtimes.base import Array
 from .runtimes.devices import choose_available_device
 from .settings import reference_config
@@ -186,6 +188,8 @@ class BaseExtractor:
         self._own_settings = _read_own_settings(self.feature_type, args)
         self._loaded_settings: dict[str, Any] | None = None
         self.name2module = self.load_model()
+        self._uncorrected = UncorrectedInputs()
+        weakref.finalize(self, self._uncorrected.warn)  # these programs have no other end of a run
 
     def load_model(self, device: None = None) -> dict[str, Extractor]:
         """Load the model if its settings have changed, and return `{"model": extractor}`, with `load`'s extractor."""
@@ -221,6 +225,7 @@ class BaseExtractor:
         arrays: dict[str, Array]
         try:
             features = self._extractor.extract(video_path, source_fps=self.source_fps)
+            self._uncorrected.add(str(video_path), features)
             arrays = {key: np.array(features.select(key).embeddings, self._dtype) for key in features.values}
             if self._timing_keys:
                 arrays["fps"] = np.array(features.fps)

@@ -128,10 +128,18 @@ def test_tone_mapping_leaves_sdr_as_it_is():
     assert plain.read_bytes() == mapped.read_bytes()
 
 
-@pytest.mark.parametrize(("options", "count"), [({"size": 48}, 1), ({"fps": 25}, 1), ({"box": "0,0,64,48"}, 0)])
-def test_hdr_stays_hdr_with_one_warning_for_a_trainer(options, count, caplog):
+@pytest.mark.parametrize(
+    ("options", "is_sdr"),
+    [
+        ({"size": 48}, True),
+        ({"fps": 25}, True),
+        ({"box": "0,0,64,48"}, False),
+        ({"size": 48, "as_stored": True}, False),
+    ],
+)
+def test_hdr_is_tone_mapped_only_for_a_trainer(options, is_sdr, caplog):
     rows = [SegmentRow(write_hdr("smpte2084"), start, start + 0.04) for start in (0, 0.04)]
     first, _ = cut(rows, output="clips", progress=False, **options)
     frame = read_frame(first.file)
-    assert (frame.format.name, frame.color_trc) == ("yuv420p10le", 16)
-    assert_warnings(get_warnings(caplog), *["tone_map"] * count)
+    assert (frame.format.name, frame.color_trc) == (("yuv420p", 1) if is_sdr else ("yuv420p10le", 16))
+    assert_warnings(get_warnings(caplog))

@@ -148,16 +148,3 @@ def test_the_suggested_total_works_beside_a_per_frame_model(tmp_path: Path) -> N
     assert CliRunner().invoke(cli, [*command, *suggestion.split()]).exit_code == 0
     assert len(load_features(tmp_path / "out", feature="levels")) == 1
     assert len(load_features(tmp_path / "out", feature="colour")) == 50
-
-
-@pytest.mark.parametrize(
-    ("seconds", "settings", "share"),
-    [(7, {}, "43%"), (7, {"per": "video"}, "43%"), (9, {}, ""), (7, {"tail": "pad"}, ""), (7, {"step_size": 8}, "")],
-)
-def test_large_dropped_tails_are_reported_once(
-    seconds: int, settings: Any, share: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    videos = [FRAMES[: 10 * seconds], FRAMES[1 : 10 * seconds + 1]]
-    assert len(list(extract(videos, "levels", source_fps=10, runtime="torch", **settings))) == 2
-    warnings = [message for message in caplog.messages if 'tail="pad"' in message]
-    assert [message.split()[1] for message in warnings] == ([share] if share else [])

@@ -104,4 +104,5 @@ def test_bit_depth_scales_bayer_video(bits: int, value: int, expected: int, tmp_
     video = write_cine(tmp_path / "a.cine", np.full((3, 16, 32), value), 500, BAYER_GBRG)
     with open_video(video, bit_depth=bits) as reader:
         assert np.unique(reader.get_frames_at([0, 2])).tolist() == [expected]
-    assert_warnings(load("colour").extract(video).warnings, "bit_depth")
+    with pytest.raises(MediaError, match="bit_depth"):
+        load("colour").extract(video)

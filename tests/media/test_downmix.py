@@ -62,11 +62,14 @@ def wav(path: Path, samples: npt.NDArray[Any], layout: str) -> Path:
 def test_downmix_matches_ffmpeg(tmp_path: Path, layout: str) -> None:
     count = LAYOUTS.get(layout) or int(layout.rpartition(" ")[2])
     samples = np.random.default_rng(0).uniform(-0.5, 0.5, (RATE // 2, count))
+    if ".1" in layout:
+        samples[:, min(3, count - 1)] = 0.5 * np.sin(2 * np.pi * 60 * np.arange(RATE // 2) / RATE)  # the subwoofer
     path = wav(tmp_path / "a.wav", samples, layout if layout in LAYOUTS else "")
     command = ["ffmpeg", "-v", "error", "-i", str(path), "-ac", "1", "-f", "s16le", "-"]
     expected = np.frombuffer(subprocess.run(command, capture_output=True, check=True).stdout, "<i2") / 32768
     assert np.abs(mixed(path, "downmix") - expected).max() < 1 / 32768
-    assert np.abs(read_audio(path) - expected).max() < 1 / 32768
+    if layout in LAYOUTS:
+        assert np.abs(read_audio(path) - expected).max() < 1 / 32768
 
 
 @pytest.mark.parametrize(("channels", "expected"), [("left", 0), ("right", 1), ("loudest", 2)])

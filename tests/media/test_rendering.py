@@ -168,8 +168,10 @@ def write_deep(path: Path, bits: int) -> Array:
 @pytest.mark.parametrize("name", DEEP)
 def test_few_of_16_bits(tmp_path: Path, name: str, bits: int) -> None:
     content = write_deep(path := tmp_path / name, bits)
-    assert f"bit_depth={bits}" in warnings_of(path)
-    assert difference(read(path), content >> (16 - bits)).max() <= 1
+    with pytest.raises(MediaError, match=f"bit_depth={bits}"):
+        read(path, as_stored=False)
+    assert f"bit_depth={bits}" in warnings_of(path, as_stored=True)
+    assert difference(read(path, as_stored=True), content >> (16 - bits)).max() <= 1
     assert difference(read(path, bit_depth=bits), content).max() <= 1
     assert not warnings_of(path, bit_depth=bits)
 

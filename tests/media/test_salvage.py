@@ -443,7 +443,9 @@ def test_cut_keeps_the_frames_around_a_hole(caplog):
     caplog.set_level(logging.WARNING)
     path = spoil_packets(write_plain("a.avi", 150), range(50, 100))
     rows = [SegmentRow(str(path), start, end) for start, end in ((1, 5), (2.5, 3.5), (5, 6))]
-    across, inside, after = cut(rows, output="clips", progress=False)
+    assert [clip.status for clip in cut(rows[:2], output="strict", progress=False)] == ["failed", "failed"]
+    caplog.clear()
+    across, inside, after = cut(rows, output="clips", progress=False, salvage=True)
     assert read(across.file)[0] == [*range(25), *range(75, 100)]
     assert inside.file is None and len(read(after.file)[0]) == 25
     assert_warnings(get_warnings(caplog), "from 2.00 s to 4.00 s", "1 row failed")

@@ -79,7 +79,7 @@ def test_filters_ignore_the_tag(tag: str, value: int, options: dict[str, Any], t
 @pytest.mark.parametrize(("tag", "value"), TAGS.values(), ids=TAGS)
 def test_resized_clip_keeps_the_tag(tag: str, value: int, tmp_path: Path) -> None:
     path = write(tmp_path / "a.mp4", tag, value, pix_fmt="yuv422p")
-    (clip,) = cut([SegmentRow(str(path), 0.04, 0.12)], output=tmp_path / "clips", size=24)
+    (clip,) = cut([SegmentRow(str(path), 0.04, 0.12)], output=tmp_path / "clips", size=24, as_stored=True)
     assert clip.status == "done", clip.reason
     with av.open(str(path)) as source, av.open(str(clip.file)) as result:
         assert getattr(next(result.decode(video=0)), tag) == getattr(next(source.decode(video=0)), tag)

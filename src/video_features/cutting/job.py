@@ -51,7 +51,8 @@ IndexedClips = Iterator[tuple[int, Clip]]  # with the position of the row in the
 
 WORKER = "cut"
 # Saved with each clip. A clip with a lower revision, or none, is checked for the bugs of older releases.
-REVISION = {"revision": 2}
+REVISION = {"revision": 3}
+TRAINING_KEY = "for training"  # saved as True with a clip that has the corrections for a trainer
 
 
 @names_unsupported_libraries
@@ -207,6 +208,7 @@ class CutJob:
             check_text_column(text_column, self.rows)
         self._text_column = text_column
         self._settings = replace(settings, has_texts=text_column is not None)
+        self._marks: dict[str, Any] = REVISION | ({TRAINING_KEY: True} if self._settings.is_for_training else {})
         self._uses_source_fps: dict[str, bool] = {}  # by the source's path
         self._overwrite, self._prune = overwrite, prune
         self.removed: list[Path] = []
@@ -297,8 +299,12 @@ class CutJob:
             else:
                 finished[task] = entry
         # Clips from older releases are cut again if a known bug affected them.
-        for revision in range(REVISION["revision"]):
+        # So are plain excerpts that now get a text, if a trainer needs them corrected.
+        for revision in range(REVISION["revision"] + 1):
             legacy = [task for task, entry in finished.items() if entry.inputs.get("revision", 0) == revision]
+            if revision == REVISION["revision"]:
+                is_for_training = self._settings.is_for_training
+                legacy = [task for task in legacy if is_for_training and TRAINING_KEY not in finished[task].inputs]
             for task in self._list_faulty(legacy, revision, folder):
                 pending.append(task)
                 del finished[task]
@@ -307,7 +313,7 @@ class CutJob:
             folder.clips[entry.key] = replace(
                 entry,
                 source_digest=entry.source_digest or self._sources.get_digest(entry.source),
-                inputs={**entry.inputs, **REVISION},
+                inputs={**entry.inputs, **self._marks},
                 rows=_list_columns(task),
                 text_column=self._text_column or entry.text_column,
             )
@@ -346,7 +352,8 @@ class CutJob:
         except MediaError:  # the source is unreadable, so the clips cannot be cut again
             return []
         for lost_property, count in Counter(faults.values()).items():
-            text = "%s: cutting %s again, because an older version did not keep the %s"
+            cause = "an older version" if revision < REVISION["revision"] else "a plain excerpt"
+            text = f"%s: cutting %s again, because {cause} did not keep the %s"
             log.warning(text, escape_unprintable(tasks[0].video.shown), pluralize(count, "clip"), lost_property)
         return list(faults)
 
@@ -418,7 +425,7 @@ class CutJob:
                 origin=task.origin,
                 source_digest=self._sources.get_digest(task.origin[0]),
                 text_column=self._text_column,
-                inputs={**self._describe_inputs(task), **REVISION},
+                inputs={**self._describe_inputs(task), **self._marks},
                 content=clip_properties,
                 rows=_list_columns(task),
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import shutil
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
@@ -13,7 +13,7 @@ from pathlib import Path
 from .._utils.logs import log_and_ignore
 from ..errors import MediaError, NotApplicableError
 from ..extraction.segments.segmentation import check_not_beyond_end
-from ..media import FrameTrack, MediaSource, Track, open_source
+from ..media import FrameTrack, MediaSource, ReadOptions, Track, open_source
 from ..media.audio.audio_track import AudioFileTrack
 from ..media.checks.unsupported_colors import has_unsupported_matrix
 from ..media.containers.container import get_same_stream
@@ -21,6 +21,7 @@ from ..media.containers.media_file import MediaFile
 from ..media.containers.stream_selection import select_video_stream
 from ..media.encoding.remuxing import REENCODE_HINT
 from ..media.formats.playlists import SNIFF_BYTES
+from ..media.legacy_readings import is_refused_now
 from ..media.seeking.range_readers import AudioReader, FrameReader
 from ..media.sources.remote_files import MAX_COPY_BYTES, open_remote
 from ..media.video.video_metadata import require_frame_rate
@@ -92,11 +93,16 @@ class SourceCutter:
         Raises MediaError if the source is unreadable.
         """
         with self._open() as source:
+            source.warnings.is_quiet = True
+            with suppress(NotApplicableError):
+                if revision < 3 and is_refused_now(source, self._choose_read_options(source)):
+                    return dict.fromkeys(self._tasks, "colors or the frames")
+        with self._open() as source:
             try:
                 video = self._select_video(source)
             except NotApplicableError:
                 video = None
-            checker = LegacyClipChecker(source, video, self._find_audio(source), self._settings)
+            checker = LegacyClipChecker(source, video, self._find_audio(source), self._settings, self._open)
             return checker.find_faults(self._tasks, revision)
 
     def _warn_if_shortened(self, source: MediaSource, task: ClipTask, clip: WrittenClip) -> None:
@@ -121,13 +127,16 @@ class SourceCutter:
         return END_TOLERANCE_SECONDS
 
     def _select_video(self, source: MediaSource) -> FrameTrack:
+        return source.frame_track(self._choose_read_options(source))
+
+    def _choose_read_options(self, source: MediaSource) -> ReadOptions:
         options = self._settings.read_options
         if isinstance(source, MediaFile) and not self._settings.as_stored:
             stream = select_video_stream(source.container, options.video_stream)
             require_frame_rate(source.container, stream)
             if not self._settings.is_for_training and has_unsupported_matrix(stream):
                 options = replace(options, as_stored=True)  # a plain excerpt declares the same matrix
-        return source.frame_track(options)
+        return options
 
     def _cut(self, source: MediaSource, stack: ExitStack) -> Iterator[CutResult]:
         """Cut all tasks by transcoding or copying, or as audio files if the source has no video."""

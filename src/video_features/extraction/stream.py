@@ -461,18 +461,6 @@ def count_embeddings(streams: Sequence[Stream], sampler: Sampler, count: int) ->
     return min(stream.count_embeddings(sampler.count_items(count)) for stream in streams)
 
 
-def count_dropped_frames(streams: Sequence[Stream], sampler: Sampler, count: int) -> int:
-    """Return how many of `count` selected frames follow the last full clip, and would be covered by `tail=pad`."""
-    stream = streams[0]
-    if not sampler.can_pad_windows or stream.window.tail != "drop" or count < stream.frames_per_embedding:
-        return 0
-    size = stream.frames_per_embedding
-    step = math.prod(link.window.step for link in stream.chain())
-    last_start = (count - size) // step * step
-    # If step > size, the frames in the gap after the last clip are skipped on purpose, and do not count.
-    return max(0, count - last_start - max(size, step))
-
-
 def suggest_total(name: str, streams: Sequence[Stream], sampler: Sampler) -> list[Hint]:
     """For an input that is too short, return a hint to set `extraction_total`, if the feature supports that."""
     if not sampler.can_spread_clip or len(sampler.tracks) > 1:  # audio needs a fixed frame rate

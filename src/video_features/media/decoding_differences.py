@@ -63,7 +63,7 @@ def _video_differs(source: MediaSource, first: ReadOptions, second: ReadOptions)
     if one is other:
         return False
     if not isinstance(one, VideoFileTrack) or not isinstance(other, VideoFileTrack):
-        if one.frame_count() != other.frame_count():  # a microscope's stack
+        if one.end_seconds != other.end_seconds:  # a microscope's stack, or a folder that lacks images
             return True
         depends_on_options = first.bit_depth != second.bit_depth or cast(Stills, source).may_have_alpha_or_hdr()
         return depends_on_options and _pixels_differ(source, first, second)
@@ -78,11 +78,11 @@ def _rendering_differs(source: MediaSource, one: VideoFileTrack, other: VideoFil
     if one.stream.index != other.stream.index or one.options.bit_depth != other.options.bit_depth:
         return True
     has_alpha = False
-    with _from_start(one) as left:
+    with from_start(one) as left:
         right = VideoFileTrack(left.container, left.stream, other.options)
-        for decoded in _decode_keyframes(left):
+        for decoded in decode_keyframes(left):
             plan = left.converter.planner.plan(decoded)
-            if plan != right.converter.planner.plan(decoded):
+            if plan != right.converter.planner.plan(decoded)._replace(pixel_aspect=plan.pixel_aspect):
                 return True
             if not plan.maps_tones and not left.converter.converts_like(right.converter, decoded, plan):
                 return True
@@ -96,7 +96,7 @@ def _rendering_differs(source: MediaSource, one: VideoFileTrack, other: VideoFil
     return _pixels_differ(source, one.options, other.options)
 
 
-def _decode_keyframes(track: VideoFileTrack) -> Iterator[VideoFrame]:
+def decode_keyframes(track: VideoFileTrack) -> Iterator[VideoFrame]:
     """Yield the keyframes of an unread track. Raises MediaError if none can be decoded."""
     decoder = track.stream.codec_context
     decoder.thread_count = 1
@@ -135,9 +135,11 @@ def _hash_frames(source: MediaSource, options: ReadOptions) -> list[int]:
 def _audio_differs(source: MediaSource, first: ReadOptions, second: ReadOptions) -> bool:
     if (first.channels, first.ignores_roles) == (second.channels, second.ignores_roles):
         return False
+    if _has_audio(source, first) != _has_audio(source, second):  # it is declared late, or in another program
+        return True
     track = source.sound_track(first)
     assert isinstance(track, AudioFileTrack)
-    if track.stream.index != source.sound_track(second).describe().stream:
+    if track is not source.sound_track(second):  # another stream, or several
         return True
     if first.channels == second.channels:
         return False
@@ -151,13 +153,21 @@ def _audio_differs(source: MediaSource, first: ReadOptions, second: ReadOptions)
     return verdicts[key]
 
 
+def _has_audio(source: MediaSource, options: ReadOptions) -> bool:
+    try:
+        source.sound_track(options)
+    except NotApplicableError:
+        return False
+    return True
+
+
 def _mixes_differ(track: AudioFileTrack, one: Downmixer, other: Downmixer) -> bool:
-    with _from_start(track) as unread:
+    with from_start(track) as unread:
         chunks = (chunk for chunk in decode_track(unread) if isinstance(chunk, AudioChunk))
         return any(not np.array_equal(one.mix(chunk), other.mix(chunk)) for chunk in chunks)
 
 
-def _from_start[T: AnyFileTrack](track: T) -> AbstractContextManager[T]:
+def from_start[T: AnyFileTrack](track: T) -> AbstractContextManager[T]:
     """Return a track that is unread. Only a second pass over a file opens it again."""
     if track.container in _read_containers:
         return track.reopen()

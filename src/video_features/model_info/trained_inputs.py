@@ -14,6 +14,7 @@ from fractions import Fraction
 from typing import Any, Final
 
 AUTO_STEP: Final = "auto"
+MAX_DROPPED_SHARE = Fraction(1, 5)  # of a video, with tail="auto"
 RATE_TOLERANCE = Fraction(1, 20)  # 29.97 fps counts as 30, and so does the average rate of a phone's video
 
 
@@ -103,3 +104,18 @@ def may_have_dropped_tail(settings: Mapping[str, Any], num_clips: int, duration_
         return True
     num_frames = math.floor(duration_seconds * fps + 0.5)  # as FFmpeg's fps filter counts
     return bool(num_frames > (num_clips - 1) * step + clip_length)
+
+
+def may_gain_final_clip(feature: str, settings: Mapping[str, Any], source_fps: float | None, seconds: float) -> bool:
+    """Return whether `tail="auto"` and `tail="drop"` may differ for a video or segment of this duration."""
+    size, step = settings.get("stack_size"), settings.get("step_size")
+    if not (size and step and source_fps):
+        return True
+    if settings.get("extraction_fps") and settings.get("frame_step") is None:
+        num_frames = math.floor(seconds * settings["extraction_fps"] + 0.5)  # as FFmpeg's fps filter counts
+    else:
+        frame_step = get_effective_settings(feature, settings, source_fps).get("frame_step") or 1
+        num_frames = math.ceil(round(seconds * source_fps) / frame_step)
+    if feature == "i3d":  # each clip has one more frame, for its flow
+        size += 1
+    return bool(step <= size <= num_frames and (num_frames - size) % step > MAX_DROPPED_SHARE * num_frames)

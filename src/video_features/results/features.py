@@ -412,7 +412,6 @@ class Outcome:
         fault: Where the cause of a failure lies: in the "video" or its settings, in this machine's access to "storage",
             or in the "model" and its device. In the last two cases, another machine may succeed.
         worker: With `engine="ray"`, the host and process that handled the video, such as "node7:4021".
-        dropped_share: The share of the sampled frames that follow the last full clip, and so have no embedding.
         num_truncated: How many of the new captions were cut off at `max_tokens`.
     """
 
@@ -430,7 +429,6 @@ class Outcome:
     extractor_name: str = field(default="", kw_only=True)
     fault: Fault = field(default="", kw_only=True)
     worker: str = field(default="", kw_only=True)
-    dropped_share: float = field(default=0.0, kw_only=True)
     num_truncated: int = field(default=0, kw_only=True)
 
     def __post_init__(self) -> None:

@@ -137,7 +137,7 @@ class Job:
         if storage is not None and not run.streams_list:
             claims = storage.open_claims(run.claim_seconds)
         executor = choose_executor(prepared.worker_config, prepared.processor, observer)
-        notices = RunNotices(prepared.request, prepared.context, has_benchmark=prepared.recipe is not None)
+        notices = RunNotices(prepared.request, prepared.context)
 
         def note_decision(decision: Decision) -> None:
             notices.add_decision(decision)

@@ -85,6 +85,7 @@ class Request:
         may_add_workers: Whether the run may start more workers on its GPUs, instead of only suggesting them.
         clone_settings: The feature settings that come from the config file in a clone of v-iashin/video_features.
         is_from_data_frame: Whether `videos` are the rows of a DataFrame, whose outputs are named as for a `list_file`.
+        has_reference_inputs: Whether the syntax of v-iashin/video_features has turned the corrections off.
     """
 
     features: dict[str, FeatureSettings]
@@ -100,6 +101,7 @@ class Request:
     may_add_workers: bool = field(default=False, compare=False)
     clone_settings: frozenset[str] = field(default=frozenset(), compare=False)
     is_from_data_frame: bool = False
+    has_reference_inputs: bool = field(default=False, compare=False)
 
     @classmethod
     def from_settings(

@@ -155,6 +155,7 @@ class ParsedConfig:
         if precut is not None and not self.list_files:
             raise SettingsError(Message("{precut} needs {file_with_video_paths}", file_with_video_paths="FILE"))
         request = Request.from_settings(features, settings, self.paths)
+        request = replace(request, has_reference_inputs=self.is_reference_syntax)
         _warn_if_defaults_override_recipe(request, {key: defaults[key] for key in defaults.keys() - self.settings})
         request, column_map = request.share_column_map(len(self.list_files))
         if not self.list_files:

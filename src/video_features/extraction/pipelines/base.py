@@ -60,8 +60,3 @@ class Pipeline(ABC):
     @abstractmethod
     def computed_share(self) -> float:
         """The fraction of the input read so far that the model has finished computing."""
-
-    @property
-    def dropped_share(self) -> float:
-        """After `read`, the fraction of the selected frames that were dropped because they did not fill a clip."""
-        return 0.0

@@ -45,7 +45,6 @@ from ..segments.temporal_pooling import SegmentPooler
 from ..stream import (
     Stream,
     check_min_length,
-    count_dropped_frames,
     count_embeddings,
     flatten_streams,
     has_own_chain,
@@ -54,6 +53,7 @@ from ..stream import (
 )
 from ..time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
 from .base import Pipeline, PositionCallback
+from .input_notes import InputNotes
 from .result_builder import ResultBuilder
 
 REPORT_EVERY_SECONDS = 0.1
@@ -134,6 +134,7 @@ class FeaturePipeline(Pipeline):
                     stream, middle, reduction, weigh_by_duration=sampler.has_uneven_steps
                 )
         self._builder = ResultBuilder(source, segmentation)
+        self._notes = InputNotes(source, sampler, settings)
         self._last_end: Fraction | None = None  # of the latest sample; for a model of frames with audio, a frame
         # Set by `end`, because the source may be closed before the embeddings are complete.
         self._fps = Fraction(0)
@@ -153,8 +154,10 @@ class FeaturePipeline(Pipeline):
             if isinstance(sample, Frame) or not isinstance(self.sampler, AudioPairing):
                 self._last_end = sample.end_seconds
             self._builder.note_sample(sample)
-            if self.on_frame is not None and isinstance(sample, Frame):
-                self.on_frame(sample)
+            if isinstance(sample, Frame):
+                self._notes.add(sample)
+                if self.on_frame is not None:
+                    self.on_frame(sample)
             self._append(self._processor.push(sample))
             self.is_done = self._processor.is_done
         except Exception as error:
@@ -251,15 +254,6 @@ class FeaturePipeline(Pipeline):
     def _suggest_side_size(self, error: Exception) -> None:
         if self._has_side_size and is_allocation_failure(error):
             attach_hint(error, SMALLER_FRAMES_HINT)
-
-    @property
-    def dropped_share(self) -> float:
-        """After `end`, the share of the selected frames that follow the last full clip of the video or a segment."""
-        counts = [self.sampler.num_selected]
-        if isinstance(self._processor, MultiSegmentProcessor):
-            counts = self._processor.sample_counts
-        dropped = sum(count_dropped_frames(self._streams, self.sampler, count) for count in counts)
-        return dropped / max(1, sum(counts))
 
     def get_joiner(self, key: str) -> StepJoiner | None:
         """Return the object that `Stream.join` has created for a stream, unless the source is segmented."""
@@ -393,6 +387,7 @@ class FeaturePipeline(Pipeline):
         # `tracks` is empty if generated silence stands in for missing audio.
         tracks = self.sampler.tracks or [self.sampler.track]
         self._builder.describe_source(tracks, decoded_end=self._last_end or Fraction(0))
+        self._builder.describe_input(self._notes.uncorrected, has_variable_rate=self._notes.has_variable_rate())
 
     def _build_features(self, count: int | None = None) -> Features:
         """Return the first `count` time steps, by default all."""

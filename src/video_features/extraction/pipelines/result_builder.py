@@ -9,6 +9,7 @@ from fractions import Fraction
 
 from ...media import Frame, MediaSource, Track
 from ...media.containers.file_track import FileTrack
+from ...media.containers.late_audio import FullyProbedContainer
 from ...outputs.buffers import Array
 from ...outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
 from ...results import Features, Prediction
@@ -67,12 +68,20 @@ class ResultBuilder:
         if all(isinstance(track, FileTrack) for track in tracks):
             self._corrections = self._list_audio_corrections(tracks)
 
+    def describe_input(self, uncorrected: Sequence[str], *, has_variable_rate: bool) -> None:
+        """Add the findings of `InputNotes` to the metadata of the source."""
+        assert self._source_metadata is not None
+        self._source_metadata = replace(
+            self._source_metadata, uncorrected=list(uncorrected) or None, variable_rate=has_variable_rate or None
+        )
+
     def _list_audio_corrections(self, tracks: Sequence[Track]) -> set[str]:
         """Return the corrections of the audio that decoding does not report."""
         corrections = set()
         for track in tracks:
             if isinstance(track, FileTrack) and track.kind == "audio":
-                if len(track.container.handle.streams.audio) > 1:  # the roles may have chosen the stream
+                is_late = isinstance(track.container, FullyProbedContainer)
+                if is_late or len(track.container.handle.streams.audio) > 1:  # ffmpeg may choose another stream
                     corrections.add("as_stored")
                 if self._source.segment is not None:  # time ranges may share one pass, which reports to only one
                     corrections.add("channels")

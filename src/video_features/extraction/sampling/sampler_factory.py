@@ -12,6 +12,7 @@ from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
 from ...media.timeline.windows import AudioWindow
+from ...media.video.variable_rate import has_variable_rate
 from ...messages import Hint
 from ...settings import FeatureSettings, VisualSettings
 from ...settings.feature_settings import get_segmentation_settings
@@ -38,7 +39,6 @@ from .step_samplers import (
 )
 from .timeline import StepGrid, get_audio_extent, get_timeline
 from .trained_rate_samplers import LiveTrainedRateSampler, TrainedRateSampler, VariableRateSampler
-from .variable_rate import has_variable_rate
 from .visual_sampler import FrameSource, VisualSampler, get_requested_fps
 
 # The longest step or window that is cut during decoding. The audio of several steps is then held in memory.
@@ -111,7 +111,7 @@ class SamplerFactory:
         """Return whether the trained rate needs that. A live source's rate cannot be known in advance."""
         if self._choices.trained_rate is None or self._is_live or frames.track.is_picture:
             return False
-        return has_variable_rate(frames.track, self.read_frame_times)
+        return has_variable_rate(frames.track, lambda: get_timeline(frames.track, self.read_frame_times).times)
 
     def _create_step_sampler(self, settings: VisualSettings, frames: FrameSource) -> VisualSampler:
         if self.audio_rate is not None:

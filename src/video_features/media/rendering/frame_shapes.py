@@ -14,9 +14,9 @@ from __future__ import annotations
 from fractions import Fraction
 from typing import NamedTuple
 
-MIN_USUAL_SHAPE, MAX_USUAL_SHAPE = 1.3, 2.45  # width over height, from 4:3 to CinemaScope
-OTHER_USUAL_SHAPES = (1, 3 / 4)
-SHAPE_TOLERANCE = 0.02
+# Width over height: around 4:3, and from 16:9 to CinemaScope.
+FILM_SHAPES = ((1.3, 1.38), (1.7, 2.45))
+SQUARE_TOLERANCE = 0.02
 # The pixels of interlaced formats are at least 8:9, and half of any is less than this.
 MIN_FRAME_PIXEL_ASPECT = Fraction(4, 5)
 
@@ -38,18 +38,18 @@ def correct_field(aspect: Fraction) -> PixelShape:
 
 
 def correct_stereo_view(pixels: PixelShape, width: int, height: int) -> PixelShape:
-    """Stretch a view of this stored size by a factor of two, if that turns an unusual shape into a usual one."""
+    """Stretch a view of this stored size by a factor of two, if that turns an odd shape into that of a film."""
     shape = float(pixels.overall_aspect * width / height)
-    if _is_landscape(shape) or any(abs(shape / usual - 1) < SHAPE_TOLERANCE for usual in OTHER_USUAL_SHAPES):
+    if _is_film_shape(shape) or abs(shape - 1) < SQUARE_TOLERANCE:
         return pixels
-    if _is_landscape(2 * shape):
+    if _is_film_shape(2 * shape):
         return pixels._replace(aspect=2 * pixels.aspect)
-    if not _is_landscape(shape / 2):
+    if not _is_film_shape(shape / 2):
         return pixels
     if pixels.aspect / 2 >= MIN_FRAME_PIXEL_ASPECT:
         return pixels._replace(aspect=pixels.aspect / 2)
     return pixels._replace(height_scale=2 * pixels.height_scale)
 
 
-def _is_landscape(shape: float) -> bool:
-    return MIN_USUAL_SHAPE <= shape <= MAX_USUAL_SHAPE
+def _is_film_shape(shape: float) -> bool:
+    return any(lowest <= shape <= highest for lowest, highest in FILM_SHAPES)

@@ -147,11 +147,12 @@ class RenderPlanner:
 
     def _list_corrections(self, plan: RenderPlan, layout: DisplayLayout) -> list[str]:
         """Return the settings that a plan may follow. Turning any other correction off gives the same pixels."""
+        follows_color_tags = plan.matrix != BT601 or (plan.maps_tones and not plan.tags.is_hdr)
         is_applied = {
             "as_stored": plan.has_draft or (self._options.one_view and layout.stereo is not None),
-            "colours": plan.matrix != BT601 or (self._options.as_stored and self._options.colours == "tagged"),
+            "colours": follows_color_tags or (self._options.as_stored and self._options.colours == "tagged"),
             "container_crop": self._margins != NO_MARGINS,
-            "deinterlace": plan.deinterlaces,
+            "deinterlace": plan.deinterlaces or plan.field_order is not None,
             "square_pixels": plan.size is not None,
             "tone_map": plan.maps_tones,
         }
@@ -193,7 +194,7 @@ class RenderPlanner:
     def _choose_matrix(self, decoded: VideoFrame, *, is_tone_mapped_hdr: bool) -> str:
         if is_tone_mapped_hdr:
             return COLOR_MATRICES.get(int(decoded.colorspace), "bt2020")
-        if _follows_matrix_tag(self._options) and (decoded.format.name == CUDA_FORMAT or has_chroma(decoded.format)):
+        if follows_matrix_tag(self._options) and (decoded.format.name == CUDA_FORMAT or has_chroma(decoded.format)):
             return COLOR_MATRICES.get(int(decoded.colorspace), BT601)
         return BT601
 
@@ -281,7 +282,7 @@ def stretch_width(width: int, aspect: Fraction) -> int:
     return int(width * (aspect.numerator / aspect.denominator)) or width
 
 
-def _follows_matrix_tag(options: ReadOptions) -> bool:
+def follows_matrix_tag(options: ReadOptions) -> bool:
     """Resizing as ffmpeg does implies its colors, unless it imitates frames that were saved as JPEG files."""
     return options.colours == "tagged" or (options.shorter_side is not None and not options.through_jpeg)
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Literal, get_args
 
+from ...model_info.trained_inputs import MAX_DROPPED_SHARE
 from .frame_rates import round_half_away
 
 Tail = Literal["auto", "drop", "pad", "cycle"]
 AudioTail = Literal["drop", "pad", "shift", "all"]
 TAILS: tuple[str, ...] = get_args(Tail)
-MAX_DROPPED_SHARE = Fraction(1, 5)  # of a video, with tail="auto"
 
 
 @dataclass(frozen=True)

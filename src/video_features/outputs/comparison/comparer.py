@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import NamedTuple
 
-from ...model_info.trained_inputs import get_effective_settings, may_have_dropped_tail
+from ...model_info.trained_inputs import get_effective_settings, may_gain_final_clip, may_have_dropped_tail
 from ..provenance import Provenance
 from ..readers.caching.catalog_entry import CatalogEntry
 from ..verdict_log import VerdictLog
@@ -75,7 +75,8 @@ class Comparer:
         saved = entry.kind.provenance
         if saved.code or self.wanted.code or saved.feature != self.wanted.feature:
             return set()
-        key = entry.kind_text, entry.get_source_field("fps")
+        has_one_rate = not entry.get_source_field("variable_rate")
+        key = entry.kind_text, entry.get_source_field("fps") if has_one_rate else None
         if key not in self._ineffective:
             one, two = (
                 get_effective_settings(saved.feature, provenance.requested_settings, key[1])
@@ -88,7 +89,23 @@ class Comparer:
 
     def _adds_no_clip(self, entry: CatalogEntry) -> bool:
         settings = entry.kind.provenance.settings
+        if {settings.get("tail"), self.wanted.settings.get("tail")} == {"auto", "drop"}:
+            feature, fps = self.wanted.feature, entry.get_source_field("fps")
+            durations = _list_durations(entry)
+            return bool(durations) and not any(may_gain_final_clip(feature, settings, fps, one) for one in durations)
         is_padded_now = settings.get("tail") == "drop" and self.wanted.settings.get("tail") == "pad"
         if not is_padded_now or entry.segment_key or not entry.kind.step_shapes:
             return False
         return not may_have_dropped_tail(settings, entry.num_steps, entry.get_source_field("duration_seconds"))
+
+
+def _list_durations(entry: CatalogEntry) -> list[float]:
+    """Return the seconds of each part of a video that got its own clips, or nothing if they are unknown."""
+    segments = entry.get_source_field("segments")
+    if segments:
+        return [end - start for start, end in segments]
+    end = entry.get_source_field("duration_seconds")
+    if end is None:
+        return []
+    segment = entry.to_metadata().source.segment if entry.segment_key else None
+    return [end] if segment is None else [min(end, float(segment.end or end)) - float(segment.start)]

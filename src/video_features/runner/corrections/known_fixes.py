@@ -41,6 +41,20 @@ from .family_defects import (
     takes_task_from_checkpoint,
     uses_padded_tencrop,
 )
+from .input_defects import (
+    corrects_audio,
+    detects_shots,
+    had_high_rate,
+    had_other_audio,
+    had_other_frames,
+    had_variable_rate,
+    has_draft,
+    has_other_quality,
+    has_trained_rate,
+    lost_narrow_pixels,
+    measures_quality,
+    reads_frames,
+)
 from .pipeline_defects import (
     compares_pixels,
     had_padded_crop,
@@ -156,6 +170,14 @@ CORRECTIONS = (
         lost_moved_streams,
         BROADCAST_SUFFIXES,
     ),
+    Correction(
+        14, "it ignored the shape, fields, colors or times that the source declares", reads_frames, had_other_frames
+    ),
+    Correction(14, "it left out a microphone, or read another audio stream", corrects_audio, had_other_audio),
+    Correction(14, "it lost the detail of narrow pixels", has_draft, lost_narrow_pixels),
+    Correction(14, "it counted frames at a variable frame rate", has_trained_rate, had_variable_rate),
+    Correction(14, "it missed dissolves at a high frame rate", detects_shots, had_high_rate),
+    Correction(14, "it misjudged the sharpness or the borders", measures_quality, has_other_quality),
 )
 
 

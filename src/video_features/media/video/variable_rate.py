@@ -17,19 +17,18 @@ import numpy.typing as npt
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
-from ...media import FrameTrack
-from ...media.containers.container import MP4, get_time_base
-from ...media.formats.stills import ImageFolder
-from ...media.timeline.timestamps import FrameTimes, GapFinder
-from ...media.video.video_track import VideoFileTrack
-from .timeline import get_timeline
+from ..containers.container import MP4, get_time_base
+from ..formats.stills import ImageFolder
+from ..source import FrameTrack, Track
+from ..timeline.timestamps import FrameTimes, GapFinder
+from .video_track import VideoFileTrack
 
 log = logging.getLogger(__name__)
 
 # By how much a second's worth of frames may last longer or shorter. A phone's jitter and a dropped frame stay below it.
 MAX_DEVIATION = 1 / 8
 
-_verdicts: WeakKeyDictionary[FrameTrack, bool] = WeakKeyDictionary()
+_verdicts: WeakKeyDictionary[Track, bool] = WeakKeyDictionary()
 
 
 def has_variable_rate(track: FrameTrack, read_frame_times: Callable[[], FrameTimes]) -> bool:
@@ -38,9 +37,14 @@ def has_variable_rate(track: FrameTrack, read_frame_times: Callable[[], FrameTim
         _verdicts[track] = False
         if not _is_known_to_be_constant(track):
             with log_and_ignore(MediaError, log, "Cannot read the frame times"):  # decoding reports the error
-                times = get_timeline(track, read_frame_times).times
-                _verdicts[track] = _varies(_measure_intervals(track, times), track.fps)
+                times = read_frame_times()
+                _verdicts[track] = is_variable(_measure_intervals(track, times), track.fps)
     return _verdicts[track]
+
+
+def is_known_variable(track: Track) -> bool:
+    """Return True if `has_variable_rate` has found so."""
+    return _verdicts.get(track, False)
 
 
 def _is_known_to_be_constant(track: FrameTrack) -> bool:
@@ -50,7 +54,7 @@ def _is_known_to_be_constant(track: FrameTrack) -> bool:
     if track.container.format != MP4 or len(entries) < max(1, track.stream.frames) or not track.stream.frames:
         return False
     ticks = np.array([entry.timestamp for entry in entries if not entry.is_discard])
-    return not _varies(np.diff(ticks) * float(get_time_base(track.stream)), track.fps)
+    return not is_variable(np.diff(ticks) * float(get_time_base(track.stream)), track.fps)
 
 
 def _measure_intervals(track: FrameTrack, times: FrameTimes) -> npt.NDArray[np.float64]:
@@ -68,7 +72,7 @@ def _measure_intervals(track: FrameTrack, times: FrameTimes) -> npt.NDArray[np.f
     return np.diff(starts)[is_intact]
 
 
-def _varies(intervals: npt.NDArray[np.float64], fps: Fraction) -> bool:
+def is_variable(intervals: npt.NDArray[np.float64], fps: Fraction) -> bool:
     """Return whether any second's worth of frames lasts unlike the others, or unlike the average rate implies."""
     count = min(max(1, round(fps)), len(intervals))
     if not count:

@@ -1,0 +1,135 @@
+"""Detects the outputs for which releases up to 0.16 gave a model wrong frames, wrong audio or a wrong frame rate."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import numpy as np
+
+from ...errors import MediaError, NotApplicableError
+from ...extraction import ExtractorCore, ImageTransform
+from ...extraction.extractor import run_or_raise
+from ...extraction.sampling.visual_sampler import VisualSampler
+from ...media import ReadOptions, iter_samples
+from ...results import Features
+from ...results.quality_measures import QUALITY
+from ...results.vectors import SHOTS
+from ...settings import FeatureSettings
+from ...settings.sampling_choices import SamplingChoices
+from ...settings.shared import is_shared
+from .video_probe import VideoProbe
+
+QUALITY_TOLERANCE = 1e-3  # of measures from 0 to 1, which may be stored as float16
+
+
+def _list_settings(extractor: ExtractorCore, name: str) -> list[FeatureSettings]:
+    """Return the settings of the model and of its segmenter, as far as they have the setting `name`."""
+    models = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
+    return [model.settings for model in models if is_shared(model.settings, name)]
+
+
+def reads_frames(extractor: ExtractorCore) -> bool:
+    return bool(_list_settings(extractor, "video_stream"))
+
+
+def corrects_audio(extractor: ExtractorCore) -> bool:
+    return any(
+        not one.shared.as_stored or one.shared.channels == "auto" for one in _list_settings(extractor, "audio_stream")
+    )
+
+
+def had_other_frames(probe: VideoProbe, features: Features) -> bool:
+    from ...media.legacy_readings import find_frame_change, is_refused_now  # imports FFmpeg
+
+    with probe.open_header() as source:
+        source.warnings.is_quiet = True
+        for settings in _list_settings(probe.extractor, "video_stream"):
+            options = ReadOptions.from_settings(settings)
+            try:
+                if find_frame_change(source, options) is not None:
+                    return True
+            except MediaError:
+                if is_refused_now(source, options):
+                    return True
+    return False
+
+
+def had_other_audio(probe: VideoProbe, features: Features) -> bool:
+    from ...media.legacy_readings import has_other_audio_streams, omitted_microphones  # imports FFmpeg
+
+    with probe.open_header() as source:
+        source.warnings.is_quiet = True
+        for settings in _list_settings(probe.extractor, "audio_stream"):
+            options = ReadOptions.from_settings(settings)
+            with suppress(NotApplicableError):
+                if has_other_audio_streams(source, options) or omitted_microphones(source, options):
+                    return True
+    return False
+
+
+def has_draft(extractor: ExtractorCore) -> bool:
+    shared = extractor.settings.shared
+    has_transform = any(isinstance(stream.preprocess, ImageTransform) for stream in extractor.all_streams())
+    return has_transform and not shared.as_stored and bool(shared.square_pixels)
+
+
+def lost_narrow_pixels(probe: VideoProbe, features: Features) -> bool:
+    """Return whether the model now gets columns of the first frame that square pixels used to merge."""
+    from ...media.video.video_track import VideoFileTrack  # imports FFmpeg
+
+    options = ReadOptions.from_settings(probe.extractor.settings)
+    with probe.open_header() as source:
+        track = source.frame_track(options)
+        if not isinstance(track, VideoFileTrack) or (track.stream.sample_aspect_ratio or 1) == 1:
+            return False
+    with probe.task.open(probe.source_fps) as source:
+        source.warnings.is_quiet = True
+        sampler = probe.extractor.sampler(source)
+        assert isinstance(sampler, VisualSampler)
+        frame = sampler.reframe(next(iter_samples(source, sampler.track)))
+        transforms = (stream.preprocess for stream in probe.extractor.all_streams())
+        drafts = (
+            transform.select_source(frame)[0] for transform in transforms if isinstance(transform, ImageTransform)
+        )
+        return any(draft.shape[1] > frame.shape[1] for draft in drafts)
+
+
+def has_trained_rate(extractor: ExtractorCore) -> bool:
+    return SamplingChoices.from_settings(extractor.settings).trained_rate is not None
+
+
+def had_variable_rate(probe: VideoProbe, features: Features) -> bool:
+    from ...media.video.variable_rate import is_known_variable  # imports FFmpeg
+
+    with probe.open_header() as source:
+        source.warnings.is_quiet = True
+        return is_known_variable(probe.extractor.sampler(source).track)
+
+
+def detects_shots(extractor: ExtractorCore) -> bool:
+    detector = extractor.segmenter or extractor
+    return detector.feature == SHOTS and not detector.settings.shared.as_stored
+
+
+def had_high_rate(probe: VideoProbe, features: Features) -> bool:
+    from ...models.shots.high_rates import choose_step
+
+    detector = probe.extractor.segmenter or probe.extractor
+    with probe.open_header() as source:
+        return choose_step(source.frame_track(ReadOptions.from_settings(detector.settings)).fps) > 1
+
+
+def measures_quality(extractor: ExtractorCore) -> bool:
+    return extractor.feature == QUALITY and extractor.tracked is None
+
+
+def has_other_quality(probe: VideoProbe, features: Features) -> bool:
+    """Measure the video again, since only its pixels tell. That takes no model."""
+    with probe.task.open(probe.source_fps) as source:
+        source.warnings.is_quiet = True
+        current = run_or_raise(probe.extractor, source)
+    old, new = features.measures, current.measures
+    return any(
+        old[name].shape != new[name].shape or not np.allclose(old[name], new[name], rtol=0, atol=QUALITY_TOLERANCE)
+        for name in ("sharpness", "borders")
+    )
