@@ -14,7 +14,7 @@ from support.media.device_files import BAYER_GBRG, lengthen_last_sample, trim_wi
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import SegmentRow, cut, extract, load, open_video
+from video_features import MediaError, SegmentRow, cut, extract, load, open_video
 from video_features.media import open_source
 
 pytestmark = pytest.mark.usefixtures("installed_families")

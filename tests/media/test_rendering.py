@@ -20,7 +20,7 @@ from support.media.clean_aperture import with_clean_aperture
 from support.media.corpus import turned
 from support.media.ffmpeg_cli import ffmpeg
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import SettingsError, extract, load, open_video, plan
+from video_features import MediaError, SettingsError, extract, load, open_video, plan
 from video_features.media import ReadOptions, iter_samples, open_source
 from video_features.settings import FrameSettings
 

@@ -252,7 +252,7 @@ STACKS = {
     "image per frame": (describe_ome("", '<TiffData IFD="0"/>', FURTHER_FRAMES), ALL_PAGES),
     "array": ('{"shape": [2, 3, 2, 16, 16], "axes": "TZCYX"}', [2, 8]),
     "array with channels first": ('{"shape": [2, 6, 16, 16], "axes": "CTYX"}', ALL_PAGES[:6]),
-    "array without axes": ('{"shape": [2, 6, 16, 16]}', ALL_PAGES),
+    "array without axes": ('{"shape": [12, 16, 16]}', ALL_PAGES),
     "one array per page": ('{"shape": [16, 16], "axes": "YX"}', ALL_PAGES),
     "size of 0": (describe_ome('SizeC="0" SizeT="12"'), ALL_PAGES),
     "broken XML": ("<OME><Image>", ALL_PAGES),
@@ -301,3 +301,18 @@ def test_unreadable_tiff_fails_with_a_reason(tmp_path: Path) -> None:
     struct.pack_into("<I", data, second + 2 + 12 * data[second], first)
     path.write_bytes(data)
     assert len(read(path)) == 2
+
+
+@pytest.mark.parametrize(
+    ("description", "cause"),
+    [
+        ('{"shape": [2, 6, 16, 16]}', "does not declare which axis is time"),
+        ('{"shape": [30, 16, 16], "axes": "TYX", "truncated": true}', "30 images, of which the file lists 12"),
+    ],
+)
+def test_stack_whose_frames_cannot_be_known(description: str, cause: str, tmp_path: Path) -> None:
+    path = write_numbered_pages(tmp_path / "a.tif", description)
+    with pytest.raises(MediaError, match=cause), open_video(path, source_fps=2) as video:
+        list(video)
+    with open_video(path, source_fps=2, as_stored=True) as video:
+        assert [frame[0, 0, 0] for frame in video] == ALL_PAGES

@@ -344,3 +344,16 @@ def test_pytorch_is_not_imported(tmp_path: Path) -> None:
     )
     modules = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     assert "cv2" in modules and not {"torch", "openvino"} & set(modules)
+
+
+def test_sharp_subject_before_a_blurred_background_is_sharp() -> None:
+    blurred = photo().filter(ImageFilter.GaussianBlur(8))
+    assert measure(film(blurred, seconds=0.4))["sharpness"].max() < 0.2
+    assert measure(film(blurred, seconds=0.4, box_speed=0, box_side=0.6))["sharpness"].min() > 0.3
+
+
+def test_margins_of_a_slide_are_no_borders() -> None:
+    slide = Image.new("RGB", (640, 360), "white")
+    slide.paste(photo().resize((480, 250)), (80, 80))
+    ImageDraw.Draw(slide).text((80, 20), "Results", "black", ImageFont.load_default(28))
+    assert not measure(np.stack([np.asarray(slide)] * 2))["borders"].any()

@@ -195,3 +195,14 @@ def test_no_clip_of_any_family_crosses_a_cut(
         assert outcome.status == "done", outcome.reason
         starts, ends = outcome.features.timestamps_ms, outcome.features.end_timestamps_ms
         assert {0, 2600} <= set(starts) and not ((starts < 2600) & (ends > 2600)).any(), outcome.feature
+
+
+@pytest.mark.sample(ci=1)
+@pytest.mark.parametrize("fps", [50, 60, 120])
+@pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
+def test_high_rate_finds_each_cut_at_its_exact_frame(fps: int, runtime: str) -> None:
+    frames = small_frames("bikes")[:100]
+    numbers = (25 * (np.arange(4 * fps - 1) + 1)) // fps  # so that the cuts lie between the frames that are detected on
+    cuts = [int(np.searchsorted(numbers, first)) for first in (30, 76)]
+    found = in_frames(load("shots").extract(frames[numbers], source_fps=fps))
+    assert found == [[0, cuts[0]], cuts, [cuts[1], len(numbers)]]

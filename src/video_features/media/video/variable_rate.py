@@ -7,7 +7,9 @@ variable    ||||||||||               |   |
 from __future__ import annotations
 
 import logging
+import struct
 from collections.abc import Callable
+from contextlib import suppress
 from fractions import Fraction
 from itertools import pairwise
 from weakref import WeakKeyDictionary
@@ -19,6 +21,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..containers.container import MP4, get_time_base
 from ..formats.stills import ImageFolder
+from ..parsers.container_elements import find_boxes, find_mp4_track
 from ..source import FrameTrack, Track
 from ..timeline.timestamps import FrameTimes, GapFinder
 from .video_track import VideoFileTrack
@@ -53,8 +56,23 @@ def _is_known_to_be_constant(track: FrameTrack) -> bool:
     entries = track.stream.index_entries
     if track.container.format != MP4 or len(entries) < max(1, track.stream.frames) or not track.stream.frames:
         return False
-    ticks = np.array([entry.timestamp for entry in entries if not entry.is_discard])
+    ticks = np.array([entry.timestamp for entry in entries]) + _read_composition_offsets(track, len(entries))
+    ticks = np.sort(ticks[[not entry.is_discard for entry in entries]])
     return not is_variable(np.diff(ticks) * float(get_time_base(track.stream)), track.fps)
+
+
+def _read_composition_offsets(track: VideoFileTrack, num_frames: int) -> npt.NDArray[np.int64]:
+    """Return how much later than its entry in an MP4's index each frame is shown. That may hide a final pause."""
+    with track.container.open_binary() as file, suppress(StopIteration, ValueError, struct.error):
+        box = find_mp4_track(file, track.stream.id)
+        if box is not None:
+            table = next(find_boxes(file, b"mdia", b"minf", b"stbl", b"ctts", within=box))
+            file.seek(table.start + 8)  # after the version, the flags and the number of runs
+            runs = file.read(max(0, min(table.end - table.start - 8, 8 * num_frames)))
+            counts, offsets = np.frombuffer(runs, ">i4").reshape(-1, 2).astype(np.int64).T
+            if counts.sum() == num_frames:
+                return np.repeat(offsets, counts)
+    return np.zeros(num_frames, np.int64)
 
 
 def _measure_intervals(track: FrameTrack, times: FrameTimes) -> npt.NDArray[np.float64]:

@@ -1,0 +1,71 @@
+"""A clip model gets its trained rate at a variable frame rate too, and does not miss much of a video's end."""
+
+from __future__ import annotations
+
+from fractions import Fraction
+from itertools import accumulate
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from support.media.media_files import write_video
+from support.running import extract_as_planned
+from video_features import load
+
+CLIP_SECONDS = 16 / 15
+TICKS_PER_SECOND = 600
+
+
+def write_with_durations(path: Path, ticks: list[int]) -> Path:
+    starts = [0, *accumulate(ticks)]
+    frames = np.broadcast_to(np.arange(len(starts), dtype=np.uint8)[:, None, None, None], (len(starts), 16, 16, 3))
+    return write_video(path, frames, fps=Fraction(TICKS_PER_SECOND), pts=starts.__getitem__)
+
+
+def shrink(weights: Path) -> dict[str, Any]:
+    return {"weights": str(weights), "runtime": "torch", "device": "cpu", "resize": 16, "crop_size": 16}
+
+
+@pytest.mark.parametrize("suffix", ["mp4", "mkv"])
+@pytest.mark.parametrize(
+    "ticks", [[10] * 128 + [20] * 64, [10] * 128 + [1270, 10]], ids=["fading light", "screen recording"]
+)
+def test_variable_rate_is_sampled_by_time(ticks: list[int], suffix: str, small_r21d: Path, tmp_path: Path) -> None:
+    path = write_with_durations(tmp_path / f"a.{suffix}", ticks)
+    features = load("r21d", **shrink(small_r21d)).extract(path)
+    assert features.start_seconds == pytest.approx(CLIP_SECONDS * np.arange(4), abs=0.01)
+    assert features.fps == 15
+    by_number = load("r21d", frame_step=1, tail="drop", **shrink(small_r21d)).extract(path)
+    assert len(by_number.embeddings) == (len(ticks) + 1) // 16
+
+
+def test_jitter_keeps_every_second_frame(small_r21d: Path, tmp_path: Path) -> None:
+    path = write_with_durations(tmp_path / "a.mp4", [20, 23, 17, 21, 19] * 20)
+    automatic, by_number = (load("r21d", frame_step=step, **shrink(small_r21d)).extract(path) for step in ("auto", 2))
+    assert np.array_equal(automatic.embeddings, by_number.embeddings)
+
+
+@pytest.mark.parametrize(
+    ("num_frames", "settings", "starts"),
+    [
+        (16, {}, [0]),
+        (20, {}, [0]),  # exactly a fifth is left
+        (21, {}, [0, 5]),
+        (47, {}, [0, 16, 31]),
+        (79, {}, [0, 16, 32, 48]),
+        (21, {"tail": "drop"}, [0]),
+        (30, {"step_size": 32}, [0]),  # the step skips frames on purpose
+    ],
+)
+def test_final_clip_ends_with_the_video(
+    num_frames: int, settings: dict[str, Any], starts: list[int], small_r21d: Path, tmp_path: Path
+) -> None:
+    frames = np.random.default_rng(0).integers(0, 256, (num_frames, 1, 1, 3), np.uint8).repeat(16, 1).repeat(16, 2)
+    path = write_video(tmp_path / "a.mp4", frames, fps=Fraction(15))
+    features = extract_as_planned("r21d", path, output=None, **settings, **shrink(small_r21d))
+    assert 15 * features.start_seconds == pytest.approx(starts)
+    assert 15 * features.end_seconds == pytest.approx(np.add(starts, 16))
+    every_clip = load("r21d", step_size=1, **shrink(small_r21d)).extract(path)
+    assert features.embeddings == pytest.approx(every_clip.embeddings[starts], abs=1e-5)

@@ -1,0 +1,120 @@
+"""No microphone is left out of the mono mix, and the audio belongs to the video. Each source has its own pitch."""
+
+from __future__ import annotations
+
+import wave
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from support.media.cut_files import cut_one, read_audio
+from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
+from support.media.recordings import H264, RATE, find_pitch, picture, tone
+from video_features import SegmentRow, cut, open_video
+
+pytestmark = needs_ffmpeg
+
+SILENCE = f"-f lavfi -i anullsrc=r={RATE}:cl=mono:d=2"
+TONE_AMPLITUDE = 1 / 8  # of FFmpeg's sine
+
+
+def listen(path: Path, **settings: Any) -> Any:
+    with open_video(path, **settings) as video:
+        return video.get_audio(RATE)
+
+
+def measure_amplitude(samples: Any, hertz: int) -> float:
+    return float(2 * np.abs(np.fft.rfft(samples[:RATE]))[hertz] / RATE)
+
+
+def write_fourth_of_six(path: Path, hertz: int) -> Path:
+    """Write a WAV that declares no layout."""
+    samples = np.zeros((2 * RATE, 6), "<i2")
+    samples[:, 3] = 0.6 * 2**15 * np.sin(2 * np.pi * hertz * np.arange(2 * RATE) / RATE)
+    with wave.open(str(path), "wb") as file:
+        file.setparams((6, 2, RATE, 0, "NONE", ""))
+        file.writeframes(samples.tobytes())
+    return path
+
+
+def write_tracks(path: Path, *inputs: str, options: str = "") -> Path:
+    maps = " ".join(f"-map {index}" for index in range(len(inputs) + 1))
+    ffmpeg(picture(2), *inputs, maps, H264, "-c:a pcm_s16le", options, path)
+    return path
+
+
+@pytest.mark.parametrize("hertz", [60, 900])
+def test_channels_without_a_layout_give_their_mean(hertz: int, tmp_path: Path) -> None:
+    samples = listen(write_fourth_of_six(tmp_path / "a.wav", hertz))
+    assert measure_amplitude(samples, hertz) == pytest.approx(0.6 / 6, rel=0.01)
+
+
+@pytest.mark.parametrize(("hertz", "is_heard"), [(60, False), (900, True)])
+def test_subwoofer_is_left_out_only_if_it_has_only_bass(hertz: int, is_heard: bool, tmp_path: Path) -> None:
+    ffmpeg("-i", write_fourth_of_six(tmp_path / "a.wav", hertz), path := tmp_path / "a.flac")  # which declares 5.1
+    assert (measure_amplitude(listen(path), hertz) > 0.05) == is_heard
+    assert measure_amplitude(listen(path, channels="downmix"), hertz) < 1e-4
+
+
+def test_mono_tracks_are_the_channels_of_one_recording(tmp_path: Path) -> None:
+    path = write_tracks(tmp_path / "a.mov", tone(2, 300), tone(2, 900), SILENCE)
+    amplitudes = [measure_amplitude(listen(path), hertz) for hertz in (300, 900)]
+    assert amplitudes == pytest.approx([TONE_AMPLITUDE / 2] * 2, rel=0.01)
+    assert measure_amplitude(listen(path, as_stored=True), 900) < 1e-4
+    assert measure_amplitude(listen(path, audio_stream=2), 300) < 1e-4
+
+
+@pytest.mark.parametrize(
+    "options",
+    ["-metadata:s:a:0 language=eng -metadata:s:a:1 language=deu", "-disposition:a:1 comment", "-ac 2"],
+    ids=["languages", "roles", "stereo"],
+)
+def test_alternative_tracks_are_not_mixed(options: str, tmp_path: Path) -> None:
+    samples = listen(write_tracks(tmp_path / "a.mkv", tone(2, 300), tone(2, 900), options=options))
+    assert find_pitch(samples) == 300
+    assert measure_amplitude(samples, 900) < 1e-4
+
+
+@pytest.mark.parametrize("options", ["", "-ac 2"])
+def test_silent_track_never_wins(options: str, tmp_path: Path) -> None:
+    path = write_tracks(tmp_path / "a.mov", SILENCE, tone(2, 900), options=options)
+    assert find_pitch(listen(path)) == 900
+    assert find_pitch(listen(path, as_stored=True)) == 0
+
+
+def test_timecode_track_is_not_mixed_in(tmp_path: Path) -> None:
+    bits = np.tile([*[0, 1, 0, 0] * 16, *map(int, "0011111111111101")], 50)  # 2 s of SMPTE 12M at 25 fps
+    transitions = np.stack([np.ones_like(bits), bits], axis=1).ravel()
+    signal = np.repeat(np.cumsum(transitions) % 2 - 0.5, RATE // 4000).astype("<f4")
+    signal.tofile(raw := tmp_path / "timecode.raw")
+    inputs = f"{picture(2)} {tone(2, 300)} -f f32le -ar {RATE} -i"
+    ffmpeg(inputs, raw, f"-map 0 -map 2 -map 1 {H264} -c:a pcm_s16le", path := tmp_path / "a.mov")
+    assert listen(path).std() == pytest.approx(TONE_AMPLITUDE / 2**0.5, rel=0.01)
+
+
+def test_clip_keeps_every_mono_track(tmp_path: Path) -> None:
+    path = write_tracks(tmp_path / "a.mov", tone(2, 300), tone(2, 900))
+    channels = read_audio(cut_one(path, tmp_path / "clips", 0.5, 1.5), channels=2)
+    assert [find_pitch(channel) for channel in channels.T] == [300, 900]
+    (copied,) = cut([SegmentRow(str(path), 0, 1)], output=tmp_path / "copies", copy=True, progress=False)
+    assert copied.file is None
+    assert "audio_stream" in str(copied.reason)
+
+
+def test_audio_comes_from_the_program_of_the_video(tmp_path: Path) -> None:
+    inputs = f"{picture(2)} {tone(2, 300)} {picture(2)} {tone(2, 900)} -map 0 -map 1 -map 2 -map 3"
+    programs = "-program st=0:st=1 -program st=2:st=3"
+    ffmpeg(f"{inputs} {H264} -c:a ac3 -ac:a:0 2 -ac:a:1 6 {programs}", path := tmp_path / "a.ts")
+    assert find_pitch(listen(path)) == 300
+    assert find_pitch(listen(path, video_stream=2)) == 900
+    assert find_pitch(listen(path, as_stored=True)) == 900
+
+
+@pytest.mark.parametrize("is_in_memory", [False, True])
+def test_audio_that_an_mpeg_file_declares_late(is_in_memory: bool, tmp_path: Path) -> None:
+    video = "-f lavfi -i testsrc2=s=64x48:r=25:d=16"
+    ffmpeg(f"{video} -itsoffset 12 {tone(4)} -c:v mpeg2video -c:a mp2", path := tmp_path / "a.mpg")
+    samples = listen(path.read_bytes() if is_in_memory else path)  # type: ignore[arg-type]
+    assert find_pitch(samples[-2 * RATE :]) == 440
