@@ -1,4 +1,4 @@
-"""`per="video"`, `extraction_total` for clips, and the warning about dropped tails. A frame's level is its index."""
+"""`per="video"`, and `extraction_total` for clips. A frame's level is its index."""
 
 from __future__ import annotations
 

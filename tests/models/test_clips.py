@@ -92,7 +92,7 @@ def test_padded_frame_counts_are_saved_and_reloaded(tmp_path: Path, small_r21d: 
     saved.unlink()
     (again,) = extract(video, "r21d", tail="pad", **settings)
     assert again.status == "done" and saved.exists()
-    with pytest.raises(OutputError, match="tail was pad and is drop"):
+    with pytest.raises(OutputError, match="tail was pad and is auto"):
         extract(video, "r21d", **settings)
     (replaced,) = extract(video, "r21d", overwrite=True, **settings)
     assert replaced.status == "done" and not saved.exists()
@@ -198,7 +198,7 @@ def test_s3d_keys_map_to_torchvision_keys_in_order() -> None:
         ),
         ("r21d", {"model": "r2plus1d_18"}, "or did you mean r2plus1d_18_16_kinetics?"),
         ("r21d", {"tail": "padd"}, "unknown tail 'padd': did you mean pad?"),
-        ("r21d", {"tail": "cycle"}, "unknown tail 'cycle': available: drop, pad"),
+        ("r21d", {"tail": "cycle"}, "unknown tail 'cycle': available: auto, drop, pad"),
         ("r21d", {"crop_size": 160}, "smaller than the crop of 160x160 pixels; give a larger size"),
         ("s3d", {"resize": "200"}, 'resize="200": smaller than the crop of 224x224 pixels'),
         ("s3d", {"crop_size": 208}, "s3d needs a crop_size of at least 209, got 208"),

@@ -31,6 +31,16 @@ pytestmark = pytest.mark.usefixtures("installed_families")
 
 # The defaults of 0.15.0 by feature, read from that release: those that it "recorded", and those that it "omitted".
 DEFAULTS_0_15 = json.loads((GOLDEN / "defaults_0_15.json").read_text())
+FEATURES_WITH_FINAL_CLIP = (
+    "i3d",
+    "i3d_resnet50",
+    "r21d",
+    "s3d",
+    "slowfast",
+    "synchformer",
+    "torchvision_video",
+    "videomae_v2",
+)
 # {setting, or feature.setting: today's default}. Before you add one, make sure that the reference's interfaces and the
 # recipes state the old value. Never edit `former_defaults` for it: old outputs keep the value that they had.
 CHANGED_DEFAULTS: dict[str, Any] = {
@@ -59,6 +69,7 @@ CHANGED_DEFAULTS: dict[str, Any] = {
     "videomae_v2.frame_step": "auto",
     "videomae_v2.mean": (0.485, 0.456, 0.406),
     "videomae_v2.std": (0.229, 0.224, 0.225),
+    **{f"{feature}.tail": "auto" for feature in FEATURES_WITH_FINAL_CLIP},
 }
 
 

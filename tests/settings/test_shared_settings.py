@@ -53,5 +53,5 @@ def test_setting_applies_to_all_features_that_have_it(features, name, value, cap
 
 def test_choice_applies_to_the_features_that_have_it(caplog):
     request = Request.from_settings("i3d,s3d", {"tail": "cycle"})
-    assert [settings.tail for settings in request.features.values()] == ["cycle", "drop"]
+    assert [settings.tail for settings in request.features.values()] == ["cycle", "auto"]
     assert "applies only to i3d" in caplog.text
