@@ -13,6 +13,7 @@ from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.recordings import tone
 from support.media.square_scenes import write_moving_bar, write_shape_change
 from support.running import check_line, extract_all, extract_refused
+from support.warning_lists import get_warnings
 
 pytestmark = [needs_ffmpeg, pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
 
@@ -84,13 +85,14 @@ def test_dropped_tail_is_done_unless_a_clip_is_added(num_frames: int, status: st
     assert [outcome.status for outcome in extract_all("a.mp4", "r21d", overwrite=True, **settings)] == [status]
 
 
-def test_reference_command_names_what_extract_would_correct(small_r21d: Path) -> None:
+def test_reference_command_names_what_extract_would_correct(small_r21d: Path, caplog: pytest.LogCaptureFixture) -> None:
     ffmpeg(SOURCE, H264, "plain.mp4")
     ffmpeg(SOURCE, H264, "-vf setsar=2 wide.mp4")
     ffmpeg(SOURCE, H264, "-vf setsar=2 -color_trc smpte2084 hdr.mp4")
     command = f"feature_type=r21d weights={small_r21d} device=cpu runtime=torch on_extraction=save_numpy"
-    assert "would have corrected" not in check_line(f"{command} video_paths=plain.mp4")
-    output = " ".join(check_line(f"{command} video_paths=[wide.mp4,hdr.mp4]").split())
-    assert output.count("would have corrected") == 1
-    assert "2 videos were read as stored" in output
-    assert "HDR (1), non-square pixels (2)" in output
+    check_line(f"{command} video_paths=plain.mp4")
+    assert not get_warnings(caplog)
+    check_line(f"{command} video_paths=[wide.mp4,hdr.mp4]")
+    (line,) = get_warnings(caplog)
+    assert "2 videos were read as stored" in line
+    assert line.endswith("would have corrected HDR (1), non-square pixels (2)")
