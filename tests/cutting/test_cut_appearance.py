@@ -152,15 +152,15 @@ def test_interlaced_frames_keep_their_field_order(
     assert np.abs(displayed(clip, luma, "gray10le") - displayed(source, luma, "gray10le")).mean() < 2  # of 1023
 
 
-def test_resized_fields_cause_a_warning_unless_deinterlaced(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_resized_fields_are_deinterlaced(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     source = write_interlaced(tmp_path / "a.mp4", "tff", options=H264)
     clip = cut_one(source, tmp_path / "deinterlaced", 0.2, deinterlace=True, crf=0)
     assert read_field_orders(clip) == {"none"}
     assert np.array_equal(displayed(clip), displayed(source, "yadif,trim=start_frame=5"))
     cut_one(source, tmp_path / "small", size=32, deinterlace=True)
     assert get_warnings(caplog) == []
-    assert read_field_orders(cut_one(source, tmp_path / "combed", size=32)) == {"none"}
-    assert "deinterlace=True" in caplog.text
+    assert read_field_orders(cut_one(source, tmp_path / "default", size=32)) == {"none"}
+    assert get_warnings(caplog) == []
 
 
 HALF_TRANSPARENT = r"-f lavfi -i color=0xd04020:s=64x32:d=0.4,format=rgba,geq=r=208:g=64:b=32:a=255*lt(X\,32)"
@@ -186,8 +186,8 @@ def test_a_background_fills_transparent_areas(
     pixels = displayed(cut_one(source, tmp_path / "white", 0.2, background="white")).reshape(32, 64, 3)
     assert np.abs(pixels[16, [8, 56]] - [(208, 64, 32), (255, 255, 255)]).max() < 6
     assert get_warnings(caplog) == []
-    cut_one(source, tmp_path / "plain")
-    assert "transparency" in caplog.text
+    pixels = displayed(cut_one(source, tmp_path / "plain", 0.2)).reshape(32, 64, 3)
+    assert np.abs(pixels[16, [8, 56]] - [(208, 64, 32), (128, 128, 128)]).max() < 6
 
 
 @pytest.mark.sample(ci=2)
