@@ -210,7 +210,10 @@ def test_rerun_at_the_assumed_rate_skips_clips_and_opens_the_raw_stream_once(tmp
     video = tmp_path / "no_rate.h264"
     video.write_bytes(b"".join(h264(range(20, 220, 5), whole=range(40), rate=None)))
     rows = [SegmentRow(str(video), 0, 0.5), SegmentRow(str(video), 0.5, 1)]
-    with patch("video_features.cutting.source_cutter.require_frame_rate"):  # older releases assumed 25 fps
+    with (  # older releases assumed 25 fps
+        patch("video_features.cutting.source_cutter.require_frame_rate"),
+        patch("video_features.media.video.video_metadata.require_frame_rate"),
+    ):
         cut(rows, output=tmp_path / "clips")
 
     with patch.object(tasks, "open_source", wraps=tasks.open_source) as open_source:
