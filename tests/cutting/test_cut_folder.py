@@ -233,7 +233,7 @@ def test_a_truncated_source_gives_clips_up_to_its_last_frame(name: str, copy: bo
     ffmpeg(f"-i a.mp4 -c copy -movflags faststart {name}")
     os.truncate(name, Path(name).stat().st_size // 2)
     rows = [row(0, 0.4, name), row(0.2, 3.5, name), row(3.6, 3.8, name)]
-    assert statuses(*rows, copy=copy) == ["done", "failed" if copy else "done", "failed"]
+    assert statuses(*rows, copy=copy, salvage=True) == ["done", "failed" if copy else "done", "failed"]
     assert list_files() == (["b_0_0.4.mp4"] if copy else ["b_0.2_3.5.mp4", "b_0_0.4.mp4"])
     assert copy or ("the file is truncated" in caplog.text and "shorter than its row" in caplog.text)
 

@@ -199,7 +199,8 @@ def test_compare_reports_legacy_pwc(videos: list[Path], monkeypatch: pytest.Monk
 def test_i3d_with_pwc(settings: Any, is_outdated: bool) -> None:
     extractor = I3D.build(I3D.Settings(**settings), predict=False)
     metadata = {"weights": {"rgb": {}}, "versions": {"video_features_revision": "2"}}
-    assert bool(list_missing_corrections(extractor, metadata)) == is_outdated
+    corrections = list_missing_corrections(extractor, metadata)
+    assert any(one.revision < 14 for one in corrections) == is_outdated  # the later ones depend on the video
 
 
 @pytest.mark.parametrize("dtype", ["float32", "float16", "int8"])

@@ -88,9 +88,9 @@ def _open_path(location: str, identity: Identity, fps: float | None, segment: Se
     if isinstance(resolved, RemoteFile):
         return _open_url(resolved.path, identity, fps, segment)
     if isinstance(resolved, FrameFolder):
-        from .formats.stills import ImageFolder
+        from .formats.numbered_images import NumberedImageFolder
 
-        return ImageFolder(identity, fps=fps, segment=segment)
+        return NumberedImageFolder(identity, fps=fps, segment=segment)
     # Without the `file:` prefix, FFmpeg would parse the text before a colon in the name as a protocol.
     return _open_file(f"file:{Path(resolved.path)}", location, identity, fps, segment)
 
@@ -127,12 +127,12 @@ def _open_packed(packed: PackedVideo, identity: Identity, fps: float | None, seg
     except OSError as error:
         raise MediaError(f"{identity.location}: cannot be decompressed ({describe_os_error(error)})") from error
     if packed.is_frames:
-        from .formats.stills import ImageFolder
+        from .formats.numbered_images import NumberedImageFolder
 
         dataset = guess_dataset(identity.address)
         if fps is None and dataset is not None:
             fps = get_fps(read_info(dataset))
-        return ImageFolder(identity, fps=fps, segment=segment, members=files)
+        return NumberedImageFolder(identity, fps=fps, segment=segment, members=files)
     return _open_file(files[0].to_av_input(), packed.name, identity, fps, segment)
 
 

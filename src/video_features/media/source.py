@@ -72,7 +72,8 @@ class DecodedFrame(NamedTuple):
     pixels: VideoFrame
     is_transposed: bool = False
     mirrored: tuple[int, ...] = ()  # the axes to flip after transposing
-    hdr_colors: HdrColors | None = None  # None for SDR
+    hdr_colors: HdrColors | None = None  # None for SDR within the primaries of BT.709
+    pixel_aspect: Fraction = Fraction(1)  # the width of a pixel divided by its height, before rotation
 
 
 @dataclass(frozen=True)
@@ -88,6 +89,7 @@ class LazyFrame:
     shape: tuple[int, int] | None = None  # None if only the conversion reveals it
     region: Callable[[slice, slice], RGB] | None = None  # None if a region costs as much as the whole frame
     draft: Callable[[tuple[int, int]], LazyFrame | None] | None = None
+    with_fields: Callable[[], LazyFrame] | None = None  # None unless the frame is deinterlaced
 
     def __call__(self) -> RGB:
         return self.to_rgb()
@@ -173,7 +175,8 @@ class Frame:
         """Return a cheaper version of this frame, if there is one, for a caller that resizes it to (height, width).
 
         FFmpeg shrinks an HDR frame, or one with non-square pixels, to twice that size, before any tone mapping and
-        instead of stretching it. The values depend only on `shape`, and not on other uses of this frame.
+        instead of stretching it. The values depend only on `shape`, and not on other uses of this frame. If narrow
+        pixels have shrunk the frame below that width, the draft has their lost columns, and is wider than the frame.
         """
         pixels = None if self._pixels.draft is None else self._pixels.draft(shape)
         if pixels is None:
@@ -181,6 +184,12 @@ class Frame:
         draft = Frame(self.seconds, self.end_seconds, pixels, self.size)
         draft._lock = self._lock  # both convert the same decoded frame
         return draft
+
+    def with_fields(self) -> Frame:
+        """Return this frame as it was before deinterlacing."""
+        if self._pixels.with_fields is None:
+            return self
+        return Frame(self.seconds, self.end_seconds, self._pixels.with_fields(), self.size)
 
     def planes(self) -> YuvPlanes | None:
         """Return the YUV planes, or None if only `rgb` is available. Reading `rgb` first does not change the result."""
@@ -368,8 +377,9 @@ class ReadOptions:
         as_stored: Warn instead of refusing if the frame rate is unknown, or the colors cannot be converted. Frames have
             no draft, so corrections apply to the whole frame.
         one_view: Keep only the left view of a stereo video.
-        ignores_roles: Rank a description or a commentary like the main audio, and read every page of a microscope's
-            stack as a frame. Unlike the other defaults, that of this field is a player's.
+        ignores_roles: Choose the audio stream as the ffmpeg command does, and read every page of a microscope's stack,
+            and every image of a folder, as the next frame. Unlike the other defaults, that of this field is a player's.
+        merged_streams: The indices of the mono streams that an audio track has as further channels.
         channels: How to mix the audio to mono.
         square_pixels: Resize frames to their display aspect ratio. "auto" leaves nearly square pixels alone.
         deinterlace: Deinterlace all frames or, with "auto", those that are flagged as interlaced.
@@ -381,7 +391,6 @@ class ReadOptions:
         tone_map: HDR → SDR curve, "mobius" or "hable". By default, HDR is read as SDR.
         bit_depth: Number of bits in use in 16-bit samples. By default, all.
         background: Color behind transparent pixels, or "auto" for middle gray. By default, alpha is ignored.
-        reports_lost_alpha: Warn if transparency is ignored.
         container_crop: Apply the crop that the container declares.
         salvage: Read a file despite large losses or truncation.
     """
@@ -391,6 +400,7 @@ class ReadOptions:
     as_stored: bool = True
     one_view: bool = False
     ignores_roles: bool = False
+    merged_streams: tuple[int, ...] = ()
     channels: str = "mean"
     square_pixels: bool | Literal["auto"] = False
     deinterlace: bool | Literal["auto"] = False
@@ -402,7 +412,6 @@ class ReadOptions:
     tone_map: str | None = None
     bit_depth: int | None = None
     background: str | None = None
-    reports_lost_alpha: bool = False
     container_crop: bool = False
     salvage: bool = False
 

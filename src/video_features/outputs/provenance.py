@@ -44,13 +44,13 @@ OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recor
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
     *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns", "default_name"),
-    *("losses", "gaps", "corrections"),
+    *("losses", "gaps", "corrections", "uncorrected", "variable_rate"),
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
 RANGE_RULE_VERSION = 2  # incremented when the rule that assigns frames to time ranges changes
 # Incremented when a fix of preprocessing, a model or pooling changes features. See `runner.corrections.known_fixes`.
-REVISION = 13
+REVISION = 14
 FIRST_REVISION = 1
 REVISION_KEY = "video_features_revision"  # a key of `Provenance.versions`
 # Also a key of `Provenance.versions`. It is recorded because FFmpeg rounds RGB values differently on x86 and ARM.
@@ -349,6 +349,9 @@ class SourceMetadata:
             None if there is none, and in legacy metadata.
         corrections: The decoding corrections that may have changed the frames or the audio, by setting. The others had
             no effect. None if that is unknown, as for images and in legacy metadata.
+        uncorrected: With `as_stored`, what a player would have corrected, such as "HDR". None if nothing was found.
+        variable_rate: True if the frame rate varies, so that `frame_step="auto"` samples by time. Otherwise None, also
+            for models without that setting.
     """
 
     path: str
@@ -376,6 +379,8 @@ class SourceMetadata:
     losses: list[str] | None = None
     gaps: list[list[float]] | None = None
     corrections: list[str] | None = None
+    uncorrected: list[str] | None = None
+    variable_rate: bool | None = None
 
     @property
     def is_local(self) -> bool:

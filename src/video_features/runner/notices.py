@@ -24,7 +24,6 @@ from ..settings.parsing import get_setting_names
 from ..settings.reference_config import limit_i3d_step
 from ..settings.sampling_choices import list_unused_settings
 from ..storage.paths.locations import display_location, join_location
-from .dropped_tails import DroppedTails
 from .request import Request
 from .resume.conflicts import NameClash
 from .resume.reencoded_outputs import ReencodedOutputsNotice
@@ -32,23 +31,19 @@ from .resume.short_windows import ShortWindowsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
 from .resume.update_decision import Action, Decision, Verb
 from .run_context import RunContext
+from .uncorrected_inputs import UncorrectedInputs
 
 log = logging.getLogger(__name__)
 
 
 class RunNotices:
-    """Watches the decisions and outcomes of a run, and warns about results that may surprise the user.
+    """Watches the decisions and outcomes of a run, and warns about results that may surprise the user."""
 
-    Args:
-        has_benchmark: Whether the run writes a benchmark's files. Dropping the frames after the last full clip is then
-            intended, and causes no warning.
-    """
-
-    def __init__(self, request: Request, context: RunContext, *, has_benchmark: bool) -> None:
+    def __init__(self, request: Request, context: RunContext) -> None:
         self._run = request.run
         self._provenance = context.provenance
-        self._has_benchmark = has_benchmark
-        self._tails = DroppedTails()
+        self._reproduces_other_code = request.has_reference_inputs or request.recipe is not None
+        self._uncorrected = UncorrectedInputs()
         self._reencoded = ReencodedOutputsNotice(context)
         self._unverified = UnverifiedOutputsNotice(context, request.recipe)
         self._short_windows = ShortWindowsNotice(context)
@@ -80,7 +75,8 @@ class RunNotices:
                 self._has_replaced = True
 
     def add_outcome(self, outcome: Outcome) -> None:
-        self._tails.add(outcome)
+        if self._reproduces_other_code and outcome.status == "done" and outcome.features is not None:
+            self._uncorrected.add(outcome.location, outcome.features)
         self._num_truncated += outcome.num_truncated
         self._short_windows.add(outcome)
         action = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
@@ -101,8 +97,7 @@ class RunNotices:
             _warn_about_displaced_namesakes(self._displaced_namesakes)
         if self._displaced_originals:
             _warn_about_displaced_originals(self._displaced_originals)
-        if not self._has_benchmark:
-            self._tails.warn()
+        self._uncorrected.warn()
         if self._num_truncated:
             log.warning(describe_truncation(self._num_truncated))
         self._short_windows.finish()

@@ -478,12 +478,7 @@ class VideoInProgress:
                 with timed("writing"):
                     written = self._context.write_unless_taken(name, self.task, write)
                 done = Outcome(self.task.location, feature, "done", "", written.features, written.files)
-                return replace(
-                    done,
-                    extractor_name=name,
-                    dropped_share=pipeline.dropped_share,
-                    num_truncated=num_truncated,
-                )
+                return replace(done, extractor_name=name, num_truncated=num_truncated)
             except OutputError as error:
                 result = error
         self.note_device_error(result)

@@ -6,11 +6,12 @@ from collections.abc import Collection, Iterator
 from contextlib import closing
 from dataclasses import replace
 from fractions import Fraction
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
+from ..audio.merged_track import MergedAudioTrack
 from ..checks.damage import DamagedFrameHandler
 from ..identification.identity import Identity
 from ..seeking.frame_times import read_frame_times
@@ -33,7 +34,8 @@ from ..timeline.timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
 from .container import AvInput, Container
 from .file_track import AnyFileTrack, FileTrack, TrackSamples, decode_track, decode_tracks
-from .stream_selection import select_audio_stream, select_video_stream
+from .late_audio import open_with_late_audio
+from .stream_selection import select_audio_streams, select_video_stream
 
 if TYPE_CHECKING:
     from av.audio.stream import AudioStream
@@ -64,9 +66,9 @@ class MediaFile:
         self.warnings.segment = segment or Segment()
         # Cache the streams and tracks, so that callers with equal options share a track, which is decoded only once.
         self._video_streams: dict[str | None, VideoStream] = {}
-        self._audio_streams: dict[tuple[str | None, bool], AudioStream] = {}
+        self._audio_streams: dict[tuple[str | None, str | None, bool], list[AudioStream]] = {}
         self._video_tracks: dict[tuple[int, ReadOptions], VideoFileTrack] = {}
-        self._audio_tracks: dict[tuple[int, bool], AudioFileTrack] = {}
+        self._audio_tracks: dict[tuple[int, ReadOptions], AudioFileTrack] = {}
         self._has_been_read = False
 
     def __enter__(self) -> MediaFile:
@@ -78,6 +80,7 @@ class MediaFile:
             track.close()
         self._video_streams.clear()
         self._audio_streams.clear()
+        vars(self).pop("_audio_container", self.container).handle.close()
         self.container.close()
 
     @property
@@ -102,17 +105,22 @@ class MediaFile:
         return self._video_tracks[key]
 
     def sound_track(self, options: ReadOptions) -> AudioFileTrack:
-        choice = options.audio_stream, options.ignores_roles
+        container = self.container if options.ignores_roles else self._audio_container
+        choice = options.audio_stream, options.video_stream, options.ignores_roles
         if choice not in self._audio_streams:
-            self._audio_streams[choice] = select_audio_stream(
-                self.container, options.audio_stream, ignores_roles=options.ignores_roles
-            )
-        stream = self._audio_streams[choice]
-        key = stream.index, options.salvage
+            self._audio_streams[choice] = select_audio_streams(container, options)
+        stream, *others = self._audio_streams[choice]
+        # The other options concern frames.
+        decoding = ReadOptions(salvage=options.salvage, merged_streams=tuple(other.index for other in others))
+        key = stream.index, decoding
         if key not in self._audio_tracks:
-            decoding = ReadOptions(salvage=options.salvage)  # the other options concern frames
-            self._audio_tracks[key] = self.audio_track_class(self.container, stream, decoding)
+            track_class = MergedAudioTrack if others else self.audio_track_class
+            self._audio_tracks[key] = track_class(container, stream, decoding)
         return self._audio_tracks[key]
+
+    @cached_property
+    def _audio_container(self) -> Container:
+        return open_with_late_audio(self.container) or self.container
 
     def read_frame_times(self, options: ReadOptions) -> FrameTimes:
         return read_frame_times(self.frame_track(options))
@@ -171,6 +179,11 @@ class MediaFile:
             for track in pending.copy():
                 # If seeking works, this removes the track from `pending`.
                 yield self._read_with_seeking(track, tracks, wants, pending)
+        for track in pending.copy():  # audio that is declared late comes first, so that no frames wait for it
+            if track.container is not self.container:
+                pending.remove(track)
+                with track.reopen() as reopened:
+                    yield _while_requested(track, tracks, decode_track(reopened))
         # A stream has one decoder, so further tracks of the same stream (with other options) need their own passes.
         shared: dict[Stream, AnyFileTrack] = {}
         if not self._has_been_read:

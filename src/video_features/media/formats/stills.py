@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from fractions import Fraction
-from functools import partial
+from functools import cache, partial
 from itertools import pairwise
 from pathlib import Path
 from typing import IO, Any, Self, cast
@@ -29,11 +29,12 @@ from ...errors import (
 from ...messages import Hint, Message, either
 from ..archives.packed_video import MemberFile
 from ..checks.image_header import ImageTooLargeError, open_image_header
+from ..checks.low_bit_depth import check_peaks
 from ..checks.placeholders import describe_pointer_file
 from ..identification.identity import Identity, get_stem
-from ..parsers.tiff_pages import is_multipage_tiff
+from ..parsers.tiff_pages import is_multipage_tiff, is_white_zero
 from ..rendering.narrow_band import MAX_NARROW_LEVELS, FfmpegInput
-from ..rendering.renderer import HDR_TRANSFERS, ColorTags, Renderer
+from ..rendering.renderer import ColorTags, Renderer
 from ..source import (
     DEFAULT_READ_OPTIONS,
     RGB,
@@ -152,14 +153,23 @@ class Stills:
             tone_map=options.tone_map,
             bit_depth=options.bit_depth,
             background=options.background,
-            reports_lost_alpha=options.reports_lost_alpha,
+            as_stored=options.as_stored,
         )
 
     def _create_track(self, options: ReadOptions) -> Self:
         track = copy.copy(self)
         track._renderer = Renderer(options, self.warnings, self._ffmpeg_input)
         track._other_tracks = {}
+        if not options.as_stored:
+            track._renderer.check_bit_depth = cache(track._check_bit_depth)
         return track
+
+    def _check_bit_depth(self) -> None:
+        """Raise MediaError unless any frame uses more than 12 of its 16 bits."""
+        probe = copy.copy(self)
+        probe._renderer = renderer = Renderer(DEFAULT_READ_OPTIONS, SourceWarnings(self.location))
+        frames = (frame.rgb for _, frame in probe.samples([probe]) if isinstance(frame, Frame))
+        check_peaks((renderer.peak_16_bit for _ in frames), self.location)
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         raise NotApplicableError(f"{self.location}: {self.kind} has no audio")
@@ -322,7 +332,8 @@ def _may_have_alpha_or_hdr(path: Path | MemberFile) -> bool:
         return False
     try:
         with _open_image(path) as image, path.open("rb") as file:
-            return image.has_transparency_data or read_color_tags(file).transfer in HDR_TRANSFERS
+            tags = read_color_tags(file)
+            return image.has_transparency_data or tags.is_hdr or tags.is_wide_sdr
     except Exception:  # `_picture` reports the error
         return True
 
@@ -420,6 +431,8 @@ def render_image(
         gray = np.asarray(ImageOps.exif_transpose(image)).astype(np.uint16)
         renderer.note_values([gray], "gray", tags)
         renderer.apply_bit_depth([gray])
+        if is_white_zero(image):
+            gray = ~gray
         return renderer.render(np.dstack([gray] * 3), tags)
     if image.mode in ("I", "F"):
         raise MediaError(

@@ -183,6 +183,8 @@ def _open_pass(track: AudioFileTrack, seconds: Fraction) -> Iterator[_AudioPass]
 
 def _can_skip_packets(track: AudioFileTrack) -> bool:
     file_format = track.container.format
+    if track.options.merged_streams:  # the packets are skipped in one stream only
+        return False
     if file_format in FORMATS_WITHOUT_TIMESTAMPS and file_format not in RATE_MASKS:
         return False
     return bool(track.stream.codec_context.codec.canonical_name.startswith(SEEKABLE_CODECS))
