@@ -93,7 +93,7 @@ def _rendering_differs(source: MediaSource, one: VideoFileTrack, other: VideoFil
                 break  # a download of all keyframes pays only for a broadcast
     if not has_alpha or one.options.background == other.options.background:
         return False
-    return _pixels_differ(source, one.options, other.options)
+    return _hash_file_frames(one) != _hash_file_frames(other)
 
 
 def decode_keyframes(track: VideoFileTrack) -> Iterator[VideoFrame]:
@@ -130,6 +130,11 @@ def _pixels_differ(source: MediaSource, first: ReadOptions, second: ReadOptions)
 
 def _hash_frames(source: MediaSource, options: ReadOptions) -> list[int]:
     return [zlib.crc32(frame.rgb.tobytes()) for frame in iter_samples(source, source.frame_track(options))]
+
+
+def _hash_file_frames(track: VideoFileTrack) -> list[int]:
+    with from_start(track) as unread:
+        return [zlib.crc32(frame.rgb.tobytes()) for frame in decode_track(unread)]
 
 
 def _audio_differs(source: MediaSource, first: ReadOptions, second: ReadOptions) -> bool:

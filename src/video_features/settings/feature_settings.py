@@ -240,8 +240,9 @@ class FeatureSettings:
         False,
         Message(
             "Read frames and audio as they are stored, without a player's corrections: no tone mapping, container "
-            "crop, square pixels, deinterlacing, background or choice of one stereo view; every page of a "
-            "microscope's stack; ffmpeg's choice of audio stream, and the mean of its channels. The settings of single "
+            "crop, square pixels, deinterlacing, background, conversion of primaries or choice of one stereo view; "
+            "every page of a microscope's stack; ffmpeg's choice of one audio stream, and the mean of its channels. "
+            "The settings of single "
             "corrections still apply, and {colours} chooses the color matrix."
         ),
         group=Group.DECODING,
@@ -419,7 +420,8 @@ class AudioSettings(OutputSettings):
         "auto",
         "How to convert to mono: the mean of all channels, the left or right channel, the loudest channel (decodes "
         "the audio twice), or a downmix weighted by channel layout, like ffmpeg -ac 1. auto is that downmix, but takes "
-        "the omnidirectional channel of ambisonics, and one channel where the channels cancel each other out.",
+        "the omnidirectional channel of ambisonics, and one channel where the channels cancel each other out. It "
+        "leaves out no channel that holds more than bass.",
         group=Group.DECODING,
     )
 
