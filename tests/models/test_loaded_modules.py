@@ -68,6 +68,31 @@ def test_exported_module_keeps_its_mode():
     assert extract_mean_color(export) == pytest.approx([1, 0, 0], abs=1e-4)
 
 
+@pytest.mark.slow
+def test_module_after_an_exported_one_runs_in_evaluation_mode():
+    def create():
+        exported = torch.export.export(torch.nn.Identity(), (torch.zeros(2, 3, 8, 8),)).module()
+        return torch.nn.Sequential(exported, torch.nn.BatchNorm2d(3))
+
+    assert extract_mean_color(create) == pytest.approx([1, 0, 0], abs=1e-4)
+
+
+class Trainable(torch.nn.Sequential):
+    def train(self, trainer=None, **options):  # as in Ultralytics' YOLO
+        raise AssertionError("a training run has started")
+
+
+class Evaluable(torch.nn.Sequential):
+    def eval(self, dataset):
+        raise AssertionError("an evaluation has started")
+
+
+@pytest.mark.parametrize("cls", [Trainable, Evaluable])
+@pytest.mark.parametrize("wrap", [lambda module: module, torch.nn.Sequential], ids=["alone", "wrapped"])
+def test_methods_with_another_meaning_are_not_called(cls, wrap):
+    assert extract_mean_color(lambda: wrap(cls(torch.nn.BatchNorm2d(3)))) == pytest.approx([1, 0, 0], abs=1e-4)
+
+
 # It returns its checkpoint's bias, and has an unused head with random weights, as `AutoModel` may have a pooler.
 TUNED = """
 from pathlib import Path

@@ -80,9 +80,20 @@ def _iter_closure(function: FunctionType) -> Iterator[Any]:
 
 
 def set_evaluation_mode(module: nn.Module) -> None:
-    # A module from `torch.export` keeps the mode in which it was exported.
-    with log_and_ignore(NotImplementedError, log, "Cannot change the mode of %s", type(module).__name__):
-        module.eval()
+    """Like `module.eval()`, but also for a module with parts that do not support it."""
+    if all(_has_standard_mode_methods(cls) for cls in set(map(type, module.modules()))):
+        # A module from `torch.export` keeps the mode in which it was exported.
+        with log_and_ignore(NotImplementedError, log, "Cannot change the mode of %s", type(module).__name__):
+            module.eval()
+            return
+    module.training = False
+    for child in module.children():
+        set_evaluation_mode(child)
+
+
+def _has_standard_mode_methods(cls: type[nn.Module]) -> bool:
+    """`eval` calls each submodule's `train(False)`. Some classes, such as Ultralytics' YOLO, then start to train."""
+    return "mode" in inspect.signature(cls.train).parameters and len(inspect.signature(cls.eval).parameters) == 1
 
 
 @contextmanager
