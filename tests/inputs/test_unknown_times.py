@@ -52,6 +52,14 @@ def test_one_time_beside_an_unknown_number_is_refused(text: str, as_range: Range
     assert read_range(precut=True) == (None, None)
 
 
+@pytest.mark.parametrize("open_end", ["", "n/a", "-1"])
+def test_open_end_does_not_reverse_the_suggested_map(open_end: str) -> None:
+    Path("table").write_text(f"video,t1,t2\na.mp4,0.4,1.2\na.mp4,1.2,{open_end}")
+    with pytest.raises(SettingsError) as error:
+        read_list("table")
+    assert list_suggested_maps(error)[0] == "start_seconds=t1,end_seconds=t2"
+
+
 @pytest.mark.parametrize(
     ("text", "expected"),
     [

@@ -550,7 +550,9 @@ def _order_with_neighbor(
     position = names.index(known)
     # Of two neighbors, the one on the right wins.
     neighbor = min(reversed(unknown), key=lambda name: abs(names.index(name) - position))
-    is_later = all((try_parse_time(row[neighbor]) or 0) >= (try_parse_time(row[known]) or 0) for row in rows)
+    pairs = [(try_parse_time(row[known]), try_parse_time(row[neighbor])) for row in rows]
+    # An empty or negative cell says nothing about the order: it may stand for the end of the video.
+    is_later = not any(0 <= other < time for time, other in pairs if time is not None and other is not None)
     return (known, neighbor) if is_start or is_later else (neighbor, known)
 
 
