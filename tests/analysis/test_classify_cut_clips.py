@@ -56,6 +56,13 @@ def test_metadata_labels_the_clips_and_keeps_their_sources_together(has_journal:
     assert_warnings(result.warnings)
 
 
+def test_moved_clips_keep_their_sources_together() -> None:
+    cut_thirds("clips")
+    Path("clips").rename("moved")
+    result = classify("out", "moved/metadata.csv", predict="evaluated")
+    assert count_folds_by_source(result) == dict.fromkeys(SOURCES, 1)
+
+
 def test_sources_are_told_apart_by_content_across_folders() -> None:
     """Each folder calls its only source video.mp4."""
     folders = []

@@ -46,9 +46,13 @@ def find_recordings(all_samples: Iterable[Samples]) -> dict[str, str]:
     for samples in all_samples:
         for output in samples.feature_set.videos:
             if output.source in samples.videos and not is_remote(output.source):
-                folder, name = os.path.split(output.source)
-                if name in read_sources(folder):
-                    recordings[output.source] = read_sources(folder)[name]
+                clip = Path(output.source)
+                # The clips may have moved since the extraction, most likely to a folder of the same name.
+                namesakes = [folder for folder in samples.clip_folders if folder.name == clip.parent.name]
+                for folder in (clip.parent, *namesakes, *samples.clip_folders):
+                    if clip.name in read_sources(folder):
+                        recordings[output.source] = read_sources(folder)[clip.name]
+                        break
                 digests[output.source] = output.metadata.source.sample_digest
     known = set(recordings.values())
     return {path: digest for path, digest in digests.items() if digest and digest in known} | recordings
@@ -58,9 +62,9 @@ def count_sources(samples: Samples) -> int:
     return len(set(find_recordings([samples]).values()))
 
 
-def _read_source_ids(folder: str) -> dict[str, str]:
+def _read_source_ids(folder: Path) -> dict[str, str]:
     """Return `{clip: its source's digest}`. Without the journal, which copies may lack, the source's name is used."""
-    sources = _read_source_names(Path(folder))
+    sources = _read_source_names(folder)
     if sources:
         with log_and_ignore(OSError, log, "Telling the sources of %s apart by their names", folder):
             for line in Path(folder, CUT_JOURNAL_NAME).read_bytes().splitlines():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 from ...errors import SettingsError
 from ...outputs.readers.base import SavedOutput
@@ -66,6 +67,7 @@ class Labels:
         blank_rows: The rows of tables whose label is empty.
         held_out_sources: Where the held-out labels come from, for the report.
         split_warnings: Warnings about the validation and test rows of tables. They apply only to training.
+        clip_folders: The folders of `cut` whose metadata.csv has given labels.
     """
 
     index: OutputIndex
@@ -77,6 +79,7 @@ class Labels:
     warnings: list[str] = field(default_factory=list)
     split_warnings: list[str] = field(default_factory=list)
     blank_rows: list[LabelRow] = field(default_factory=list)
+    clip_folders: list[Path] = field(default_factory=list)
 
     def add(self, video: SavedVideo, labeled: LabeledRange, group: str | None = None) -> None:
         self.ranges.setdefault(video, []).append(labeled)

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import PurePath
+from pathlib import Path, PurePath
 from typing import cast
 
 from ..._utils.data_frames import is_data_frame
@@ -132,6 +132,7 @@ def _read_source(
     names_videos = "path" in column_map or video_root is not None
     if isinstance(source, str | os.PathLike) and not names_videos and labels_extracted_clips(source, labels.index):
         video_root = PurePath(source).parent
+        labels.clip_folders.append(Path(video_root).expanduser().resolve())
         clip_map = {**column_map, "path": CLIP_COLUMN, "start_seconds": "", "end_seconds": "", "id": ""}
         column_map = replace(column_map, entries=tuple(clip_map.items()))
     nouns = zip(("labels", "groups", "splits"), columns.values(), strict=True)

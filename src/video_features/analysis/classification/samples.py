@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Literal
 
 import numpy as np
@@ -48,7 +49,7 @@ class Samples:
     """The labeled embeddings of one array of one model.
 
     `vectors`, `labels`, `groups`, `paths` and `times` (start and end) have one item per sample. `missing` has the
-    paths of the labeled videos without embeddings.
+    paths of the labeled videos without embeddings. For `clip_folders`, see `Labels`.
     """
 
     name: str
@@ -62,6 +63,7 @@ class Samples:
     videos: frozenset[str]
     missing: frozenset[str]
     warnings: list[str]
+    clip_folders: Sequence[Path] = ()
 
 
 def load_steps(output: SavedOutput, key: str, per: Per) -> Steps:
@@ -147,6 +149,7 @@ def collect_samples(
         videos=videos,
         missing=frozenset(missing.union(path for path, _ in labels.unmatched)),
         warnings=warnings,
+        clip_folders=labels.clip_folders,
     )
 
 
