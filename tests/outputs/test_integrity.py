@@ -221,6 +221,17 @@ def test_verify_covers_more_than_the_values(format: str, pattern: str, damage: D
     assert extracted(given, tmp_path, format, show_pred=True, verify=True) == ONLY_V2
 
 
+@pytest.mark.parametrize("verify", [False, True])
+@pytest.mark.usefixtures("with_classes")
+def test_predictions_with_crlf_are_intact(verify: bool, tmp_path: Path) -> None:
+    extracted(given := videos(3), tmp_path, "numpy", show_pred=True)
+    damage_file(tmp_path, "v2_colour_pred.jsonl", lambda content: content.replace(b"\n", b"\r\n"))
+    assert status(tmp_path, verify=verify)[0].left == 0
+    assert set(extracted(given, tmp_path, "numpy", show_pred=True, verify=verify).values()) == {SKIPPED}
+    damage_file(tmp_path, "v2_colour_pred.jsonl", lambda content: content + content)
+    assert extracted(given, tmp_path, "numpy", show_pred=True, verify=verify) == ONLY_V2
+
+
 @pytest.mark.sample(quick=2, ci=2)
 @pytest.mark.parametrize("format", SUFFIXES)
 @pytest.mark.parametrize("dtype", ["float16", "int8"])

@@ -27,6 +27,7 @@ from .readers.layouts.array_files import (
     NPY_HEADER_BYTES,
     load_array_files,
     open_stored_file,
+    read_with_lf,
     translate_read_errors,
 )
 from .readers.layouts.reference_outputs import ReferenceOutput
@@ -159,6 +160,10 @@ def check_finite(features: Features, location: str) -> None:
 
 def _check_file_size(storage: Storage, name: str, expected: int | None) -> int:
     size = storage.size(name)
+    if size is not None and expected is not None and size > expected and name.endswith(".jsonl"):
+        with translate_read_errors(storage, name):
+            if len(read_with_lf(storage, name)) == expected:
+                return size
     if size is None or expected not in (None, size):
         problem = "the file is missing" if size is None else f"expected {expected} bytes, found {size}"
         raise DamagedError.at(display_location(storage.location(name)), problem)

@@ -84,7 +84,7 @@ def load_array_files(
             _check_preview(storage, paths.preview, metadata.preview_bytes, checksums.get(basename(paths.preview)))
         if not extras.predictions:
             return features
-        with open_stored_file(storage, paths.predictions) as file:
+        with io.BytesIO(read_with_lf(storage, paths.predictions)) as file:
             _compare_checksum(storage, file, paths.predictions, checksums.get(basename(paths.predictions)))
             return replace(features, predictions=load_predictions(file.read().decode()))
 
@@ -162,6 +162,11 @@ def translate_read_errors(storage: Storage, name: str) -> Iterator[None]:
 def open_stored_file(storage: Storage, name: str) -> IO[bytes]:
     """Open a file. A remote file is fetched up front, so that a network error is never mistaken for damage."""
     return storage.open(name) if isinstance(storage.root, Path) else io.BytesIO(storage.read(name))
+
+
+def read_with_lf(storage: Storage, name: str) -> bytes:
+    """Read a JSON Lines file as it was written. A checkout on Windows changes its line ends to CRLF."""
+    return storage.read(name).replace(b"\r\n", b"\n")
 
 
 def read_array(storage: Storage, name: str, format: Format, checksum: str | None = None) -> Array:
