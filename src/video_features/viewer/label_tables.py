@@ -31,6 +31,7 @@ from ..settings.column_map import ColumnMap
 from ..storage.paths.locations import display_location
 from .folder_contents import FolderContents
 from .inspection import get_video_seconds
+from .outdated_spans import get_content_version
 from .search_api import JsonObject
 
 log = logging.getLogger(__name__)
@@ -229,6 +230,7 @@ class LabelTable:
                 span = self._describe_mistake(video, best)
                 span |= {"start": scene.start, "end": scene.end, "rows": scene.rows, "pair": self._pairs[best]}
                 span["details"] = ", ".join(self._list_details(best, self._columns))
+                span["content"] = get_content_version(video)
                 scored.append((self._get_confidence(best), span))
         scored.sort(key=lambda item: -item[0])
         is_sorted = any(math.isfinite(confidence) for confidence, _ in scored)

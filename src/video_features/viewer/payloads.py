@@ -34,6 +34,7 @@ from .detections import Detections, find_first_detection
 from .folder_contents import FolderContents, FolderWatcher
 from .inspection import get_file_version, get_video_seconds
 from .label_tables import LabelTable, name_tables, rank_labels
+from .outdated_spans import get_content_version
 from .overview import (
     ClassTotal,
     DuplicateSampler,
@@ -156,6 +157,7 @@ class ViewerApi:
         return {
             **video_summary(video),
             "is_audio": is_audio_file(video),
+            "content": get_content_version(video),
             "seconds": round(get_video_seconds(video), 3),
             "has_duration": True,
             "location": escape_unprintable(display_location(video.location)),
