@@ -37,6 +37,18 @@ def test_downloads_leave_out_and_count_a_replaced_video(tmp_path: Path) -> None:
     assert headers["x-failed-clips"] == "1" and b"a.avi: was replaced" in archive.read("failed.txt")
 
 
+def test_list_of_paths_keeps_a_replaced_video(tmp_path: Path) -> None:
+    """*Export list* with the filter *Failed* gives the videos to extract again."""
+    write_gray_video(tmp_path / "v/a.avi", 10)
+    extract_colour(tmp_path / "v", tmp_path / "out")
+    write_gray_video(tmp_path / "v/a.avi", 30, is_large=True)
+    with serving(tmp_path / "out") as served:
+        (video,) = fetch(served, "api/run")[1]["videos"]
+        spans = [{"video": video["id"], "start": 0, "end": video["seconds"]}]
+        status, paths, _ = fetch(served, "api/spans.txt", json.dumps(spans).encode())
+    assert status == 200 and paths.decode().splitlines() == [str(tmp_path / "v/a.avi")]
+
+
 def keep_segments(page: Any, served: str) -> None:
     for count, name in enumerate(("a.avi", "b.avi"), 1):
         page.goto(f"{served}#/videos/{name}?t=1&state=paused")

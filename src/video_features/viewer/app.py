@@ -75,7 +75,10 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         return {"share": job.progress, "is_ready": job.is_ready, "is_copy": job.is_copy, "problem": job.error}
 
     def spans(request: Request, format: str) -> Response:
-        current, left_out = drop_outdated(api.contents, json.loads(request.state.body))
+        current = json.loads(request.state.body)
+        left_out: list[str] = []
+        if format != "txt":  # a list of paths is an input of `extract`, which a replaced video needs most
+            current, left_out = drop_outdated(api.contents, current)
         table = SegmentTable(parse_rows(api, current, as_clips=format == "edl"))
         media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
         headers = {"X-Left-Out": str(len(left_out))}
