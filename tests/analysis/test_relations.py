@@ -294,6 +294,16 @@ def test_finished_cut_can_be_repeated_on_a_read_only_copy(monkeypatch: pytest.Mo
     assert clip.status == "failed" and "cannot be written" in clip.reason
 
 
+@pytest.mark.parametrize("columns", [{}, {"id": "first"}], ids=str)
+def test_cut_in_a_copy_whose_videos_are_at_its_top(columns: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+    write("a.avi", RED)
+    rows = [SegmentRow("a.avi", 0, 0.2, columns)]
+    cut(rows, output="clips", progress=False)
+    copy_project(monkeypatch)
+    assert [clip.status for clip in cut(rows, output="clips", progress=False)] == ["skipped"]
+    assert len(list(Path("clips").glob("*.mp4"))) == 1
+
+
 def test_cut_keeps_its_files_after_a_checkout_on_windows() -> None:
     write("v/a.avi", RED)
 

@@ -173,9 +173,11 @@ class ClipSources:
         size_bytes, _ = entry.inputs[SOURCE_VERSION]
         namesakes = self._by_name_and_size.get((file_name, size_bytes), set())
         if not folder_hash and (is_remote(source) or os.path.lexists(source) or source_exists(source)):
-            may_be_copied = not entry.source_folder and bool(namesakes) and source not in self._fingerprints
+            may_be_copied = bool(namesakes) and source not in self._fingerprints
             if not may_be_copied:
                 return source, ""
+            if entry.source_folder:  # the original's folder was found beside its copy
+                return self._find_copy(entry, namesakes) or source, ""
             # A legacy journal has full paths, which in a copied project lead to the original's videos.
             try:
                 entry = replace(entry, source_digest=Fingerprint(identify(source)).sample_digest)
@@ -187,6 +189,15 @@ class ClipSources:
         if len(matches) > 1:
             matches = self._select_by_folders(matches, entry.source)
         return (matches[0], "") if len(matches) == 1 else (source, folder_hash)
+
+    def _find_copy(self, entry: FileEntry, sources: Iterable[str]) -> str | None:
+        """Return the only one of these sources that has the SHA-256 of an entry's source."""
+        sha256 = entry.describe_source().sha256
+        if sha256 is None:
+            return None
+        candidates = (source for source in sources if self._has_content(source, entry))
+        copies = [source for source in candidates if self._fingerprints[source].sha256 == sha256]
+        return copies[0] if len(copies) == 1 else None
 
     def _has_content(self, source: str, entry: FileEntry) -> bool:
         if entry.source_digest is not None:
