@@ -79,6 +79,10 @@ def replace_in_a_copy(patch: pytest.MonkeyPatch) -> None:
     write("v/a.avi", BLUE)
 
 
+def leave_pointer(patch: pytest.MonkeyPatch) -> None:
+    Path("v/a.avi").write_text(f"version https://git-lfs.github.com/spec/v1\noid sha256:{'5e' * 32}\nsize 83086\n")
+
+
 def deny_access(patch: pytest.MonkeyPatch) -> None:
     def deny(path: str) -> None:
         if path.endswith("a.avi") and Path(path).parent.name == "v":
@@ -97,6 +101,7 @@ CHANGES: dict[str, Callable[[pytest.MonkeyPatch], object]] = {
     "replaced in a copy": replace_in_a_copy,
     "missing": lambda patch: Path("v/a.avi").unlink(),
     "unknown": deny_access,
+    "not fetched": leave_pointer,
 }
 
 
@@ -146,6 +151,7 @@ EXPECTED = {
 }
 # fmt: on
 EXPECTED["edited between the samples"] = EXPECTED["replaced in a copy"] = EXPECTED["replaced"]
+EXPECTED["not fetched"] = EXPECTED["unknown"]
 
 
 @pytest.mark.sample(quick=12, ci=99)

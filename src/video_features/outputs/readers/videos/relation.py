@@ -17,6 +17,7 @@ from enum import Enum, auto
 from pathlib import Path
 
 from ....errors import MediaError, is_access_error, redact_location
+from ....media.checks.placeholders import describe_pointer_file
 from ....media.identification.fingerprint import Content, Fingerprint, may_be_same_content
 from ....media.identification.identity import identify
 from ....media.sources.source_paths import stat_source
@@ -39,7 +40,7 @@ class Relation(Enum):
     COPY = auto()
     REPLACED = auto()
     MISSING = auto()
-    UNKNOWN = auto()  # the file cannot be examined: a URL, an array, a denied permission, an I/O error
+    UNKNOWN = auto()  # the file cannot be examined: a URL, an array, a Git LFS pointer, an I/O error
     UNVERIFIED = auto()  # the file can be examined, but the record says too little
 
     @property
@@ -118,6 +119,8 @@ def _relate_file(saved: SourceMetadata, path: str, *, in_full: bool) -> Relation
         # Something exists at the path, but is not a valid input.
         return Relation.UNVERIFIED if saved.size_bytes is None else Relation.REPLACED
     relation = compare_contents(saved, file, in_full=in_full)
+    if relation is Relation.REPLACED and describe_pointer_file(Path(path)):  # as in a clone before `git lfs pull`
+        return Relation.UNKNOWN
     return Relation.TOUCHED if relation is Relation.SAME else relation
 
 
