@@ -79,6 +79,10 @@ def replace_in_a_copy(patch: pytest.MonkeyPatch) -> None:
     write("v/a.avi", BLUE)
 
 
+def leave_pointer(patch: pytest.MonkeyPatch) -> None:
+    Path("v/a.avi").write_text(f"version https://git-lfs.github.com/spec/v1\noid sha256:{'5e' * 32}\nsize 83086\n")
+
+
 def deny_access(patch: pytest.MonkeyPatch) -> None:
     def deny(path: str) -> None:
         if path.endswith("a.avi") and Path(path).parent.name == "v":
@@ -97,6 +101,7 @@ CHANGES: dict[str, Callable[[pytest.MonkeyPatch], object]] = {
     "replaced in a copy": replace_in_a_copy,
     "missing": lambda patch: Path("v/a.avi").unlink(),
     "unknown": deny_access,
+    "not fetched": leave_pointer,
 }
 
 
@@ -146,6 +151,7 @@ EXPECTED = {
 }
 # fmt: on
 EXPECTED["edited between the samples"] = EXPECTED["replaced in a copy"] = EXPECTED["replaced"]
+EXPECTED["not fetched"] = EXPECTED["unknown"]
 
 
 @pytest.mark.sample(quick=12, ci=99)
@@ -292,6 +298,16 @@ def test_finished_cut_can_be_repeated_on_a_read_only_copy(monkeypatch: pytest.Mo
     assert [clip.status for clip in cut(rows, output="clips", text_column="caption", progress=False)] == ["skipped"]
     (clip,) = cut([SegmentRow("v/a.avi", 0.2, 0.4)], output="clips", progress=False)
     assert clip.status == "failed" and "cannot be written" in clip.reason
+
+
+@pytest.mark.parametrize("columns", [{}, {"id": "first"}], ids=str)
+def test_cut_in_a_copy_whose_videos_are_at_its_top(columns: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+    write("a.avi", RED)
+    rows = [SegmentRow("a.avi", 0, 0.2, columns)]
+    cut(rows, output="clips", progress=False)
+    copy_project(monkeypatch)
+    assert [clip.status for clip in cut(rows, output="clips", progress=False)] == ["skipped"]
+    assert len(list(Path("clips").glob("*.mp4"))) == 1
 
 
 def test_cut_keeps_its_files_after_a_checkout_on_windows() -> None:
