@@ -200,6 +200,18 @@ def test_time_range_skips_frames(name: str, tmp_path: Path, decoded: list[None])
     assert len(decoded) < 80
 
 
+@pytest.mark.parametrize("name", ["h264.ts", "mpeg4.avi"])
+def test_short_range_near_the_start_does_not_scan_the_whole_file(name: str, tmp_path: Path) -> None:
+    path = write(tmp_path / name, 1000, b_frames=0)
+    expected = decode_in_a_loop(path.read_bytes())
+    with mock.patch.object(regular_packets, "scan_packets", wraps=regular_packets.scan_packets) as scan:
+        for seconds in (0, 2):
+            with open_video(path, start_seconds=seconds, end_seconds=seconds + 0.2) as video:
+                first = 25 * seconds
+                np.testing.assert_array_equal(video.get_frames_at([0, -1]), expected[[first, first + 4]])
+    assert not scan.called
+
+
 def read_frames(content: bytes, shares: list[float]) -> Any:
     try:
         with open_video(content) as video:

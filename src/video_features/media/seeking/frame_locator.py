@@ -31,6 +31,7 @@ from ..timeline.timestamps import FrameTimes
 from ..video.video_track import VideoFileTrack
 from .frame_times import ReadableFrames, collect_frame_times, get_exact_frame_times
 from .regular_packets import get_regular_index
+from .seek import SEEKABLE_FORMATS
 from .seek_points import decode_from_seek_point, has_uneven_packets_before
 from .sparse_decoding import get_skipping_index
 
@@ -41,6 +42,9 @@ MAX_CHECKED_HOLES = 8  # more holes in the timestamps suggest a variable frame r
 FRAMES_CHECKED_PER_HOLE = 4
 NEW_PASS_FRAMES = 48  # opening the file and verifying its index costs about as much as decoding this many frames
 MIN_PLANNED_FRAMES = 1024
+# Decoding a segment that is this short and ends this early is faster than scanning the whole file.
+SHORT_SEGMENT_SHARE = Fraction(1, 100)
+EARLY_END_SHARE = Fraction(1, 10)
 
 
 class FrameMismatchError(MediaError):
@@ -182,7 +186,8 @@ class FrameLocator:
         if self._is_sequential:  # use the same pass as `decode`, because its handling of damage can change the count
             with closing(self._iter_samples()) as samples:
                 return collect_frame_times(samples, self._segment.end)
-        if source.segment == self._segment and get_regular_index(track) is None:
+        uses_index = _is_worth_indexing(track, source.segment)
+        if source.segment == self._segment and (not uses_index or get_regular_index(track) is None):
             with closing(decode_from_seek_point(track, self._segment.start)) as samples:
                 readable = collect_frame_times(samples, self._segment.end)
             # Without any frame in the segment, count from the start, so that the error can name the video's extent.
@@ -190,7 +195,8 @@ class FrameLocator:
                 self.skips_uneven_frames = has_uneven_packets_before(track, self._segment.start)
                 return readable
         # Use the end of the source's segment, which contains this segment, so that all locators share a cached result.
-        return get_exact_frame_times(track, None if source.segment is None else source.segment.end)
+        until = None if source.segment is None else source.segment.end
+        return get_exact_frame_times(track, until, trusts_packets=uses_index)
 
     def _has_lost_frames(self) -> bool:
         """Return whether frames that the packet index lists fail to decode.
@@ -285,3 +291,15 @@ class FrameLocator:
             f"{self._handle.get().location}: the decoded frames do not match the packets at {format_seconds(seconds)}",
             hints=["is the file damaged?"],
         )
+
+
+def _is_worth_indexing(track: VideoFileTrack, segment: Segment | None) -> bool:
+    """Return False if all of a long file other than MP4 or Matroska would be read for a few seconds near its start."""
+    if track.container.format in SEEKABLE_FORMATS or track.is_proven_regular:
+        return True
+    if segment is None or not track.end_seconds:
+        return True
+    start, end = track.start_seconds, track.end_seconds
+    is_short = segment.coverage(start, end) < SHORT_SEGMENT_SHARE
+    ends_early = segment.ends_by(start + EARLY_END_SHARE * (end - start))
+    return not (is_short and ends_early)
