@@ -3,6 +3,7 @@
 import os
 import shutil
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -81,3 +82,17 @@ def test_new_replaced_and_removed_outputs_are_noticed():
     shutil.rmtree("out/colour")
     with pytest.raises(OutputError, match="no finished outputs"):
         load_features("out", video="a")
+
+
+def test_video_that_is_found_by_name_needs_no_new_index_after_a_change(listed):
+    extract_level("a", 40)
+    for _ in range(2):  # builds the index
+        load_features("out", video="/elsewhere/day1/a.mp4")
+    extract_level("b", 80)
+    with mock.patch.object(recent_indexes, "list_outputs", wraps=recent_indexes.list_outputs) as indexing:
+        assert load_level("out", video="videos/day1/b.mp4", feature="colour") == 80
+    assert not indexing.called
+    for _ in range(2):
+        load_features("out", video="/elsewhere/day1/a.mp4")
+    listed.clear()
+    assert (load_level("out", video="/elsewhere/day1/b.mp4"), listed) == (80, [])

@@ -4,7 +4,8 @@ Most videos are found by the names of their files. Others, such as a path of ano
 
     first such call      searches the folder, and notes that this was slow
     second call          builds the index
-    later calls          use the index, unless the modification time of a folder shows that it is outdated
+    later calls          use the index
+    after a change       start over, because videos that are found by name should not wait for a new index
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ MAX_FOLDERS = 4
 
 
 class _RecentIndex:
-    """The index of a local folder, which is rebuilt when a file in it is created, replaced or removed."""
+    """The index of a local folder, which is outdated once a file in it is created, replaced or removed."""
 
     def __init__(self, root: Path) -> None:
         self.lock = threading.Lock()
@@ -40,16 +41,18 @@ class _RecentIndex:
         self._version: int | None = None
         self._index: OutputIndex | None = None
 
-    def update(self) -> OutputIndex | None:
-        """Return the current index, or None if the folder is changing right now."""
+    def get(self) -> OutputIndex | None:
+        """Return the index, or None if the folder has changed or is changing right now. The first call builds it."""
         version = hash_file_states(self._folders)
         if version is None:
             return None
-        if version != self._version:
-            self._rebuild()
+        if self._index is None:
+            self._build()
+        elif version != self._version:
+            return None
         return self._index
 
-    def _rebuild(self) -> None:
+    def _build(self) -> None:
         self._folders = list(_iter_folders(CachedFolder(open_storage(self._root))))
         version = hash_file_states(self._folders)  # before the listing, so that a change meanwhile is noticed
         omissions = Omissions()
@@ -65,12 +68,19 @@ on_fork(in_child=_recent.clear)  # another thread may have held a lock
 @contextmanager
 def use_recent_index(root: Location) -> Iterator[OutputIndex | None]:
     """Yield a folder's current index to one thread at a time, or None unless `note_listing` has seen a slow search."""
-    recent = _recent.get((root, absolute_path(root))) if isinstance(root, Path) else None
+    if not isinstance(root, Path):
+        yield None
+        return
+    key = root, absolute_path(root)
+    recent = _recent.get(key)
     if recent is None:
         yield None
         return
     with recent.lock:
-        yield recent.update()
+        index = recent.get()
+        if index is None:
+            _recent.pop(key, None)
+        yield index
 
 
 def note_listing(root: Location, folder: CachedFolder, count: int) -> None:
