@@ -94,6 +94,21 @@ def test_folder_opens_only_its_first_and_its_sampled_images(tmp_path):
         assert (features.start_seconds.tolist(), pop_opened()) == ([2, 2.04], {0, 49, 50, 51})
 
 
+def test_folder_with_missing_numbers_opens_few_images(tmp_path):
+    folder = tmp_path / "frames"
+    folder.mkdir()
+    for index, frame in enumerate(numbered(100)):
+        if index not in (10, 11, 49, 50):
+            Image.fromarray(frame).save(folder / f"{index}.png")
+    with (
+        mock.patch.object(stills, "_open_image", wraps=stills._open_image) as opening,
+        open_video(folder, source_fps=25) as video,
+    ):
+        frames_read = video.get_frames_played_at([2, 3, 3.98])
+    assert [read_index(frame).item() for frame in frames_read] == [48, 75, 99]
+    assert len({call.args[0] for call in opening.call_args_list}) < 10
+
+
 @pytest.mark.parametrize("fps", [Fraction(25), Fraction(30_000, 1001)])
 @pytest.mark.parametrize("name", ["a.mp4", "a.mkv"])
 def test_decoder_decodes_few_frames_besides_the_sampled_ones(name, fps, tmp_path):

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 from fractions import Fraction
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import pairwise
 from typing import Self, cast
 
 from ...errors import MediaError, pluralize
 from ...messages import Hint
 from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, SALVAGE_HINT, Loss, LossWarning
-from ..source import Frame, FramePredicate, ReadOptions, Track
+from ..source import Frame, FramePredicate, FramesFrom, ReadOptions, Track
 from ..sources.image_series import number_frames_around_holes
 from ..timeline.segments import Segment
 from ..timeline.timestamps import FrameTimes
@@ -68,12 +68,21 @@ class NumberedImageFolder(ImageFolder):
             yield from super().samples(tracks, wants, in_step=in_step)
             return
         failed = set()
-        for track, frame in super().samples(tracks):
+        for track, frame in super().samples(tracks, partial(self._may_be_wanted, wants)):
             if track not in failed and isinstance(frame, Frame):
                 sample = cast(NumberedImageFolder, track)._place(frame)
                 if isinstance(sample, MediaError):
                     failed.add(track)
                 yield track, sample
+
+    def _may_be_wanted(self, wants: FramePredicate | None, seconds: Fraction, end_seconds: Fraction) -> bool:
+        """Test the images of a time range as consecutive frames, and at the times of their numbers."""
+        wants = wants or FramesFrom((self.segment or Segment()).start)
+        numbers = self._numbers_around_holes
+        assert numbers is not None
+        first, stop = int(seconds * self.fps), int(end_seconds * self.fps)
+        following = numbers[stop] if stop < len(numbers) else numbers[-1] + 1
+        return wants(seconds, end_seconds) or wants(numbers[first] / self.fps, following / self.fps)
 
     def _place(self, frame: Frame) -> Frame | MediaError:
         """Move a frame to the time of its number, and extend it over any hole that follows."""
