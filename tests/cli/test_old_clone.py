@@ -107,7 +107,7 @@ def test_first_outputs_get_a_note_and_a_conflict_names_the_config(small_r21d):
     write_video(Path("b.mp4"), gray_frames(16))
     assert "*_r21d.npy" not in check_line(command.replace("a.mp4", "b.mp4"))
     make_clone("r21d", step_size=2)
-    (failure,) = (line for line in check_line(command, 1).splitlines() if line.startswith("Error"))
+    _, failure = check_line(command, 1).split("Error")
     assert "config=null" in failure and "set step_size=16 to resume" in failure
     assert "skipped" in check_line(f"{command} config=null")
 

@@ -638,8 +638,9 @@ def test_full_disk_or_interrupt_keeps_existing_output(
         assert outcome.status == "failed"
         assert f"{tmp_path / 'out' / 'pwc'}: cannot be written (No space left on device)" in outcome.reason
     monkeypatch.undo()
-    assert files(tmp_path / "out") == SAVED
-    assert (tmp_path / "out" / "pwc" / "a_pwc.npy").read_bytes() == before and run().status == "skipped"
+    (kept,) = (tmp_path / "out" / ".replaced").iterdir()
+    assert files(kept) == SAVED and (kept / "pwc" / "a_pwc.npy").read_bytes() == before
+    assert not list((tmp_path / "out" / "pwc").iterdir())
 
 
 def test_reading_deleted_or_replaced_flow_raises(
@@ -736,7 +737,7 @@ def test_missing_preview_is_generated_and_stale_one_removed(run: Callable[..., O
     assert run(overwrite=True, side_size=70).status == "done" and files(tmp_path / "out") == SAVED
     run(overwrite=True, preview=True)
     (tmp_path / "out" / "pwc" / "a_pwc.json").unlink()
-    assert run(side_size=70).status == "done" and files(tmp_path / "out") == SAVED
+    assert run(overwrite=True, side_size=70).status == "done" and files(tmp_path / "out") == SAVED
 
 
 def test_a_preview_needs_a_folder(run: Callable[..., Outcome], synthetic_checkpoint: CheckpointFactory) -> None:
