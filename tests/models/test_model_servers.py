@@ -118,7 +118,7 @@ def test_question_without_yes_or_no_is_nan_and_counts_as_done(server, caplog):
 
     assert statuses == ["done", "skipped"]
     assert np.isnan(load_features("out", video="a.mkv").measures["dark"]).all()
-    assert_warnings(get_warnings(caplog), "the value is NaN")
+    assert_warnings(get_warnings(caplog), "such values are NaN")
 
 
 @pytest.mark.parametrize("refuses", [False, True])
