@@ -31,6 +31,8 @@ HOLDERS = {
     "object": (lambda owner, module: SimpleNamespace(module=module), lambda owner, model: model.module),
     "method": (lambda owner, module: module.forward, lambda owner, model: model),
     "closure": (lambda owner, module: lambda batch: module(batch), lambda owner, model: model),
+    "default": (lambda owner, module: lambda batch, net=module: net(batch), lambda owner, model: model),
+    "keyword": (lambda owner, module: lambda batch, *, net=module: net(batch), lambda owner, model: model),
     "partial": (lambda owner, module: partial(module), lambda owner, model: model),
     "attribute": (keep_in_attribute, lambda owner, model: owner.module),
 }
@@ -121,6 +123,7 @@ class Tuned(VideoModel):
     def embed_texts(self, model, texts):
         return model.linear.bias.expand(len(texts), 2)
 """
+NO_SEED = 2**40  # as in a program that sets no seed
 ISOLATION = [False, pytest.param(True, marks=pytest.mark.slow)]
 
 
@@ -155,14 +158,33 @@ def test_replaced_checkpoint_is_a_conflict(project, isolate, output_format):
 
 @pytest.mark.parametrize("isolate", ISOLATION)
 def test_same_checkpoint_resumes_despite_a_random_head(project, isolate):
-    if isolate:
-        torch.default_generator.manual_seed(2**40)  # as in a program without a seed; workers do not get a program's
+    torch.manual_seed(NO_SEED)
     assert extract_tuned("a.mp4") == ["done"]
     save_checkpoint(1.0)
     assert extract_tuned(["a.mp4", "b.mp4"], isolate=isolate) == ["skipped", "done"]
     assert len(stack_features("out").embeddings) == 2
     if not isolate:
         assert Path("loads.txt").read_text() == "xx"
+
+
+@pytest.mark.parametrize("isolate", ISOLATION)
+@pytest.mark.parametrize("seed", [1, NO_SEED])
+def test_seed_of_the_program_does_not_identify_the_model(project, seed, isolate):
+    torch.manual_seed(0)
+    extract_tuned("a.mp4")
+    torch.manual_seed(seed)
+    assert extract_tuned(["a.mp4", "b.mp4"], isolate=isolate) == ["skipped", "done"]
+    assert search("out", "anything", feature="tuned.py")[0].score == pytest.approx(1)
+    save_checkpoint(2.0)
+    assert "other weights" in extract_refused("a.mp4", "tuned.py", isolate=isolate)
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_random_layer_follows_the_seed_of_the_program(seed):
+    torch.manual_seed(seed)
+    expected = torch.nn.Conv2d(3, 2, 1)(torch.tensor([1.0, 0, 0]).reshape(3, 1, 1)).flatten().tolist()
+    torch.manual_seed(seed)
+    assert extract_mean_color(lambda: torch.nn.Conv2d(3, 2, 1)) == pytest.approx(expected, abs=1e-4)
 
 
 def test_random_generator_is_left_alone(project):

@@ -7,7 +7,7 @@ import inspect
 import logging
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from types import FunctionType, MethodType, ModuleType
 from typing import TYPE_CHECKING, Any
@@ -28,7 +28,7 @@ DEFAULT_SEED = 2**62 + 1  # too large to count as a seed that the user has chose
 def find_modules(model: Any, owner: Any) -> list[nn.Module]:
     """Return the outermost modules in the result of `load_model`, and in the attributes of its `owner`.
 
-    Containers, closures and other objects are searched. Our own extractors are not.
+    Containers, closures, default arguments and other objects are searched. Our own extractors are not.
     """
     torch_nn = sys.modules.get("torch.nn")
     if torch_nn is None:
@@ -64,7 +64,7 @@ def _list_items(value: Any) -> Iterable[Any]:
     if isinstance(value, MethodType):
         return [value.__self__]
     if isinstance(value, FunctionType):
-        return _iter_closure(value)
+        return [*_iter_closure(value), *(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()]
     if isinstance(value, partial):
         return [value.func, *value.args, *value.keywords.values()]
     if isinstance(value, type | ModuleType) or type(value).__module__.startswith("video_features."):
@@ -96,28 +96,34 @@ def _has_standard_mode_methods(cls: type[nn.Module]) -> bool:
     return "mode" in inspect.signature(cls.train).parameters and len(inspect.signature(cls.eval).parameters) == 1
 
 
-@contextmanager
-def repeatable_initialization(load_model: Callable[..., Any]) -> Iterator[bool]:
-    """Give a layer that no checkpoint fills, such as an unused head, the same random weights in every process.
+def may_use_torch(load_model: Callable[..., Any]) -> bool:
+    return "torch" in sys.modules or _imports_new_library(load_model)
 
-    Yields False if PyTorch is not in use yet. Afterward, its generator is as it was, unless `load_model` has seeded it.
-    """
-    if "torch" not in sys.modules and not _imports_new_library(load_model):
-        yield False
-        return
+
+def get_program_seed() -> int | None:
     import torch
 
     from ..probing.probe_passes import is_seeded
 
+    return torch.initial_seed() if is_seeded() else None
+
+
+def call_with_seed[T](load: Callable[[], T], seed: int) -> tuple[T, bool]:
+    """Call `load` with PyTorch's generator at `seed`. Return its result, and whether it drew from that seed.
+
+    Afterward, the generator is as it was, unless `load` has seeded it.
+    """
+    import torch
+
     generator = torch.default_generator
-    seed = generator.initial_seed() if is_seeded() else DEFAULT_SEED
-    state = generator.get_state()
-    generator.manual_seed(seed)
+    program_state = generator.get_state()
+    seeded_state = generator.manual_seed(seed).get_state()
     try:
-        yield True
+        result = load()
+        return result, generator.initial_seed() == seed and not torch.equal(generator.get_state(), seeded_state)
     finally:
         if generator.initial_seed() == seed:
-            generator.set_state(state)
+            generator.set_state(program_state)
 
 
 def _imports_new_library(function: Callable[..., Any]) -> bool:

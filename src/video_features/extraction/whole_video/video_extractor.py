@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from operator import methodcaller
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from ..._utils.bytecode import iter_method_code, reads_name
 from ..._utils.capture_lock import gpu_work
@@ -40,12 +40,18 @@ from ..pipelines.video_pipeline import VideoPipeline
 from ..sampling.base import Sampler
 from ..segments.shot_follower import ShotFollower
 from .loaded_modules import (
+    DEFAULT_SEED,
+    call_with_seed,
     find_existing_modules,
     find_modules,
+    get_program_seed,
     hash_tensors,
-    repeatable_initialization,
+    may_use_torch,
     set_evaluation_mode,
 )
+
+if TYPE_CHECKING:
+    from torch import nn
 
 CHILD_PROCESS_HINTS = either(
     "in a worker, use threads and a DataLoader with num_workers=0",
@@ -114,17 +120,11 @@ class VideoExtractor(ExtractorCore):
         self._device = device
         if self._local_weights is not None:
             self.functions.checkpoint = self._local_weights.path
-        max_bytes = get_memory_budget().limit
-        existing = find_existing_modules(self.functions)
-        with using_torch(device, computes=False), repeatable_initialization(self.functions.load_model) as is_repeatable:
-            self.model = call_user_method(self.functions.load_model, str(device))
-        get_memory_budget().limit = max_bytes  # loading a built-in model in `load_model` resets the limit
-        modules = find_modules(self.model, self.functions)
-        for module in modules:
-            set_evaluation_mode(module)
-        # A module that was built elsewhere may have random weights that differ in each process.
-        new_modules = [module for module in modules if not any(module is other for other in existing)]
-        tensors = hash_tensors(new_modules) if is_repeatable else {}
+        if device.type == "cuda" or may_use_torch(self.functions.load_model):
+            tensors = self._load_and_hash()
+        else:
+            self._load_model()
+            tensors = {}
         if diff_loaded_tensors(self.loaded_tensors, tensors):
             raise WeightsError(
                 f"load_model of {self.name} now returns other weights than those that this run continues",
@@ -132,6 +132,42 @@ class VideoExtractor(ExtractorCore):
             )
         self.loaded_tensors = tensors
         self._has_model = True
+
+    def _load_and_hash(self) -> dict[str, str]:
+        """Load the model, and return its `loaded_tensors`.
+
+        A layer that no checkpoint fills, such as an unused head, is random. The tensors are therefore hashed under a
+        fixed seed. If the program has its own seed, the model is then loaded again, because it may use such a layer.
+        """
+        program_seed = get_program_seed()
+        attributes = vars(self.functions).copy()
+        # A module that was built elsewhere may have random weights that differ in each process.
+        existing = find_existing_modules(self.functions)
+        existing_ids = set(map(id, existing))
+        modules, is_random = call_with_seed(self._load_model, DEFAULT_SEED)
+        tensors = hash_tensors(module for module in modules if id(module) not in existing_ids)
+        if is_random and program_seed is not None:
+            from ..probing.probe_passes import release_memory
+
+            # Two copies may not fit into memory.
+            del modules
+            self.model = None
+            vars(self.functions).clear()
+            vars(self.functions).update(attributes)
+            release_memory(self._device)
+            call_with_seed(self._load_model, program_seed)
+        return tensors
+
+    def _load_model(self) -> list[nn.Module]:
+        """Set `model`, and return its modules in evaluation mode."""
+        max_bytes = get_memory_budget().limit
+        with using_torch(self._device, computes=False):
+            self.model = call_user_method(self.functions.load_model, str(self._device))
+        get_memory_budget().limit = max_bytes  # loading a built-in model in `load_model` resets the limit
+        modules = find_modules(self.model, self.functions)
+        for module in modules:
+            set_evaluation_mode(module)
+        return modules
 
     @cached_property
     def _local_weights(self) -> LocalWeights | None:
