@@ -56,6 +56,24 @@ def test_metadata_labels_the_clips_and_keeps_their_sources_together(has_journal:
     assert_warnings(result.warnings)
 
 
+@pytest.mark.parametrize("video_root", [None, "clips"])
+def test_mapped_clips_do_not_get_the_times_of_their_sources(video_root: str | None) -> None:
+    cut_thirds("clips")
+    result = classify(
+        "out", "clips/metadata.csv", column_map="path=file_name", video_root=video_root, predict="evaluated"
+    )
+    assert len(result.predictions) == 3 * len(SOURCES)
+    assert count_folds_by_source(result) == dict.fromkeys(SOURCES, 1)
+    assert_warnings(result.warnings)
+
+
+def test_mapped_sources_keep_their_times() -> None:
+    cut_thirds("clips")
+    extract_colour("videos", recursive=True)
+    result = classify("out", "clips/metadata.csv", column_map="path=path")
+    assert result.classifier.per == "step" and len(result.folds) == 4
+
+
 def test_moved_clips_keep_their_sources_together() -> None:
     cut_thirds("clips")
     Path("clips").rename("moved")

@@ -15,6 +15,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError
 from ...inputs.tables.clip_tables import CLIP_TABLE_NAME, CUT_JOURNAL_NAME, is_clip_table
 from ...outputs.readers.index import OutputIndex
+from ...settings.column_map import ColumnMap
 from ...storage.paths.locations import is_remote
 from .samples import Samples
 
@@ -24,11 +25,20 @@ CLIP_COLUMN = "file_name"
 OWN_COLUMNS = {"path", CLIP_COLUMN, "actual_start_seconds"}  # other datasets have a metadata.csv too
 
 
-def labels_extracted_clips(file: str | os.PathLike[str], index: OutputIndex) -> bool:
-    """Return whether a file is the metadata.csv of clips that have features. Otherwise, it describes their sources."""
+def labels_clips(
+    file: str | os.PathLike[str], index: OutputIndex, column_map: ColumnMap, video_root: str | os.PathLike[str] | None
+) -> bool:
+    """Return whether a file is the metadata.csv of `cut`, and labels the clips instead of their sources.
+
+    Unless the user says where the videos are, it labels the clips if they have features.
+    """
     if is_remote(os.fspath(file)) or Path(file).name != CLIP_TABLE_NAME:
         return False
     folder = Path(file).expanduser().parent
+    if "path" in column_map:
+        return column_map["path"].casefold() == CLIP_COLUMN and bool(_read_source_names(folder))
+    if video_root is not None:
+        return False
     paths = {video.path for video in index.videos}
     names = {Path(path).name for path in paths}
     for clip, source in _read_source_names(folder).items():

@@ -27,7 +27,7 @@ from ...settings import unknown_name_message
 from ...settings.column_map import ColumnMap, parse_column_map
 from ...storage.paths.locations import canonical_location, display_location, parse_location
 from .class_folders import read_class_folders
-from .cut_clips import CLIP_COLUMN, labels_extracted_clips
+from .cut_clips import CLIP_COLUMN, labels_clips
 from .label_set import (
     HELD_OUT_SPLITS,
     TRAIN_SPLIT,
@@ -129,11 +129,14 @@ def _read_source(
             Message("{column_map} says that no column holds labels"),
             hints=[Hint("name the column with {column_map}", column_map="label=COLUMN")],
         )
-    names_videos = "path" in column_map or video_root is not None
-    if isinstance(source, str | os.PathLike) and not names_videos and labels_extracted_clips(source, labels.index):
-        video_root = PurePath(source).parent
-        labels.clip_folders.append(Path(video_root).expanduser().resolve())
-        clip_map = {**column_map, "path": CLIP_COLUMN, "start_seconds": "", "end_seconds": "", "id": ""}
+    if isinstance(source, str | os.PathLike) and labels_clips(source, labels.index, column_map, video_root):
+        labels.clip_folders.append(Path(source).parent.expanduser().resolve())
+        if video_root is None:
+            video_root = PurePath(source).parent
+        # The table's own times count in the sources. Only times that the user maps along with the clips are used.
+        has_clip_times = "path" in column_map and column_map.has_times
+        without_times = {} if has_clip_times else {"start_seconds": "", "end_seconds": ""}
+        clip_map = {**column_map, "path": CLIP_COLUMN, **without_times, "id": ""}
         column_map = replace(column_map, entries=tuple(clip_map.items()))
     nouns = zip(("labels", "groups", "splits"), columns.values(), strict=True)
     entries = iter_annotated_videos(
