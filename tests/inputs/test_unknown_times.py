@@ -79,6 +79,14 @@ def test_other_numbers_are_no_times(text: str, expected: Range) -> None:
     "text",
     [
         "video,st,ed\na.mp4,0.4,1.2",
+        "video,ed,rank,st\na.mp4,1.2,7,0.4",
+        "video,a,b\na.mp4,0.4,1.2",
+        "video,st,duration\na.mp4,0.4,0.8",
+        "video,pos,duration_ms\na.mp4,0.4,800",
+        "video,label_start,label_end\na.mp4,0.4,1.2",
+        'video,event\na.mp4,"{""st"": 0.4, ""ed"": 1.2}"',
+        json.dumps([{"video": "a.mp4", "event": {"st": 0.4, "ed": 1.2}}]),
+        json.dumps([{"video": "a.mp4", "events": [{"st": 0.4, "ed": 1.2}]}]),
         json.dumps([{"video": "a.mp4", "timestamps": [[0.4, 1.2]]}]),
         json.dumps([{"video": "a.mp4", "annotations": [{"segment": [0.4, 1.2]}]}]),
     ],
@@ -93,6 +101,18 @@ def test_cut_gives_no_whole_video_for_a_row_with_times(text: str) -> None:
     assert read_range() == (None, None)  # as for ActivityNet's published features
 
 
+@pytest.mark.parametrize("header", ["st,ed", "a,b"])
+def test_text_cell_hides_no_times_from_cut(header: str) -> None:
+    Path("table").write_text(f"video,{header}\na.mp4,0.4,1.2\na.mp4,1.2,unsure")
+    with pytest.raises(SettingsError, match="may be where a segment starts and ends") as error:
+        cut_ranges("clips")
+    column_map = list_suggested_maps(error)[0]
+    with pytest.raises(SettingsError, match="unsure"):
+        cut_ranges("clips", column_map=column_map)
+    Path("table").write_text(Path("table").read_text().replace("unsure", ""))
+    assert cut_ranges("clips", column_map=column_map) == [(0.4, 1.2), (1.2, 2)]
+
+
 def test_cut_refuses_a_range_in_an_unknown_column() -> None:
     Path("table").write_text("video,part\na.mp4,1-2")
     with pytest.raises(SettingsError) as error:
@@ -103,6 +123,12 @@ def test_cut_refuses_a_range_in_an_unknown_column() -> None:
 @pytest.mark.parametrize(
     "text",
     [
+        "video,mos,std\na.mp4,3.8,0.6",
+        "video,aspect_ratio,resolution\na.mp4,1.78,720",
+        "video,funny,scary\na.mp4,4,1",
+        "video,duration,funny\na.mp4,2,4",
+        "video,mos,duration\na.mp4,3.8,2",
+        json.dumps([{"video": "a.mp4", "faces": [{"x": 1, "y": 2, "w": 3, "h": 4}], "info": {"mos": 1, "std": 2}}]),
         "video,caption,aesthetic\na.mp4,A dog,5.5",
         "video,label,score,width,height\na.mp4,1,0.5,64,48",
         "path,start_seconds,end_seconds,sharpness,motion\na.mp4,,,0.4,1.2",

@@ -88,6 +88,7 @@ from .tables.precut import PrecutDetector, Verdict, may_be_precut
 from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser
 from .tables.table_readers import read_text_rows, read_workbook_rows
 from .tables.table_summary import OUTPUT_NAMES, TableSummary, UsedColumns
+from .tables.unread_times import check_no_unread_times
 
 log = logging.getLogger(__name__)
 
@@ -740,11 +741,12 @@ class _ListReader:
         if range_column:
             return columns | {"start": range_column, "end": range_column}
         unknown_columns = [name for name in unknown_columns if name.casefold() not in self._named_columns]
-        has_one_time = not TIME_ROLES.isdisjoint(columns) and not self._precut
-        if unknown_columns and (has_one_time or self._refuses_unread_times):
-            error = explain_unknown_times(rows, columns, unknown_columns, self.column_map)
-            if error is not None:
-                raise error
+        has_one_time = "start" in columns or "end" in columns
+        if has_one_time and unknown_columns and not self._precut:
+            raise explain_unknown_times(rows, columns, unknown_columns, self.column_map)
+        if not has_one_time and self._refuses_unread_times:
+            named = [name for name in rows[0] if name.casefold() in self._named_columns]
+            check_no_unread_times(rows, unknown_columns, [*columns.values(), *named], self.column_map)
         if "start" in columns and not self._precut:  # files that are already cut need no end
             hints = [PRECUT_HINT] if self._precut is None else []
             self._warn(

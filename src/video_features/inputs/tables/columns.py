@@ -488,7 +488,7 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
     has_time = "start" in columns or "end" in columns
     for name in rows[0]:
         is_unnamed = UNNAMED_COLUMN.fullmatch(name)
-        if name in columns.values() or not (is_unnamed or _may_hold_times(name)):
+        if name in columns.values() or not (is_unnamed or may_hold_times(name)):
             continue
         cells = [cell_value(row[name]) for row in rows if cell_value(row[name])]
         if is_unnamed:
@@ -510,35 +510,30 @@ def inspect_other_columns(rows: Sequence[Mapping[str, Any]], columns: Mapping[st
 
 def explain_unknown_times(
     rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], unknown: Sequence[str], column_map: ColumnMap
-) -> SettingsError | None:
-    """Return an error if the `unknown` numeric columns may complete a time range, with the maps that settle it.
+) -> SettingsError:
+    """Return the error for a table whose `unknown` numeric columns may complete a time range.
 
-    `columns` is {role: column}. It has either a start, or an end, or no time.
+    `columns` is {role: column}. It has either a start or an end.
     """
-    role = next((role for role in ("start", "end") if role in columns), "")
-    known = columns.get(role, "")
+    known = columns["start"] if "start" in columns else columns["end"]
     keys = {meaning.role: key for key, meaning in KEYS.items() if meaning.unit == (column_unit(known) or "s")}
-    pair_column = next((name for name in unknown if any(parse_time_pair(row[name]) for row in rows)), None)
-    if known:
-        start, end = _order_with_neighbor(rows, known, unknown, is_start=role == "start")
-    elif pair_column is not None:
-        start = end = pair_column
-    elif len(unknown) > 1:
-        start, end = unknown[:2]
-    else:
-        return None
+    start, end = _order_with_neighbor(rows, known, unknown, is_start="start" in columns)
+    without_unknown = {keys[role]: columns.get(role, "") for role in ("start", "end")}
+    return explain_possible_range({keys["start"]: start, keys["end"]: end}, without_unknown, column_map)
 
-    def extend_map(start: str, end: str) -> ColumnMap:
-        return ColumnMap(tuple({**column_map, keys["start"]: start, keys["end"]: end}.items()))
 
-    without_unknown = extend_map(columns.get("start", ""), columns.get("end", ""))
+def explain_possible_range(
+    if_range: Mapping[str, str], otherwise: Mapping[str, str], column_map: ColumnMap
+) -> SettingsError:
+    """Return an error with the two ways to extend `column_map`: if the columns are a time range, and if not."""
     hints: list[str | Hint] = [
-        Hint("if so, give {column_map}", column_map=extend_map(start, end)),
-        Hint("if not, give {column_map}", column_map=without_unknown),
+        Hint("if so, give {column_map}", column_map=ColumnMap(tuple({**column_map, **if_range}.items()))),
+        Hint("if not, give {column_map}", column_map=ColumnMap(tuple({**column_map, **otherwise}.items()))),
     ]
-    if not (start and end):  # a map cannot name such a column
+    if not all(if_range.values()):  # a map cannot name such a column
         hints[0] = "if so, give each column a name"
-    names = " and ".join(map(short_repr, dict.fromkeys([start, end])))
+    times = [column for key, column in if_range.items() if key != "ranges"]
+    names = " and ".join(map(short_repr, dict.fromkeys(times)))
     return SettingsError(f"{names} may be where a segment starts and ends", hints=hints)
 
 
@@ -556,7 +551,7 @@ def _order_with_neighbor(
     return (known, neighbor) if is_start or is_later else (neighbor, known)
 
 
-def _may_hold_times(column: str) -> bool:
+def may_hold_times(column: str) -> bool:
     # A column named `clip` has the role "video", but may hold a time range.
     return column_role(column) in ("", "when", "video") and not NON_TIME_COLUMN.search(column)
 

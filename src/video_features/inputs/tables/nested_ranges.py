@@ -72,7 +72,7 @@ class NestedRanges:
 
     def _expand_row(self, row: TableRow, video_column: str) -> Iterator[TableRow]:
         cell = row.cells.get(self._column)
-        items = _list_ranges(cell)
+        items = list_ranges(cell)
         if items is None:
             raise SettingsError(f"expected a list of time ranges in {self._column!r}, found {short_repr(cell)}")
         label_column = self.column_map.columns.get("label", "")
@@ -179,7 +179,12 @@ def parse_list(cell: Any) -> list[Any] | None:
     return list(cell) if isinstance(cell, list | tuple) and not is_too_deep(cell) else None
 
 
-def _list_ranges(cell: Any) -> list[Any] | None:
+def list_ranges(cell: Any) -> list[Any] | None:
+    """Return the items of a cell, or None if it is no list. A single pair or object is one item."""
+    if isinstance(cell, dict):
+        cell = [cell]
+    elif isinstance(cell, str) and cell.lstrip().startswith("{"):
+        cell = f"[{cell}]"
     items = parse_list(cell)
     if items is None:
         return None if cell_value(cell) else []

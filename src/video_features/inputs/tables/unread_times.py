@@ -1,0 +1,117 @@
+"""Finds time ranges in a table that has no recognized time, for commands that must not read whole videos instead.
+
+st, duration              a range, by the names
+label_start, label_end    a range, by the names
+a = 0.4, b = 1.2          may be a range, because the second number is greater
+a = 3.8, b = 0.6          no range
+aspect_ratio, resolution  no range, by the names
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from itertools import pairwise
+from typing import Any
+
+from ...settings.column_map import ColumnMap, Meaning
+from .cells import cell_value, parse_time_pair, try_parse_time
+from .columns import (
+    END_WORDS,
+    START_WORDS,
+    UNNAMED_COLUMN,
+    VAGUE_WORDS,
+    column_role,
+    column_unit,
+    column_words,
+    explain_possible_range,
+    may_hold_times,
+)
+from .nested_ranges import KEYS_BY_MEANING, list_ranges
+
+type Rows = Sequence[Mapping[str, Any]]
+
+LIKELY_START_WORDS = (START_WORDS - VAGUE_WORDS) | {"st", "beg", "bgn"}
+LIKELY_END_WORDS = (END_WORDS - VAGUE_WORDS) | {"ed", "et"}
+MEASURE_WORDS = {
+    *("mos", "dmos", "mean", "avg", "std", "stdev", "stddev", "variance", "ratio", "resolution", "bitrate", "rate"),
+    *("aesthetic", "motion", "flow", "sharpness", "blur", "brightness", "contrast", "similarity", "psnr", "ssim"),
+}
+
+
+def check_no_unread_times(rows: Rows, unknown: Collection[str], used: Collection[str], column_map: ColumnMap) -> None:
+    """Raise SettingsError if columns, or the fields of objects in a column, may be a time range.
+
+    Args:
+        unknown: The unknown columns that hold only numbers or ranges.
+        used: The columns that have another purpose.
+    """
+    names = [name for name in rows[0] if name not in used]
+    without_times = {"start_seconds": "", "end_seconds": ""}
+    if times := _find_range(rows, names, unknown):
+        raise explain_possible_range(times, without_times, column_map)
+    for name in names:
+        objects = [item for row in rows for item in list_ranges(row[name]) or [] if isinstance(item, dict)]
+        fields = [field for field in objects[0] if isinstance(field, str)] if objects else []
+        if times := _find_range(objects, fields, unknown=()):
+            raise explain_possible_range({"ranges": name, **times}, without_times, column_map)
+
+
+def _find_range(rows: Rows, names: Sequence[str], unknown: Collection[str]) -> dict[str, str]:
+    """Return the entries of a `column_map` for the most likely range among the columns `names`, if there is one."""
+    names = [name for name in names if not column_words(name) & MEASURE_WORDS or _is_named_as_bound(name)]
+    for name in names:
+        if name in unknown and any(parse_time_pair(row[name]) for row in rows):
+            return _build_entries(start=name, end=name)
+
+    numeric = [name for name in names if _is_mostly_numeric(rows, name)]
+    starts = [name for name in numeric if column_words(name) & LIKELY_START_WORDS]
+    ends = [name for name in numeric if column_words(name) & LIKELY_END_WORDS and name not in starts]
+    lengths = [name for name in numeric if column_role(name) == "length"]
+    others = [name for name in numeric if name in unknown or _has_unknown_name(name)]
+    others = [name for name in others if name not in starts + ends]
+    if starts and lengths and not ends:
+        return _build_entries(start=starts[0], length=lengths[0])
+    if starts or ends:
+        bounds = {"start": starts or others, "end": ends or others}
+        return _build_entries(**{role: found[0] for role, found in bounds.items() if found})
+
+    for first, second in pairwise(name for name in numeric if name in others + lengths):
+        if first in lengths:  # a start comes before its duration
+            continue
+        if second in lengths:
+            return _build_entries(start=first, length=second)
+        if _is_mostly_ascending(rows, first, second):
+            return _build_entries(start=first, end=second)
+    return {}
+
+
+def _has_unknown_name(name: str) -> bool:
+    return may_hold_times(name) and not UNNAMED_COLUMN.fullmatch(name)
+
+
+def _is_named_as_bound(name: str) -> bool:
+    return bool(column_words(name) & (LIKELY_START_WORDS | LIKELY_END_WORDS))
+
+
+def _is_mostly_numeric(rows: Rows, name: str) -> bool:
+    cells = filter(None, (cell_value(row.get(name)) for row in rows))
+    return _is_at_least_half([try_parse_time(cell) is not None for cell in cells])
+
+
+def _is_mostly_ascending(rows: Rows, first: str, second: str) -> bool:
+    """Annotations may have a few reversed ranges, and a missing or negative end for the end of the video."""
+    votes = []
+    for row in rows:
+        start, end = try_parse_time(row.get(first)), try_parse_time(row.get(second))
+        if start is not None and end is not None:
+            votes.append(end < 0 <= start or start < end)
+    return _is_at_least_half(votes)
+
+
+def _is_at_least_half(votes: Sequence[bool]) -> bool:
+    return any(votes) and 2 * sum(votes) >= len(votes)
+
+
+def _build_entries(**columns: str) -> dict[str, str]:
+    """Convert {role: column} to {key of a `column_map`: column}."""
+    return {KEYS_BY_MEANING[Meaning(role, column_unit(name) or "s")]: name for role, name in columns.items()}
