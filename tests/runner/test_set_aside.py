@@ -276,6 +276,23 @@ def test_first_rerun_of_an_old_folder_opens_each_video_once():
 
 
 @needs_ffmpeg
+@pytest.mark.parametrize("feature", ["pixels", "r21d"])
+def test_first_rerun_of_a_folder_of_0_16_opens_each_video_once(feature, small_r21d):
+    sources = "-f lavfi -i testsrc=s=4x4:r=15:d=1.2 -f lavfi -i sine=d=1.2"
+    ffmpeg(f"{sources} -c:v libx264 -pix_fmt yuv420p -ac 2 a.mp4")
+    settings = {"weights": str(small_r21d), "resize": 16, "crop_size": 16} if feature == "r21d" else {}
+    extract_all("a.mp4", feature, runtime="torch", **settings)
+    (sidecar,) = Path("out", feature).rglob("a*.json")
+    metadata = json.loads(sidecar.read_text())
+    del metadata["source"]["corrections"]
+    metadata["versions"]["video_features_revision"] = "13"
+    sidecar.write_text(json.dumps(metadata))
+    with mock.patch.object(av, "open", wraps=av.open) as spy:
+        (outcome,) = extract_all("a.mp4", feature, runtime="torch", **settings)
+    assert (outcome.status, spy.call_count) == ("skipped", 1)
+
+
+@needs_ffmpeg
 def test_possible_defect_of_a_missing_video_stops_no_run():
     write("ab")
     ffmpeg("-i", "v/a.mp4", "-c", "copy", "v/old.ts")

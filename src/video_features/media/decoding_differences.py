@@ -10,7 +10,7 @@ import weakref
 import zlib
 from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 import numpy as np
 
@@ -22,6 +22,7 @@ from .containers.ffmpeg_calls import FFMPEG_ERRORS
 from .containers.file_track import AnyFileTrack, decode_track
 from .containers.scan_cache import ScanCache
 from .formats.stills import Stills
+from .rendering.render_plan import RenderPlan, Size
 from .source import AudioChunk, MediaSource, ReadOptions, iter_samples
 from .video.video_track import VideoFileTrack
 
@@ -29,10 +30,18 @@ if TYPE_CHECKING:
     from av.video.frame import VideoFrame
 
 MIN_KEYFRAME_DISTANCE = 10  # in packets; in an intra-only codec, every frame is a keyframe
+BROADCAST_CODECS = ("mpeg2video", "dvvideo")  # recordings that may switch their shape, in any container
+
+
+class KeyframePlan(NamedTuple):
+    stored_size: Size
+    plan: RenderPlan
+
 
 # By track, and then by the compared options. The segments of one video share its verdicts.
 _verdicts = ScanCache[dict[object, bool]](max_hours=1024)
 _read_containers = weakref.WeakSet[Container]()
+_keyframe_plans = weakref.WeakKeyDictionary[VideoFileTrack, list[KeyframePlan]]()  # so that checks share one pass
 
 
 def decodes_differently(
@@ -78,11 +87,16 @@ def _rendering_differs(source: MediaSource, one: VideoFileTrack, other: VideoFil
     if one.stream.index != other.stream.index or one.options.bit_depth != other.options.bit_depth:
         return True
     has_alpha = False
+    left_plans: list[KeyframePlan] = []
+    right_plans: list[KeyframePlan] = []
     with from_start(one) as left:
         right = VideoFileTrack(left.container, left.stream, other.options)
         for decoded in decode_keyframes(left):
-            plan = left.converter.planner.plan(decoded)
-            if plan != right.converter.planner.plan(decoded)._replace(pixel_aspect=plan.pixel_aspect):
+            plan, right_plan = left.converter.planner.plan(decoded), right.converter.planner.plan(decoded)
+            if not left_plans or _may_be_broadcast(one):
+                left_plans.append(KeyframePlan((decoded.width, decoded.height), plan))
+                right_plans.append(KeyframePlan((decoded.width, decoded.height), right_plan))
+            if plan != right_plan._replace(pixel_aspect=plan.pixel_aspect):
                 return True
             if not plan.maps_tones and not left.converter.converts_like(right.converter, decoded, plan):
                 return True
@@ -91,9 +105,30 @@ def _rendering_differs(source: MediaSource, one: VideoFileTrack, other: VideoFil
             has_alpha = has_alpha or left.converter.may_composite(decoded) or right.converter.may_composite(decoded)
             if not one.container.is_local and not one.container.has_discontinuous_clock:
                 break  # a download of all keyframes pays only for a broadcast
+        else:
+            _keyframe_plans[one], _keyframe_plans[other] = left_plans, right_plans
     if not has_alpha or one.options.background == other.options.background:
         return False
     return _hash_file_frames(one) != _hash_file_frames(other)
+
+
+def iter_keyframe_plans(track: VideoFileTrack) -> Iterator[KeyframePlan]:
+    """Yield the plan of the first keyframe and, in a broadcast, of all others. The source is for checks alone."""
+    if track in _keyframe_plans:
+        yield from _keyframe_plans[track]
+        return
+    plans = []
+    with from_start(track) as unread:
+        for decoded in decode_keyframes(unread):
+            plans.append(KeyframePlan((decoded.width, decoded.height), unread.converter.planner.plan(decoded)))
+            yield plans[-1]
+            if not _may_be_broadcast(track):
+                break
+    _keyframe_plans[track] = plans
+
+
+def _may_be_broadcast(track: VideoFileTrack) -> bool:
+    return track.container.has_discontinuous_clock or track.codec in BROADCAST_CODECS
 
 
 def decode_keyframes(track: VideoFileTrack) -> Iterator[VideoFrame]:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import IO
 
 import numpy as np
 import PIL.Image
-from av.video.frame import VideoFrame
 
 from ..errors import MediaError, NotApplicableError
 from .audio.ambisonics import find_omnidirectional_channel
@@ -19,18 +17,16 @@ from .audio.omitted_channels import scan_omitted_microphones
 from .containers.late_audio import FullyProbedContainer
 from .containers.media_file import MediaFile
 from .containers.stream_selection import select_by_header
-from .decoding_differences import decode_keyframes, from_start
+from .decoding_differences import iter_keyframe_plans
 from .formats.animation import Animation
 from .formats.numbered_images import NumberedImageFolder
 from .formats.stills import ImageFolder, Stills, read_color_tags
 from .parsers.tiff_pages import is_tiff, is_white_zero
 from .rendering.alpha import find_matte
-from .rendering.render_plan import RenderPlan, get_pixel_aspect
+from .rendering.render_plan import get_pixel_aspect
 from .rendering.renderer import DCI_P3
 from .source import MediaSource, ReadOptions, iter_samples
 from .video.video_track import VideoFileTrack
-
-BROADCAST_CODECS = ("mpeg2video", "dvvideo")  # recordings that may switch their shape, in any container
 
 
 def is_refused_now(source: MediaSource, options: ReadOptions) -> bool:
@@ -42,21 +38,12 @@ def _fails(source: MediaSource, options: ReadOptions) -> bool:
     try:
         track = source.frame_track(options)
         if isinstance(track, VideoFileTrack):
-            next(iter_plans(track))
+            next(iter_keyframe_plans(track))
         else:
             _ = next(iter_samples(source, track)).rgb
     except MediaError:
         return True
     return False
-
-
-def iter_plans(track: VideoFileTrack) -> Iterator[tuple[VideoFrame, RenderPlan]]:
-    """Yield the first keyframe with its plan and, in a broadcast, all others. The source is for checks alone."""
-    with from_start(track) as unread:
-        for decoded in decode_keyframes(unread):
-            yield decoded, unread.converter.planner.plan(decoded)
-            if not track.container.has_discontinuous_clock and track.codec not in BROADCAST_CODECS:
-                return
 
 
 def find_frame_change(source: MediaSource, options: ReadOptions) -> str | None:
@@ -70,15 +57,16 @@ def find_frame_change(source: MediaSource, options: ReadOptions) -> str | None:
         return None
     if options.background is not None and find_matte(track.container, track.stream) is not None:
         return "premultiplied alpha"
-    context = track.stream.codec_context
-    declared_aspect, declared_size = get_pixel_aspect(track.stream), (context.width, context.height)
-    for decoded, plan in iter_plans(track):
+    declared_aspect = get_pixel_aspect(track.stream)
+    first_size = None
+    for size, plan in iter_keyframe_plans(track):
+        first_size = first_size or size
         if plan.field_order is not None:
             return "fields"
         if plan.maps_tones and (not plan.tags.is_hdr or plan.tags.primaries == DCI_P3):
             return "color primaries"
         # Older releases followed the shape of a frame only if its size differed from that of the first frames.
-        if plan.pixel_aspect != declared_aspect and (decoded.width, decoded.height) == declared_size:
+        if plan.pixel_aspect != declared_aspect and size == first_size:
             return "shape of the frames"
     return None
 
