@@ -12,7 +12,8 @@ import pytest
 from support.media.cut_files import cut_one, read_audio
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.recordings import H264, RATE, find_pitch, picture, tone
-from video_features import SegmentRow, cut, open_video
+from support.warning_lists import assert_warnings
+from video_features import SegmentRow, cut, load, open_video
 
 pytestmark = needs_ffmpeg
 
@@ -75,6 +76,28 @@ def test_alternative_tracks_are_not_mixed(options: str, tmp_path: Path) -> None:
     samples = listen(write_tracks(tmp_path / "a.mkv", tone(2, 300), tone(2, 900), options=options))
     assert find_pitch(samples) == 300
     assert measure_amplitude(samples, 900) < 1e-4
+
+
+@pytest.mark.parametrize(
+    ("titles", "is_mixed"),
+    [
+        (("English", "Spanish"), False),
+        (("English (original)", "Español dub"), False),
+        (("Track 1", "Track 2"), True),
+        (("L", "R"), True),
+        (("French horn", "English horn"), True),
+    ],
+)
+def test_only_titles_that_name_a_language_tell_tracks_apart(
+    titles: tuple[str, str], is_mixed: bool, tmp_path: Path
+) -> None:
+    tags = ["-metadata:s:a:0", Path(f"title={titles[0]}"), "-metadata:s:a:1", Path(f"title={titles[1]}")]  # not split
+    untitled = write_tracks(tmp_path / "untitled.mkv", tone(2, 300), tone(2, 900))
+    ffmpeg("-i", untitled, "-map 0 -c copy", *tags, path := tmp_path / "a.mkv")
+    assert (measure_amplitude(listen(path), 900) > 0.01) == is_mixed
+    warnings = load("quality").extract(path).warnings
+    assert_warnings(warnings, "mixing the mono audio streams 1" if is_mixed else "using audio stream 1")
+    assert "audio_stream" in warnings[0]
 
 
 @pytest.mark.parametrize("options", ["", "-ac 2"])
