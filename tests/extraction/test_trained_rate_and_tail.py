@@ -13,6 +13,7 @@ import pytest
 from support.media.media_files import write_video
 from support.running import extract_as_planned
 from video_features import load
+from video_features.media.video.variable_rate import is_variable
 
 CLIP_SECONDS = 16 / 15
 TICKS_PER_SECOND = 600
@@ -39,6 +40,26 @@ def test_variable_rate_is_sampled_by_time(ticks: list[int], suffix: str, small_r
     assert features.fps == 15
     by_number = load("r21d", frame_step=1, tail="drop", **shrink(small_r21d)).extract(path)
     assert len(by_number.embeddings) == (len(ticks) + 1) // 16
+
+
+def test_dropped_frame_at_a_low_rate_repeats_no_frames(small_r21d: Path, tmp_path: Path) -> None:
+    path = write_with_durations(tmp_path / "a.mp4", [120] * 15 + [240] + [120] * 16)
+    automatic, by_number = (load("r21d", frame_step=step, **shrink(small_r21d)).extract(path) for step in ("auto", 1))
+    assert np.array_equal(automatic.embeddings, by_number.embeddings)
+
+
+@pytest.mark.parametrize(
+    ("intervals", "expected"),
+    [
+        ([1] * 20 + [2] + [1] * 20, False),
+        ([0.125] * 200 + [0.25] + [0.125] * 200, False),
+        ([1 / 4] * 40 + [1 / 6] * 60, True),
+        ([0.2, 0.2, 0.2, 9, 0.2, 0.2], True),
+    ],
+    ids=["a drop at 1 fps", "a drop at 8 fps", "from 4 to 6 fps", "a pause among few frames"],
+)
+def test_low_rate_is_variable_beyond_a_dropped_frame(intervals: list[float], expected: bool) -> None:
+    assert is_variable(np.array(intervals), Fraction(len(intervals) / sum(intervals))) == expected
 
 
 def test_jitter_keeps_every_second_frame(small_r21d: Path, tmp_path: Path) -> None:

@@ -28,8 +28,10 @@ from .video_track import VideoFileTrack
 
 log = logging.getLogger(__name__)
 
-# By how much a second's worth of frames may last longer or shorter. A phone's jitter and a dropped frame stay below it.
+# By how much a second's worth of frames may last longer or shorter. A phone's jitter stays below it.
 MAX_DEVIATION = 1 / 8
+TOLERATED_FRAMES = 1.25  # one dropped frame with some jitter, which at a low rate exceeds MAX_DEVIATION
+LONG_RUN_FRAMES = 16  # at a low rate, it takes this many frames to tell a change of rate from a dropped frame
 
 _verdicts: WeakKeyDictionary[Track, bool] = WeakKeyDictionary()
 
@@ -92,9 +94,13 @@ def _measure_intervals(track: FrameTrack, times: FrameTimes) -> npt.NDArray[np.f
 
 def is_variable(intervals: npt.NDArray[np.float64], fps: Fraction) -> bool:
     """Return whether any second's worth of frames lasts unlike the others, or unlike the average rate implies."""
-    count = min(max(1, round(fps)), len(intervals))
-    if not count:
-        return False
-    ends = np.concatenate([[0], np.cumsum(intervals)])
-    durations = ends[count:] - ends[:-count]
-    return bool(np.abs(durations * float(fps) / count - 1).max() > MAX_DEVIATION)
+    per_second = max(1, round(fps))
+    ends = np.concatenate([[0], np.cumsum(intervals)]) * float(fps)  # in frames of average duration
+    for run_frames in {per_second, max(per_second, LONG_RUN_FRAMES)}:
+        count = min(run_frames, len(intervals))
+        if not count:
+            return False
+        deviations = np.abs(ends[count:] - ends[:-count] - count)
+        if deviations.max() > max(MAX_DEVIATION * count, TOLERATED_FRAMES):
+            return True
+    return False
