@@ -13,6 +13,7 @@ from PIL import Image
 from support.running import extract_colour
 from support.warning_lists import assert_warnings
 from video_features import MediaError, open_video
+from video_features.media.sources.image_series import number_frames_around_holes
 
 pytestmark = pytest.mark.usefixtures("installed_families")
 
@@ -68,6 +69,26 @@ def test_other_numbers_are_consecutive_frames(numbers: Iterable[int], tmp_path: 
     outcome = extract_folder(write_numbered(tmp_path / "a", numbers))
     assert outcome.features.end_seconds[-1] == pytest.approx(2)
     assert not outcome.warnings
+
+
+@pytest.mark.parametrize(
+    ("numbers", "has_holes"),
+    [
+        ([100 * (k // 50) + k % 50 for k in range(70, 130)], False),
+        ([100 * (k // 15) + k % 15 for k in range(60)], False),
+        ([k * 6 // 5 for k in range(60)], False),
+        ([k * 3 // 2 for k in range(60)], False),
+        ([round(k * 1.3) for k in range(7, 60)], False),
+        ([*range(150), *range(200, 300)], True),
+        ([*range(99), *range(100, 120)], True),
+        ([k for k in range(60) if k not in (20, 40)], True),
+        ([k for k in range(60) if k not in (5, 10, 15)], True),
+        ([k for k in range(60) if k not in (15, 22, 45)], True),
+    ],
+)
+def test_timecodes_and_fractional_strides_have_no_holes(numbers: list[int], has_holes: bool) -> None:
+    found = number_frames_around_holes([f"{number:08}.png" for number in numbers])
+    assert found == (numbers if has_holes else None)
 
 
 def test_twelve_of_sixteen_bits_are_refused(tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ SECOND_AND_FRAME = re.compile(r"(t|frame_?|img_?)?(\d{1,4}|[1-9]\d+)\.%(02)?d\.\
 MAX_CAMERA_DIGITS = 2  # in a name with two numbers, such as cam1_0042.jpg, a camera number has at most this many digits
 MAX_LISTED_SAMPLES = 5  # a WebDataset shard has thousands of samples
 MAX_COMPARED_SERIES = 100
+MIN_REGULAR_SKIPS = 3  # fewer missing numbers may be evenly spaced by chance
 LAST_OF_TIME_UNITS = {
     23,
     24,
@@ -100,10 +101,27 @@ def number_frames_around_holes(names: Sequence[str]) -> list[int] | None:
     steps = [later - earlier for earlier, later in pairwise(numbers)]
     if min(steps) < 1 or max(steps) == 1 or median_high(steps) > 1:
         return None
-    has_carry = any(earlier % 100 in LAST_OF_TIME_UNITS and later % 100 <= 1 for earlier, later in pairwise(numbers))
-    if has_carry and all(number % 100 < 60 for number in numbers):
+    if _counts_time_units(numbers) or _has_fractional_stride(steps):
         return None
     return [number - numbers[0] for number in numbers]
+
+
+def _counts_time_units(numbers: Sequence[int]) -> bool:
+    """Return whether the last two digits start again before 60, as in the timecodes 0148, 0149, 0200 at 50 fps."""
+    highest = max(number % 100 for number in numbers)
+    last_values = LAST_OF_TIME_UNITS | {highest}
+    return highest < 60 and any(
+        earlier % 100 in last_values and later % 100 <= 1 for earlier, later in pairwise(numbers)
+    )
+
+
+def _has_fractional_stride(steps: Sequence[int]) -> bool:
+    """Return whether single numbers are skipped evenly from start to end, as in 0, 1, 3, 4, 6, 7, 9 for 1.5."""
+    skips = [index for index, step in enumerate(steps) if step > 1]
+    if max(steps) > 2 or len(skips) < MIN_REGULAR_SKIPS:
+        return False
+    distances = [later - earlier for earlier, later in pairwise(skips)]
+    return max(*distances, skips[0] + 1, len(steps) - skips[-1]) <= min(distances) + 1
 
 
 def find_overlapping_series(names: Sequence[str]) -> list[str]:
