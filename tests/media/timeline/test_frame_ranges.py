@@ -244,6 +244,8 @@ def as_legacy(root: Path) -> None:
         ((1, 2), {"extraction_total": 4}, False, False),
         ((1, 2.0003), {}, False, True),  # had frame 50
         ((1, 2.0003), {"window": 8}, False, False),  # which lay in no window
+        ((1, 2.0003), {"window": 8, "tail": "auto"}, False, False),
+        ((1, 2.0003), {"window": 13, "tail": "auto"}, False, True),
     ],
 )
 def test_only_stored_outputs_with_wrong_frames_are_reported_and_replaced(
@@ -251,7 +253,9 @@ def test_only_stored_outputs_with_wrong_frames_are_reported_and_replaced(
 ) -> None:
     settings = {**settings, "output": video.parent / "out"}
     if size := settings.pop("window", None):
-        colour.change_stream(monkeypatch, window=Window(size, size), collate=lambda items: items[-1])
+        colour.change_stream(
+            monkeypatch, window=Window(size, size, settings.pop("tail", "drop")), collate=lambda items: items[-1]
+        )
     given = Video(video) if is_segment else Video(video, *times)
     if is_segment:
         settings["segments"] = write_table(video.parent / "ranges.csv", video, [(0, 0.4), times])

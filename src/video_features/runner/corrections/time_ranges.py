@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from fractions import Fraction
 from functools import lru_cache, partial
 from typing import Any
@@ -15,7 +16,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...extraction import ExtractorCore
 from ...extraction.sampling.visual_sampler import VisualSampler
-from ...extraction.stream import count_embeddings
+from ...extraction.stream import Stream, count_embeddings
 from ...media import Frame, Identity, MediaSource, ReadOptions, open_source
 from ...media.timeline.frame_ranges import UNBOUNDED_TICKS, FrameRange, RangePosition
 from ...media.timeline.frame_rates import ConstantRate
@@ -106,13 +107,18 @@ def _read_presentation_times(identity: Identity, options: ReadOptions) -> FrameT
 def _used_frame_indices(extractor: ExtractorCore, sampler: VisualSampler, times: FrameTimes) -> list[int]:
     """Return the indices of the sampled frames that are part of at least one model input."""
     indices = [int(frame.rgb) for frame in _sample_frames(sampler, times)]
-    if any(stream.window.tail != "drop" for stream in extractor.all_streams()):
+    if any(stream.window.repeats_items for stream in extractor.all_streams()):
         return indices
-    count_steps = partial(count_embeddings, extractor.streams, sampler)
+    count_steps = partial(count_embeddings, [_drop_tail(stream) for stream in extractor.streams], sampler)
     # Find how many frames the full clips need. The frames after them are dropped.
     num_used = bisect_left(range(len(indices)), count_steps(len(indices)), key=count_steps)
     windows = [stream.chain()[0].window for stream in extractor.streams]
     return [index for k, index in enumerate(indices[:num_used]) if any(window.holds(k) for window in windows)]
+
+
+def _drop_tail(stream: Stream) -> Stream:
+    """Legacy outputs have no final window of tail="auto". The comparison of settings finds those that need one."""
+    return stream.changed(window=replace(stream.window, tail="drop")) if stream.window.tail == "auto" else stream
 
 
 def _sample_frames(sampler: VisualSampler, times: FrameTimes) -> Iterator[Frame]:
