@@ -29,10 +29,10 @@ def videos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @needs_ffmpeg
 def test_run_says_how_to_change_a_setting_that_a_warning_suggests() -> None:
-    ffmpeg("-f", "lavfi", "-i", "testsrc=s=64x48:d=0.2,format=gray16le,lut=y=val/16", "-c:v", "ffv1", "dark.mkv")
+    ffmpeg("-f", "lavfi", "-i", "testsrc=s=64x48:d=0.2,format=gray16le,lut=y=val/4", "-c:v", "ffv1", "dark.mkv")
     assert "To change --bit-depth now, add --overwrite" in check_line("extract colour dark.mkv")
     assert "To change" not in check_line("extract colour dark.mkv --format print")
-    assert "done: " in check_line("extract colour dark.mkv --bit-depth 12 --overwrite")
+    assert "done: " in check_line("extract colour dark.mkv --bit-depth 14 --overwrite")
 
 
 def test_error_about_a_retrained_module_names_the_weights_and_the_remedy() -> None:

@@ -61,7 +61,7 @@ def test_completes_models_of_the_selected_feature() -> None:
 def test_completes_setting_choices() -> None:
     assert completed("extract", "clip", "--runtime", "") == ["auto", "torch", "compile", "openvino"]
     assert completed("extract", "clip", "--precision", "f") == ["fp32", "fp16"]
-    assert completed("extract", "r21d", "--tail", "") == ["drop", "pad"]
+    assert completed("extract", "r21d", "--tail", "") == ["auto", "drop", "pad"]
     assert completed("extract", "i3d", "--streams", "") == ["rgb", "flow"]
     assert completed("extract", "clip", "--engine", "") == ["local", "ray"]
     assert {"print", "numpy", "parquet"} <= set(completed("extract", "clip", "--format", ""))

@@ -214,7 +214,7 @@ def test_awkward_text_changes_nothing_else_in_a_message(line: str) -> None:
 @pytest.mark.usefixtures("workspace")
 @pytest.mark.parametrize("isolate", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.LogCaptureFixture) -> None:
-    Image.new("I;16", (32, 32), 4000).save("dark.png")
+    Image.new("I;16", (32, 32), 16000).save("dark.png")
     Path(AWKWARD_NAME).mkdir()
     for index in range(2):
         Image.new("RGB", (32, 32)).save(Path(AWKWARD_NAME, f"{index}.png"))
@@ -222,9 +222,9 @@ def test_hints_reach_python_the_log_and_status(isolate: bool, caplog: pytest.Log
     assert done.status == "done", done.reason
 
     (record,) = (record for record in caplog.records if "nearly black" in record.getMessage())
-    assert "bit_depth=12" in done.warnings[0]
-    assert "bit_depth=12" in record.getMessage()
-    assert "--bit-depth 12" in render(get_record_message(record), EXTRACT)
+    assert "bit_depth=14" in done.warnings[0]
+    assert "bit_depth=14" in record.getMessage()
+    assert "--bit-depth 14" in render(get_record_message(record), EXTRACT)
     cause = "a folder of images has no frame rate of its own"
     assert failed.reason == f"{AWKWARD_NAME}: {cause}; set source_fps, such as 25"
     (state,) = video_features.status("out")

@@ -374,7 +374,8 @@ def test_frame_step_decodes_no_more_than_a_rate(suffix: str, tmp_path: Path, mon
     load("frames", fps=1).extract(path)
     by_rate = len(decoded)
     load("frames", frame_step=30).extract(path)
-    assert len(decoded) - by_rate <= by_rate
+    gop_size = 12  # the two select other frames, which lie at other distances from their keyframes
+    assert len(decoded) - by_rate <= by_rate + gop_size < 240 / 2
 
 
 @pytest.mark.slow

@@ -159,7 +159,7 @@ def test_legacy_output_of_such_a_broadcast_is_recomputed(
 )
 def test_main_audio_wins_over_a_description_or_a_commentary(name: str, tags: str, hertz: int, tmp_path: Path) -> None:
     path = tmp_path / name
-    ffmpeg(f"{picture(1)} {tone(1, 1500)} {tone(1)} -map 0 -map 1 -map 2 {H264} -c:a aac {tags}", path)
+    ffmpeg(f"{picture(1)} {tone(1, 1500)} {tone(1)} -map 0 -map 1 -map 2 {H264} -c:a aac -ac 2 {tags}", path)
 
     def read_pitch(**settings: Any) -> int:
         with open_video(path, **settings) as video:
@@ -173,7 +173,7 @@ def test_main_audio_wins_over_a_description_or_a_commentary(name: str, tags: str
 
 def test_title_that_denies_a_commentary_names_the_main_audio(tmp_path: Path) -> None:
     path, inputs = tmp_path / "a.mkv", f"{picture(1)} {tone(1)} {tone(1, 1500)} -map 0 -map 1 -map 2"
-    ffmpeg(f"{inputs} {H264} -c:a aac -ac 2 -metadata:s:a:0", ["title=Original (no commentary)"], path)
+    ffmpeg(f"{inputs} {H264} -c:a aac -ac 2 -metadata:s:a:0", Path("title=Original (no commentary)"), path)
     with open_video(path) as video:
         assert find_pitch(video.get_audio(RATE)[:RATE]) == 440
 
