@@ -212,6 +212,32 @@ def test_short_range_near_the_start_does_not_scan_the_whole_file(name: str, tmp_
     assert not scan.called
 
 
+def test_frames_after_a_keyframe_with_missing_bytes_are_those_of_a_loop(tmp_path: Path) -> None:
+    path = write_random(tmp_path / "sorenson.flv", "missing_bytes", random.Random("sorenson.flv missing_bytes 2"))
+    expected = decode_in_a_loop(path.read_bytes())
+    with open_video(path) as video:
+        np.testing.assert_array_equal(video.get_frames_at([44]), expected[[44]])
+
+
+@pytest.mark.parametrize("name", ["h264.nut", "h264.flv"])
+def test_skipping_does_not_change_the_frame_rate_of_a_time_range(name: str, tmp_path: Path) -> None:
+    path = write(tmp_path / name, 200, b_frames=0, pause=(100, 30))
+    (features,) = extracted(path, Segment(Fraction(3, 2), Fraction(6)), frames(tmp_path, frame_step=50))
+    assert (features.record["source"]["fps"], features.fps) == (25, 0.5)
+
+
+@pytest.mark.parametrize("suffix", ["nut", "avi", "mp4"])
+@pytest.mark.parametrize("segment", [None, Segment(Fraction(3, 2), Fraction(6))])
+def test_transposed_describes_the_first_frame(suffix: str, segment: Segment | None, tmp_path: Path) -> None:
+    path = tmp_path / f"rotated.{suffix}"
+    rotate_keyframes = "-bsf:v h264_metadata=display_orientation=insert:rotate=90"
+    ffmpeg("-i", write(tmp_path / "h264.ts", 200), "-c copy", rotate_keyframes, path)
+    with av.open(str(path)) as container:
+        assert next(container.decode(video=0)).rotation == 90
+    (features,) = extracted(path, segment, frames(tmp_path, extraction_total=3))
+    assert features.record["source"]["transposed"]
+
+
 def read_frames(content: bytes, shares: list[float]) -> Any:
     try:
         with open_video(content) as video:

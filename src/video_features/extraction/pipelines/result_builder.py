@@ -10,6 +10,7 @@ from fractions import Fraction
 from ...media import Frame, MediaSource, Track
 from ...media.containers.file_track import FileTrack
 from ...media.containers.late_audio import FullyProbedContainer
+from ...media.video.video_track import VideoFileTrack
 from ...outputs.buffers import Array
 from ...outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
 from ...results import Features, Prediction
@@ -49,7 +50,11 @@ class ResultBuilder:
             decoded_end: The end, in seconds, to record for open-ended segments. By default, the source's duration.
         """
         metadata = SourceMetadata.from_tracks(self._source, tracks, self._frame_size)
-        metadata = replace(metadata, transposed=self._is_transposed or None)
+        is_transposed = self._is_transposed
+        for track in tracks:
+            if isinstance(track, VideoFileTrack) and track.starts_transposed is not None:
+                is_transposed = track.starts_transposed
+        metadata = replace(metadata, transposed=is_transposed or None)
         salvaged_ends = self._source.warnings.salvaged_ends
         if isinstance(tracks[0], FileTrack) and tracks[0].kind in salvaged_ends:
             metadata = replace(metadata, duration_seconds=float(salvaged_ends[tracks[0].kind]))

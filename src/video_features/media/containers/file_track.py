@@ -292,9 +292,16 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
             declared_end = self.container.end_seconds
             if end + MAX_MISSING_SECONDS < (declared_end or 0) <= file_end and self.lacks_bytes():
                 self.warn_about_loss(f"the file is damaged or truncated: the {self.kind} ends at {float(end):.2f} s")
-            end = max(end, file_end)
+            end = max(end, self._exclude_partial_packet(file_end))
         if declared_end is not None and not self.is_end_estimated:
             self._check_reaches_declared_end(end, declared_end, file_end)
+
+    def _exclude_partial_packet(self, file_end: Fraction) -> Fraction:
+        """Return where a file ends without its incomplete last packet, whose duration FFmpeg only sometimes guesses."""
+        last = self._last_packet
+        if last is None or not last.is_corrupt or file_end != self._packets_end:
+            return file_end
+        return self._to_seconds(self._latest_pts)
 
     def _warn_about_unfilled_end(self, share: float) -> None:
         self.warn_about_loss(
@@ -431,11 +438,17 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
 AnyFileTrack = FileTrack[Any, "VideoStream | AudioStream"]
 
 
-def decode_tracks(container: Container, tracks: Collection[Track], active: Collection[AnyFileTrack]) -> TrackSamples:
+def decode_tracks(
+    container: Container,
+    tracks: Collection[Track],
+    active: Collection[AnyFileTrack],
+    already_read: Iterable[Packet[Stream]] = (),
+) -> TrackSamples:
     """Decode the `active` tracks, each of a different stream, in one pass from the container's current position.
 
     Yields (track, sample), or (track, error) when a track fails. `tracks` holds the tracks that the caller still wants:
     the caller cancels a track by removing it during iteration. Raises MediaError if the container cannot be read.
+    The pass starts with `already_read`, the packets right before the current position.
     """
     reading: dict[Stream, AnyFileTrack] = {track.stream: track for track in active}
     ends: dict[Stream, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
@@ -459,7 +472,7 @@ def decode_tracks(container: Container, tracks: Collection[Track], active: Colle
 
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
-        for packet in iter_packets(container.handle, ends=ends, on_resync=note_resync):
+        for packet in chain(already_read, iter_packets(container.handle, ends=ends, on_resync=note_resync)):
             track = reading.get(get_stream(packet))
             if track is not None:
                 detector = detectors[track]
@@ -497,9 +510,9 @@ def _finish_track(track: AnyFileTrack, file_end: Fraction, read_error: Exception
         yield track, error
 
 
-def decode_track(track: AnyFileTrack) -> Iterator[Any]:
+def decode_track(track: AnyFileTrack, already_read: Iterable[Packet[Stream]] = ()) -> Iterator[Any]:
     """Yield every sample of one track from the container's current position.
 
     If decoding fails, the last item is a MediaError, which is yielded instead of raised.
     """
-    return (sample for _, sample in decode_tracks(track.container, [track], [track]))
+    return (sample for _, sample in decode_tracks(track.container, [track], [track], already_read))

@@ -9,6 +9,9 @@ packets are first scanned, without decoding, for seek points: keyframes up to wh
 
 The scan goes only as far as needed, and the next time range of the file continues it. It ends at the first
 irregularity, because the times of all later frames may depend on how the decoding pass has repaired it.
+
+What a decoder makes of damaged data depends on all that it has decoded before. So once the demuxer skips damaged bytes,
+a pass from the start of the file takes over.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ from ..video.video_track import VideoFileTrack, is_repeat_packet
 from .frame_times import decode_frame_times
 from .packet_index import MAX_PLACEHOLDER_BYTES, MPEG_CODECS, SCANNABLE_FORMATS, has_sequence_header
 from .regular_packets import has_independent_keyframes
-from .seek import FramesOrError, find_first_exact_frame, open_unread
+from .seek import FramesOrError, decode_after, find_first_exact_frame, open_unread
 from .stream_start import decode_alone, decode_first_keyframe
 
 if TYPE_CHECKING:
@@ -115,16 +118,26 @@ def decode_from_seek_point(
     nearest = bisect_right(points, ticks, key=lambda point: point.pts) - 1
     if nearest < 1:  # starting at point 0 would save nothing
         return
+    yielded_until = Fraction(0)
     for index in islice(range(nearest, 0, -1), MAX_ATTEMPTS):
         with open_unread(track, claim_container) as unread:
             samples = None
             with log_and_ignore((MediaError, *FFMPEG_ERRORS), log, "Decoding cannot start at this keyframe"):
                 samples = _start_decoding(unread, points[index - 1], points[index], seconds)
-            if samples is not None:
-                yield from _with_header_check(track, unread, samples)
+            if samples is None:
+                continue
+            for sample in _with_header_check(track, unread, samples):
+                if unread.has_skipped_bytes:
+                    break
+                yield sample
+                if isinstance(sample, Frame):
+                    yielded_until = sample.end_seconds
+                del sample  # free a large frame before the next one is decoded
+            else:
                 return
+            break
     with track.reopen() as unread:
-        yield from _with_header_check(track, unread, decode_track(unread))
+        yield from _with_header_check(track, unread, decode_after(unread, yielded_until, may_seek=False))
 
 
 def has_uneven_packets_before(track: VideoFileTrack, seconds: Fraction) -> bool:
@@ -281,7 +294,7 @@ def _start_decoding(
         return None
     track.decodes_all_packets = False
     track.corrects_times = not point.follows_reordering
-    samples = chain(list(track.decode(packet)), decode_track(track))
+    samples = decode_track(track, already_read=[packet])
     # Skip the leading frames of an open GOP: they are displayed before the keyframe, and may need earlier frames.
     for sample in islice(samples, MAX_DELAY_FRAMES):
         if isinstance(sample, MediaError) or sample.seconds > seconds:

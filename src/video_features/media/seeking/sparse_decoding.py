@@ -29,7 +29,7 @@ from ..containers.container import iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS
 from ..rendering.frame_converter import Neighbors
-from ..source import ExactPredicate, Frame, FramePredicate, KeyframePredicate
+from ..source import ExactPredicate, Frame, FramePredicate, IndexPredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds
 from ..timeline.wanted_frames import find_wanted_frames
 from ..video.decoding_times import DecodingTimes
@@ -78,6 +78,8 @@ def decode_sparsely(
     wants_keyframes = isinstance(wants, KeyframePredicate)
     packets = _get_usable_index(track, segment, wants_keyframes=wants_keyframes)
     if packets is None:
+        return
+    if not isinstance(wants, KeyframePredicate | IndexPredicate) and _would_change_rate(track, segment, packets):
         return
     track.skips_frames = True
     end: Fraction | None = None  # the end of the last frame that was yielded
@@ -172,6 +174,13 @@ def _get_index_of_keyframes(track: VideoFileTrack, segment: Segment | None) -> P
         return None
     report_erased_keyframes(track, packets, segment or Segment())
     return packets
+
+
+def _would_change_rate(track: VideoFileTrack, segment: Segment | None, packets: PacketIndex) -> bool:
+    """Return whether the index would correct a frame rate that a pass which ends with the segment leaves as it is."""
+    if track.container.format in SEEKABLE_FORMATS or segment is None or segment.end is None:
+        return False
+    return track.contradicts_rate(packets.frame_times(track).extent(track.fps))
 
 
 def _is_short(track: VideoFileTrack, segment: Segment | None, min_share: Fraction) -> bool:
@@ -339,6 +348,8 @@ class _SparseReader:
             # FFmpeg flags the packets of a broadcast that have lost data, except for the first.
             if self._track.container.format in BROADCAST_FORMATS and any(frame.is_corrupt for frame in frames):
                 raise _PacketMismatch
+            if frames:
+                self._track.note_skipped_start(frames[0])
 
     def _fail_on_skipped_frame(self) -> Any:
         raise AssertionError(f"{self._track.container.location}: the pixels of a skipped frame were requested")

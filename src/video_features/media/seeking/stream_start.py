@@ -40,7 +40,10 @@ COMPARED_MPEG4_PACKETS = 32  # most workarounds for MPEG-4 change only the frame
 
 def decode_first_keyframe(track: VideoFileTrack) -> Any:
     """Decode the first keyframe of an unread track, as `decode_alone` does. The caller must seek afterward."""
-    return decode_alone(track, next(_iter_keyframes(track), None))
+    first = decode_alone(track, next(_iter_keyframes(track), None))
+    if first is not None:
+        track.note_skipped_start(first)
+    return first
 
 
 def decode_alone(track: VideoFileTrack, packet: Packet[Stream] | None) -> Any:
