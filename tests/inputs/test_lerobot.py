@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import video_features as vf
-from support.media.lerobot import TOP, WRIST, change_table, write_joined, write_v2, write_v3
+from support.media.lerobot import FPS, TOP, WRIST, change_table, write_joined, write_v2, write_v3
 from support.mocks.dataset_hub import NAME, serve_fake_hub
 from support.running import check_line, extract_colour
 from support.warning_lists import assert_warnings, get_warnings
@@ -179,6 +179,15 @@ def test_changed_video_is_measured_again() -> None:
     write_v2(ROBOT, [2], num_frames=[5])
     extract_colour(vf.read_list(ROBOT))
     assert read_frames() == {0: [0, 1]}
+
+
+def test_images_of_unequal_episodes_have_consecutive_times(caplog: pytest.LogCaptureFixture) -> None:
+    lengths = [2, 9, 4]
+    write_v3(ROBOT, [lengths], dtype="image")
+    outcomes = extract_colour(vf.read_list(ROBOT), pattern=TOP)
+    for outcome, length in zip(outcomes, lengths, strict=True):
+        assert list(outcome.features.start_seconds) == pytest.approx([frame / FPS for frame in range(length)])
+    assert_warnings(get_warnings(caplog))
 
 
 def test_images_are_found_by_their_episode_index() -> None:

@@ -11,9 +11,10 @@ import io
 import json
 import re
 from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import cached_property
-from itertools import accumulate, islice
+from itertools import accumulate, count, islice
 from pathlib import PureWindowsPath
 from typing import IO, Any, NamedTuple
 
@@ -197,14 +198,15 @@ class ParquetReader(ArchiveReader):
             yield Member(name, len(self._read_cell(column, row).content), row)
 
     def _rank_frames(self, episodes: Sequence[Any]) -> dict[int, int]:
-        """Return {row: its rank by frame number}. Without frame numbers, the rows keep their order."""
+        """Return {row: its rank in its episode by frame number}. Without frame numbers, the rows keep their order."""
         numbers = self._read_first_of(FRAME_COLUMNS)
         order = list(range(self._num_rows))
         if all(isinstance(number, (int, float)) for number in numbers):
             if len(set(zip(episodes, numbers, strict=True))) < len(numbers):
                 raise DamagedArchiveError("not one video: its frame numbers repeat, so it needs a column episode_index")
             order.sort(key=lambda row: numbers[row])
-        return {row: rank for rank, row in enumerate(order)}
+        counters: defaultdict[Any, Iterator[int]] = defaultdict(count)
+        return {row: next(counters[episodes[row]]) for row in order}
 
     def _read_first_of(self, columns: Sequence[str]) -> list[Any]:
         """Return the values of the first of these columns that exists, or else None for each row."""
