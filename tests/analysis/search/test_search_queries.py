@@ -180,18 +180,15 @@ def test_transparent_query_image_is_seen_over_gray(model: tuple[Path, Any]) -> N
     assert [hit.score for hit in search("stills", image=["icon.png", icon])] == pytest.approx([1, 1], abs=1e-4)
 
 
-def test_nearly_black_query_image_is_reported(caplog: pytest.LogCaptureFixture) -> None:
+def test_nearly_black_query_image_is_refused() -> None:
     dark = Image.new("I;16", (32, 32), 4000)
     dark.save("dark.png")
-    search("out", image=["dark.png", dark])
-    assert [message.partition(" use ")[0] for message in caplog.messages] == [
-        "dark.png: the 16-bit frames",
-        "image 2: the 16-bit frames",
-    ]
-    hints = [message.split("; ")[1:] for message in caplog.messages]
-    assert hints == [["convert the image to 8-bit RGB first"]] * 2  # search has no --bit-depth
+    for image in ("dark.png", dark):  # search has no --bit-depth
+        with pytest.raises(SettingsError, match=r"\(the 16-bit frames [^;]*\); convert the image to 8-bit RGB first$"):
+            search("out", image=[image])
     with serving(Path("out")) as address:
-        assert "16-bit" in fetch(address, "api/features/0/search", Path("dark.png").read_bytes())[1]["warnings"][0]
+        status, answer, _ = fetch(address, "api/features/0/search", Path("dark.png").read_bytes())
+    assert status == 400 and "16-bit" in str(answer)
 
 
 def test_video_is_not_a_query_image(model: tuple[Path, Any]) -> None:

@@ -36,6 +36,7 @@ from ...errors import (
 )
 from ...media import RGB, iter_samples, open_source
 from ...media.checks.image_header import ImageTooLargeError, open_image_header
+from ...media.checks.low_bit_depth import check_peaks
 from ...media.formats.stills import render_image
 from ...media.rendering.renderer import ColorTags, Renderer
 from ...media.source import ReadOptions, SourceWarnings
@@ -633,7 +634,13 @@ def _read_file(path: Path, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
             return next(iter_samples(source, track)).rgb, source.warnings
     except MediaError as error:
         reason = strip_location(to_message(error), display_location(path))
-        raise SettingsError(Message("the image cannot be read ({})", reason)) from error
+        raise _explain_unreadable(reason) from error
+
+
+def _explain_unreadable(reason: Message) -> SettingsError:
+    """Replace the reader's hints, which name options that a search lacks."""
+    hints = [IMAGE_ADVICE] if reason.hints else []
+    return SettingsError(Message("the image cannot be read ({})", reason.cause), hints=hints)
 
 
 def _check_header(file: Path | IO[bytes]) -> str | None:
@@ -652,10 +659,15 @@ def _check_header(file: Path | IO[bytes]) -> str | None:
 def _render_pil_image(image: Image.Image, options: ReadOptions) -> tuple[RGB, SourceWarnings]:
     warnings = SourceWarnings("the image")
     warnings.is_quiet = True
+    renderer = Renderer(options, warnings)
+    if not options.as_stored:
+        renderer.check_bit_depth = lambda: check_peaks([renderer.peak_16_bit], "the image")
     try:
         image.load()  # Decode now. Otherwise, `render_image` might change the decoder settings of the caller's image.
-        return render_image(image, image.copy, ColorTags(), Renderer(options, warnings), "the image"), warnings
-    except (MediaError, OSError) as error:
+        return render_image(image, image.copy, ColorTags(), renderer, "the image"), warnings
+    except MediaError as error:
+        raise _explain_unreadable(strip_location(to_message(error), "the image")) from error
+    except OSError as error:
         raise SettingsError(one_line_message(error)) from error
 
 
