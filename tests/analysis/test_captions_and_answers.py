@@ -36,6 +36,10 @@ def video(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def described(video: Path) -> Path:
+    return describe(video)
+
+
+def describe(video: Path) -> Path:
     write_shots(RUN, video, SHOTS)
     write_captions(RUN, video, SHOTS, CAPTIONS, truncated=[0, 1, 0])
     write_answers(RUN, video, SHOTS, ANSWERS)
@@ -101,8 +105,8 @@ def test_own_model_named_ask_keeps_its_embeddings(video: Path) -> None:
 
 
 @pytest.mark.slow
-def test_filtered_shots_become_clips_with_captions(described: Path) -> None:
-    write_video(described, np.zeros((100, 32, 32, 3), np.uint8))
+def test_filtered_shots_become_clips_with_captions(video: Path) -> None:
+    describe(write_video(video, np.zeros((100, 32, 32, 3), np.uint8)))
     check_line('table run --per shot --where "indoors < 0.75 or cartoon < 0.5" -o keep.csv')
     check_line("cut keep.csv -o clips")
     with Path("clips/metadata.csv").open(encoding="utf-8", newline="") as file:

@@ -202,7 +202,7 @@ def test_erased_keyframes_are_reported(tmp_path, caplog):
     features = load("colour", keyframes=True, max_gap_seconds=8).extract(path)
     assert_warnings(features.warnings, "erased 2 keyframes of the video, the first at 3 s")
     caplog.clear()
-    cut([SegmentRow(str(path), 2, 6)], output="clips", copy=True, progress=False)
+    cut([SegmentRow(str(path), 2, 6)], output="clips", copy=True, salvage=True, progress=False)
     assert_warnings(get_warnings(caplog), "a copied clip has frames that were erased")
 
 

@@ -190,8 +190,6 @@ def test_fps_is_the_real_average_in_extraction_and_dry_run(misleading: tuple[Pat
 @pytest.mark.parametrize(
     ("name", "warning"),
     [
-        ("hides 30.mp4", "the video header declares 40 frames, but 10 are displayed"),
-        ("hides 38.mov", "the video header declares 40 frames, but 2 are displayed"),
         ("samples in the header.mp4", r"the video header declares \d+ frames?, but 40 are displayed"),
         ("shorter by 30.mp4", r"the video header declares a duration of 0.05 s, but the frames last 1.60 s"),
     ],
@@ -205,6 +203,13 @@ def test_wrong_header_is_reported(tmp_path: Path, name: str, warning: str, caplo
     assert f"{video}: {text}" in caplog.messages
     (line,) = (tmp_path / "out").rglob("outcomes.jsonl")
     assert json.loads(line.read_text().splitlines()[-1])["warnings"] == [text]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["hides 30.mp4", "hides 38.mov"])
+def test_frames_that_an_edit_list_hides_give_no_warning(tmp_path: Path, name: str) -> None:
+    outcome = extracted(MISLEADING[name][0](tmp_path / name))
+    assert (outcome.status, outcome.warnings) == ("done", ())
 
 
 @pytest.mark.slow

@@ -48,6 +48,12 @@ def workdir(checkpoint, tmp_path, monkeypatch):
     write_noise(Path("a.mov"))
 
 
+@pytest.fixture
+def any_share_answers(monkeypatch):
+    """Random weights give yes and no too little of the probability for an answer."""
+    monkeypatch.setattr("video_features.models.ask.MIN_ANSWER_SHARE", 0)
+
+
 class SentClip(NamedTuple):
     frames: np.ndarray
     seconds: list[float]
@@ -481,6 +487,7 @@ def test_other_settings_are_not_taken_for_done(change):
 @slow
 @pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("format", ["save_numpy", "save_pickle", "h5", "safetensors", "pt", "parquet", "lance"])
+@pytest.mark.usefixtures("any_share_answers")
 def test_formats_keep_texts_and_names(format):
     settings = {"model": "tiny", "steps": 2, "ask": {"questions": QUESTIONS}, "caption": {"max_tokens": 3}}
     extract_all("a.mov", "caption,ask", format=format, **settings)
@@ -499,6 +506,7 @@ def test_dry_run_reads_no_weights(monkeypatch):
 
 
 @slow
+@pytest.mark.usefixtures("any_share_answers")
 def test_both_features_share_one_loaded_model(monkeypatch):
     model_class, loaded = transformers.SmolVLMForConditionalGeneration, []
     post_init = model_class.post_init
@@ -518,6 +526,7 @@ def test_both_features_share_one_loaded_model(monkeypatch):
 
 @slow
 @pytest.mark.parametrize(("feature", "settings"), [("caption", {"max_tokens": 3}), ("ask", {"questions": QUESTIONS})])
+@pytest.mark.usefixtures("any_share_answers")
 def test_pickled_and_streamed_extractors_agree(feature, settings):
     extractor = load(feature, model="tiny", every="2s", device="cpu", **settings)
     expected = extractor.extract("a.mov")

@@ -136,7 +136,8 @@ def test_published_checkpoints_get_the_range_of_their_training(checkpoint, tmp_p
 
 
 @pytest.mark.parametrize(
-    ("name", "seconds", "ends"), [("xclip", 15, [10, 15]), ("xclip", 0.5, [0.5]), ("videomae", 1.6, [8 / 7.5])]
+    ("name", "seconds", "ends"),
+    [("xclip", 15, [10, 15]), ("xclip", 0.5, [0.5]), ("videomae", 1.2, [8 / 7.5]), ("videomae", 1.6, [8 / 7.5, 1.6])],
 )
 def test_models_for_search_cover_the_end_of_a_video(checkpoint, name, seconds, ends) -> None:
     video = np.zeros((round(10 * seconds), 36, 36, 3), np.uint8)

@@ -33,6 +33,8 @@ READ_RED = """video => {
     context.drawImage(video, 0, 0);
     return context.getImageData(8, 8, 1, 1).data[0];
 }"""
+# In Firefox, `page.goto` may miss the end of a navigation within the page.
+SET_HASH = "hash => { location.hash = hash; }"
 
 # A beep from 3 to 4 s, and frames that are red at the same time.
 BEEP = "-f lavfi -i aevalsrc=sin(2000*t)*gte(t\\,3)*lt(t\\,4):d=6"
@@ -364,9 +366,9 @@ def test_odd_urls(open_page: Any, run: Path, tmp_path: Path) -> None:
     with serving(tmp_path / "out") as served:
         page = open_page(served)
         for query, seconds in [("t=Infinity", 0), ("t=-3&start=0&end=Infinity", 0), ("t=1e300", 4), ("t=x", 0)]:
-            page.goto(f"{served}#/videos/50%.mp4?state=paused&{query}")
+            page.evaluate(SET_HASH, f"#/videos/50%.mp4?state=paused&{query}")
             expect(page.get_by_role("heading", level=1)).to_have_text("50%.mp4")
             assert get_state(wait_for_player(page)) == [True, pytest.approx(seconds, abs=0.05)]
-        page.goto(f"{served}#/videos/%ff")
+        page.evaluate(SET_HASH, "#/videos/%ff")
         page.get_by_text("is not in this run").wait_for()
         page.close()

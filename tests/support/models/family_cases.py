@@ -106,7 +106,7 @@ FAMILIES = {
         {"r21d": Benchmark("r21d", 5.2, 0.64, {"": ("r21d", "r2plus1d_18_16_kinetics")})},
     ),
     "i3d": Family(
-        Shapes("(N, 1024)", "float32 (2, 64, 224, 224)", (250 - 65) // 64 + 1),
+        Shapes("(N, 1024)", "float32 (2, 64, 224, 224)", (250 - 65) // 64 + 2),
         [Variant({"streams": "rgb", "stack_size": 10, **PREDICT}, {"": ("i3d", "i3d_rgb")})],
         {
             "i3d_rgb": Benchmark(
@@ -138,7 +138,7 @@ FAMILIES = {
         {"pwc": Benchmark("pwc", 0.24, 0.08, {"": ("pwc", "pwc")}, trial_settings={"side_size": 64})},
     ),
     "s3d": Family(
-        Shapes("(N, 1024)", "float32 (3, 64, 224, 224)", (250 - 64) // 64 + 1),
+        Shapes("(N, 1024)", "float32 (3, 64, 224, 224)", (250 - 64) // 64 + 2),
         [Variant({"stack_size": 13, **PREDICT}, {"": ("s3d", "s3d")})],
         {"s3d": Benchmark("s3d", 10, 0.64, {"": ("s3d", "s3d")}, trial_settings={"stack_size": 16})},
         "The real file (git blob 65b27cbb4129) was inspected: a zip with an OrderedDict of these 464 keys.",
