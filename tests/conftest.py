@@ -515,3 +515,9 @@ def installed_families(families_site: tuple[Path, dict[str, str]], monkeypatch: 
     site, modules = families_site
     monkeypatch.syspath_prepend(site)
     monkeypatch.setattr(registry, "_modules", lambda: modules)
+
+
+@pytest.fixture
+def any_share_answers(monkeypatch):
+    """Random weights give yes and no too little of the probability for an answer."""
+    monkeypatch.setattr("video_features.models.ask.MIN_ANSWER_SHARE", 0)

@@ -48,12 +48,6 @@ def workdir(checkpoint, tmp_path, monkeypatch):
     write_noise(Path("a.mov"))
 
 
-@pytest.fixture
-def any_share_answers(monkeypatch):
-    """Random weights give yes and no too little of the probability for an answer."""
-    monkeypatch.setattr("video_features.models.ask.MIN_ANSWER_SHARE", 0)
-
-
 class SentClip(NamedTuple):
     frames: np.ndarray
     seconds: list[float]

@@ -22,6 +22,7 @@ from video_features.models import _vlm
 from video_features.models._vlm import encoder_cache
 
 checkpoint = tiny_vlm.checkpoint
+pytestmark = pytest.mark.usefixtures("any_share_answers")
 
 PROMPT = "What happens?"
 MIDDLES = {1: [12], 3: [4, 12, 20], 8: [1, 4, 7, 10, 14, 17, 20, 23]}  # of equal parts of 25 frames

@@ -408,14 +408,14 @@ def test_only_verify_adds_requests_to_object_storage(format: str, before: int, s
     """`before` counts the requests of the same rerun at commit 99bda59, which had no checksums.
 
     The check of the folder's settings adds 7: two listings and the 5 sidecars (of at most 8), or a dataset's listings.
-    A Lance dataset has subfolders, which cost 6 more. Looking for outputs that were set aside costs 1, and
+    A Lance dataset has subfolders, which cost 6 more. Looking for outputs that were set aside costs 3, and
     the marker of a dataset's kind 2.
     """
     extracted(given := videos(5), root := f"{s3}/{tmp_path.name}", format)
     with delayed(seconds=0) as server:
         assert set(extracted(given, root, format).values()) == {SKIPPED}
         rerun = len(server.requests)
-        assert rerun <= before + {"numpy": 8, "lance": 16}.get(format, 10)
+        assert rerun <= before + {"numpy": 10, "lance": 18}.get(format, 12)
         server.requests.clear()
         assert set(extracted(given, root, format, verify=True).values()) == {SKIPPED}
         assert len(server.requests) > rerun

@@ -134,10 +134,10 @@ def test_several_devices_give_the_same_results(checkpoint, caplog):
     extract_all(["a.mov", "b.mov"], "caption,ask", "one", **settings)
     caplog.clear()
     extract_all(["a.mov", "b.mov"], "caption,ask", "two", device=None, devices="cpu,cpu", **settings)
-    assert caplog.text.count("2 captions are cut off") == 1 and caplog.text.count("questions.dark seems") == 1
+    assert caplog.text.count("2 captions are cut off") == 1 and caplog.text.count("questions.dark: yes and no") == 1
     for video in ("a.mov", "b.mov"):
         one, two = (load_features(folder, video=video, feature="ask") for folder in ("one", "two"))
-        np.testing.assert_allclose(two.values["ask"], one.values["ask"], atol=1e-5)
+        assert np.isnan([one.values["ask"], two.values["ask"]]).all()  # random weights answer neither yes nor no
         one, two = (load_features(folder, video=video, feature="caption") for folder in ("one", "two"))
         assert two.texts == one.texts
 

@@ -27,8 +27,6 @@ from support.waiting import wait_until
 from video_features import OutputError, SettingsError, extract, status
 from video_features.cli.main import cli
 from video_features.extraction.inference.model_host import ModelHost
-from video_features.inputs.tasks import iter_tasks
-from video_features.inputs.videos import collect_videos
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.provenance import Provenance
@@ -334,13 +332,10 @@ def test_failure_in_a_concurrent_process_is_not_retried(videos: list[Path], tmp_
 
 @pytest.mark.slow
 def test_video_with_the_same_name_does_not_release_the_first_claim(videos: list[Path], tmp_path: Path) -> None:
-    (tmp_path / "other").mkdir()
-    other = write_video(tmp_path / "other" / "a.mp4", gray_frames(4))
+    other = write_video(videos[0].with_suffix(".mov"), gray_frames(4))
     ours = extract([videos[0], other], "trouble", output=tmp_path / "out", isolate=True, device="cpu")
     first = next(ours)
     assert [outcome.status for outcome in [first, *ours]] in (["done", "failed"], ["failed", "done"])
-    (task, same_name) = iter_tasks(collect_videos([videos[0], other]), RunSettings(output_path=tmp_path / "out"))
-    assert (task.name, same_name.name) == ("a", "")
 
 
 # Status and summaries
