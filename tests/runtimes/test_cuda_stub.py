@@ -629,6 +629,17 @@ def test_whisper_decodes_without_spinning_graphs_or_casts_in_fp16() -> None:
     assert 0 < launches["fp16"] < 1.1 * launches["fp32"], launches
 
 
+# Random weights give yes and no too little of the probability for an answer. Workers import the main script too.
+ANY_SHARE_ANSWERS = """
+from video_features.__main__ import main
+from video_features.models import ask
+
+ask.MIN_ANSWER_SHARE = 0
+if __name__ == "__main__":
+    main()
+"""
+
+
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("computes", [1, 0])
 @pytest.mark.parametrize("precision", ["fp32", "bf16"])
@@ -641,7 +652,8 @@ def test_chat_model_takes_one_process_and_one_clip_at_a_time(precision: str, com
     options = ["--model", model, "--prompt", "What?", "--max-tokens", 2, "--stack-size", 1, "--batch-size", 128]
     options += [f"--questions.{name}={text}" for name, text in QUESTIONS.items()]
     options += ["--device", "cuda", "--precision", precision, "-o", tmp_path / "out"]
-    command = ["-m", "video_features", "extract", "caption,ask", *videos, *options]
+    (program := tmp_path / "any_share.py").write_text(ANY_SHARE_ANSWERS)
+    command = [program, "extract", "caption,ask", *videos, *options]
     output, (process,) = run_python(*command, capability=80, computes=computes)
     assert output.count("done: ") == 2 * len(videos) and not process.illegal and not process.captures
     assert process.peak < 100 * 2**20
