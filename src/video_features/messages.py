@@ -115,7 +115,7 @@ AnyHint = str | Hint | Alternatives  # a string is plain text, not a template
 
 @dataclass(frozen=True)
 class Way:
-    """A way to go on after a refusal. If it changes any arguments, a command can print itself with those changes.
+    """A way to continue after a refusal. If it changes any arguments, a command can print itself with those changes.
 
     Attributes:
         inputs: Further videos or folders.

@@ -112,7 +112,7 @@ def test_conflict_does_not_ask_to_remove_a_setting_of_the_recipe():
     Path("mine.yaml").write_text("feature: [colour, channel]\nabout: mine\ncolour.extraction_fps: 2\n")
     command = "extract colour,channel v --recipe mine.yaml"
     check_line("extract colour v -o plain")
-    assert "is 2)\nTo go on:\n  - choose another output folder" in check_line(f"{command} -o plain", 1)
+    assert "is 2)\nTo continue:\n  - choose another output folder" in check_line(f"{command} -o plain", 1)
     check_line(f"{command} -o out")
     assert "- remove --normalize to resume" in check_line(f"{command} -o out --normalize", 1)
     assert "- remove --channel.fps to resume" in check_line(f"{command} -o out --channel.fps 1", 1)

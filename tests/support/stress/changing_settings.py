@@ -141,7 +141,7 @@ class Project:
             self.lose_video()
         kill_at = self.random.randint(1, 40) if self.random.random() < 0.6 else None
         result = self.run(self.choose_command(), kill_at)
-        if result is not None and "To go on:" in result.output:
+        if result is not None and "To continue:" in result.output:
             self.follow_advice(result.output)
         self.check()
         self.check_nothing_is_lost()
@@ -151,7 +151,7 @@ class Project:
         commands = [shlex.split(line)[1:] for line in refusal.splitlines() if line.startswith("      video-features")]
         words = self.random.choice(commands)
         result = self.run(words)
-        assert "To go on:" not in result.output, f"{refusal}\n{result.output}"
+        assert "To continue:" not in result.output, f"{refusal}\n{result.output}"
         folder = words[words.index("--output") + 1] if "--output" in words else "out"
         assert "a" in stack_features(folder).names
 

@@ -1,4 +1,4 @@
-"""Shows each way to go on after a refusal as a complete command: the user's own, with a few arguments changed."""
+"""Shows each way to continue after a refusal as a complete command: the user's own, with a few arguments changed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def showing_next_commands() -> Iterator[None]:
     except FolderConflictError as error:
         message = to_message(error)
         _, *notes = message.hints
-        lines = [message.cause, *(join_messages(", or ", group) for group in notes), "To go on:"]
+        lines = [message.cause, *(join_messages(", or ", group) for group in notes), "To continue:"]
         for way in error.ways:
             command = _build_command(way)
             lines.append(

@@ -296,9 +296,9 @@ def pad_to_square(frame: Frame) -> Frame:
         """`source` is the frame, or a wider draft of it."""
         height, width = frame.shape
         side = max(height, width)
-        stretch = source.shape[1] / width
-        top, left = (side - height) // 2, int((side - width) // 2 * stretch)
-        square = np.zeros((side, math.ceil(side * stretch), 3), np.uint8)
+        width_scale = source.shape[1] / width
+        top, left = (side - height) // 2, int((side - width) // 2 * width_scale)
+        square = np.zeros((side, math.ceil(side * width_scale), 3), np.uint8)
         square[top : top + height, left : left + source.shape[1]] = source.rgb
         return square
 

@@ -29,7 +29,7 @@ _verdicts = ScanCache[bool](max_hours=1024)
 
 
 def drop_unused_streams(container: Container, streams: Sequence[AudioStream]) -> list[AudioStream]:
-    """Return the streams that have sound, or that cannot be judged. Each is decoded up to its first sound."""
+    """Return the streams that are not silent, or that cannot be judged. Each is decoded until its silence ends."""
     if container.is_live or any(stream.codec_context is None for stream in streams):
         return list(streams)
     warnings = SourceWarnings(container.location)

@@ -41,8 +41,8 @@ def crop_to_box(frame: Frame, box: Box) -> Frame:
         draft = get_wide_draft(frame, shape[1] / box.width)
         if draft is None:
             return None
-        stretch = draft.shape[1] / width
-        left, right = round(box.x * stretch), round((box.x + box.width) * stretch)
+        width_scale = draft.shape[1] / width
+        left, right = round(box.x * width_scale), round((box.x + box.width) * width_scale)
         return LazyFrame(lambda: crop_rgb(draft, box._replace(x=left, width=right - left)))
 
     pixels = LazyFrame(

@@ -1,4 +1,4 @@
-"""The error for a run that would put a second kind of value into a model's folder, with the ways to go on."""
+"""The error for a run that would put a second kind of value into a model's folder, with the ways to continue."""
 
 from __future__ import annotations
 
