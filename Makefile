@@ -1,5 +1,7 @@
 # Needs Python 3.14 or newer and make; Python packages go into .venv. tests/README.md describes the targets.
-PYTHON ?= python3
+# If the system's python3 is too old, a supported Python is often installed beside it.
+IS_SUPPORTED = $(shell $(1) -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null && echo $(1))
+PYTHON ?= $(or $(call IS_SUPPORTED,python3),$(call IS_SUPPORTED,python3.14),$(call IS_SUPPORTED,python3.15),python3)
 VENV := .venv
 BIN := $(VENV)/bin
 # What is installed: what the demo and the README's examples need, and all that checks and documentation need.
