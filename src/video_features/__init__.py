@@ -119,7 +119,7 @@ __all__ = [
     "table",
 ]
 
-__version__ = "0.16.0"
+__version__ = "0.17.0"
 
 # These names are imported without `api`, which is slow to import. A training job may only need to read features.
 _READER_MODULES = {
