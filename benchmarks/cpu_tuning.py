@@ -17,13 +17,12 @@ import harness
 import numpy as np
 import torch
 
-from video_features.model_info.model_catalog import list_cpu_tuned_features
 from video_features.models import registry
 from video_features.runtimes.cpu_tuning import CpuTunedModel
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 from support.models import published_forms
-from support.models.family_cases import FAMILIES
+from support.models.family_cases import FAMILIES, list_cpu_tuned_features
 
 FRAME_PASSES, CLIP_PASSES = 10, 2
 

@@ -59,7 +59,7 @@ def checkpoints(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("TORCH_HOME", str(tmp_path))
     folder = tmp_path / "hub" / "checkpoints"
     folder.mkdir(parents=True)
-    (folder / Path(r21d.URLS["r2plus1d_18_16_kinetics"]).name).write_bytes(bytes(12_345_678))
+    (folder / Path(r21d.VARIANTS["r2plus1d_18_16_kinetics"].url).name).write_bytes(bytes(12_345_678))
     return folder
 
 
@@ -107,7 +107,7 @@ def test_licenses_match_the_publishers() -> None:
 
 def test_json_has_all_fields(checkpoints: Path) -> None:
     first, *others = json.loads("\n".join(listed("r21d", "--json")))
-    url = r21d.URLS["r2plus1d_18_16_kinetics"]
+    url = r21d.VARIANTS["r2plus1d_18_16_kinetics"].url
     expected = {
         "feature": "r21d",
         "model": "r2plus1d_18_16_kinetics",

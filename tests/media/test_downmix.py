@@ -17,12 +17,14 @@ import pytest
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import tones
 from video_features import SettingsError, open_video
-from video_features.extraction.sampling.audio_sampler import create_downmixer
+from video_features.extraction.sampling.audio_sampler import AudioSampler
 from video_features.media import AudioChunk, iter_samples, open_source
 from video_features.media.audio.downmix import Downmixer
 from video_features.media.source import SourceWarnings
 from video_features.models import vggish
+from video_features.models.base import AudioModel
 from video_features.settings import AudioSettings
+from video_features.weights import Weights
 
 RATE = 16_000
 LAYOUTS = {
@@ -194,6 +196,15 @@ def test_only_vggish_clips_to_16_bits() -> None:
     loud = (tones(1, RATE, 2) / np.float32(8192)).astype(np.float32)  # up to 12 dB above full scale
     block = AudioChunk(Fraction(0), Fraction(1), RATE, waveform=loud)
     clipped = np.clip(np.rint(loud * 32768), -32768, 32767) / 32768
-    for settings, expected in ((AudioSettings(), loud), (vggish.VGGishSettings(), clipped)):
-        mixer = create_downmixer(SimpleNamespace(), settings)  # type: ignore[arg-type]
+
+    class Own(AudioModel):
+        name, sample_rate, window_seconds = "own", RATE, 1
+        weights = Weights(path=Path(__file__))
+
+        def build_model(self, checkpoint):
+            raise NotImplementedError
+
+    for family, expected in ((Own, loud), (vggish.VGGish, clipped)):
+        window = family(family.Settings()).get_audio_window()
+        mixer = AudioSampler(window, SimpleNamespace()).resampler.mixer
         assert np.abs(mixer.mix(block) - expected.mean(axis=1)).max() < 1e-6

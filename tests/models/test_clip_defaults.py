@@ -66,4 +66,7 @@ def test_only_a_run_of_every_frame_is_batched(runtime, carphone, synthetic_check
 @pytest.mark.parametrize("model", ["ViT-B/16", "ViT-L/14"])
 def test_hero_resizes_to_the_input_size_of_the_model(model: str) -> None:
     settings = Clip.Settings(model_name=model, preprocessing="hero")
-    assert settings.shorter_side == open_clip.get_model_config(model.replace("/", "-"))["vision_cfg"]["image_size"]
+    assert (
+        Clip.get_model_facts(settings).decoded_side
+        == open_clip.get_model_config(model.replace("/", "-"))["vision_cfg"]["image_size"]
+    )

@@ -6,6 +6,7 @@ import hashlib
 import json
 import shutil
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,6 @@ from support.models.random_checkpoints import SMALL, save_random, save_tokenizer
 from support.models.tiny_hf_video import CROP, IMAGENET, MODELS, MODELS_WITH_TEXT, checkpoint
 from video_features import OutputError, SettingsError, WeightsError, embed_text, extract, load
 from video_features.extraction import ImageTransform
-from video_features.model_info import model_catalog
 from video_features.models import hf_video
 from video_features.models._transformers.processors import apply_image_processor, describe_image_processor
 from video_features.models.loading import build_extractor
@@ -535,7 +535,7 @@ def test_pooling_keeps_unit_length_of_videoprism(
 )
 def test_fast_uses_fp16_for_the_default_output(checkpoint, monkeypatch, name, pool, uses_fp16):
     folder = Path(checkpoint(name))
-    entry = model_catalog.WELL_KNOWN[name]._replace(fp16_models=(folder.name,))
-    monkeypatch.setattr(model_catalog, "ENTRIES", [entry])
+    facts = replace(hf_video.HfVideo.model_facts, fp16_models=(folder.name,))
+    monkeypatch.setattr(hf_video.HfVideo, "model_facts", facts)
     extractor = build_extractor("hf_video", {"model_name": str(folder), "pool": pool, "fast": True})
     assert ("fp16" in get_core(extractor).fast_choices.formats) == uses_fp16

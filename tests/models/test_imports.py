@@ -77,4 +77,4 @@ def test_urls_match_torchvision() -> None:
         "raft_small": small.C_T_V1.url,
         "raft_small_v2": small.C_T_V2.url,
     } == raft.URLS
-    assert r21d.URLS["r2plus1d_18_16_kinetics"] == R2Plus1D_18_Weights.KINETICS400_V1.url
+    assert r21d.VARIANTS["r2plus1d_18_16_kinetics"].url == R2Plus1D_18_Weights.KINETICS400_V1.url

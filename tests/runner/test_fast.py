@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import nullcontext
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -16,8 +17,8 @@ from support.models.cores import get_core
 from support.models.random_checkpoints import save_random
 from video_features import extract, iter_features, load, load_features, open_index, search, status
 from video_features.cli.main import cli
-from video_features.model_info import model_catalog
 from video_features.models import registry
+from video_features.models.hf_image import HfImage
 from video_features.models.loading import add_segmenting_features
 from video_features.outputs.comparison.comparer import find_conflicts
 from video_features.outputs.comparison.policies import ADD_TO_FOLDER
@@ -126,8 +127,7 @@ def use_gpu(monkeypatch):
 
 @pytest.fixture
 def measured_vit(vit, monkeypatch):
-    entry = model_catalog.WELL_KNOWN["dinov2"]._replace(fp16_models=("vit",))
-    monkeypatch.setattr(model_catalog, "ENTRIES", [*model_catalog.ENTRIES, entry])
+    monkeypatch.setattr(HfImage, "model_facts", replace(HfImage.model_facts, fp16_models=("vit",)))
     return vit
 
 

@@ -26,7 +26,7 @@ from video_features.models import registry
 from video_features.models.base import FrameModel
 from video_features.models.i3d import I3D
 from video_features.runner.corrections.known_fixes import list_missing_corrections
-from video_features.settings import FrameSettings, ResizeSettings
+from video_features.settings import FrameSettings, ResizeSettings, setting
 from video_features.weights import Weights
 
 __all__ = ["checkpoint"]
@@ -101,6 +101,20 @@ def test_crops(videos: list[Path], monkeypatch: pytest.MonkeyPatch, settings: An
     monkeypatch.setattr(registry, "_modules", lambda: {"wide": __name__})
     extract_beside(videos, "wide", **settings)
     check_outdated(videos, [is_outdated] * 2, "wide", **settings)
+
+
+class Sized(Wide):
+    name = "sized"
+
+    class Settings(FrameSettings):
+        shorter_side: int | None = setting(None, "The model's own.")
+
+
+@pytest.mark.parametrize(("side", "is_outdated"), [(24, True), (None, False)])
+def test_own_shorter_side(videos: list[Path], monkeypatch: pytest.MonkeyPatch, side: Any, is_outdated: bool) -> None:
+    monkeypatch.setattr(registry, "_modules", lambda: {"sized": __name__})
+    extract_beside(videos, "sized", shorter_side=side)
+    check_outdated(videos, [is_outdated] * 2, "sized", revision=13, shorter_side=side)
 
 
 @pytest.mark.parametrize(

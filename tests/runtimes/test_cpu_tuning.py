@@ -7,10 +7,9 @@ from torch import nn
 from torch.profiler import ProfilerActivity, profile
 
 from support.models.cores import get_core, get_runner
-from support.models.family_cases import FAMILIES
+from support.models.family_cases import FAMILIES, list_cpu_tuned_features
 from video_features import load
 from video_features._utils.process import get_architecture
-from video_features.model_info.model_catalog import list_cpu_tuned_features
 from video_features.models.resnet import ResNet
 from video_features.runtimes.cpu_tuning import CpuTunedModel
 from video_features.runtimes.devices import CPU

@@ -26,6 +26,7 @@ from ..media.timeline.timestamps import FrameTimes
 from ..media.timeline.windows import AudioWindow
 from ..media.video_spec import Video
 from ..messages import Hint, Message, Setting, shell_quote, to_message
+from ..model_info.model_facts import NO_FACTS, ModelFacts
 from ..outputs.buffers import Staging
 from ..outputs.comparison.differences import get_identifying_values
 from ..outputs.file_names import ExtraFiles
@@ -72,7 +73,6 @@ log = logging.getLogger(__name__)
 
 # The frame rate of a generated test input, if the settings give no rate.
 USUAL_FPS = 25
-MODELS_PACKAGE = "video_features.models."
 
 
 class SegmentProvider(Protocol):
@@ -122,6 +122,7 @@ class ExtractorCore:
     # The settings as the user gave them. `settings` differs: it has the model's defaults filled in, and only the name
     # of a checkpoint folder instead of its path.
     requested_settings: FeatureSettings | None = field(default=None, repr=False)
+    facts: ModelFacts = field(default=NO_FACTS, repr=False)
     # What the setting `fast` changes, or would change if it were on.
     fast_choices: FastChoices = field(default_factory=FastChoices, repr=False)
     # Whether an NVIDIA GPU convolves in TF32 when the precision is fp32, as in plain PyTorch.
@@ -157,10 +158,21 @@ class ExtractorCore:
         extractor._check_settings()
         return extractor
 
-    def with_interpolation(self, interpolation: str) -> ExtractorCore:
-        """Return a copy that has this value of the setting `interpolation`."""
-        settings = replace(self.settings, interpolation=interpolation)  # type: ignore[call-arg]
-        return self.changed(settings=settings, streams=apply_pixel_settings(self.feature, settings, self.streams))
+    def with_facts(self, facts: ModelFacts) -> ExtractorCore:
+        """Return a copy that runs as the facts about its model say."""
+        extractor = self.changed(facts=facts)
+        if not facts.is_cpu_tuned:
+            return extractor
+        return extractor.changed(streams=[stream.changed(is_cpu_tuned=True) for stream in self.streams])
+
+    def with_fast_choices(self, choices: FastChoices) -> ExtractorCore:
+        """Return a copy that applies the choices if `fast` is on. The number format follows in `placement`."""
+        allows_tf32 = "tf32" in choices.formats  # unless the user has ruled it out
+        extractor = self.changed(fast_choices=choices, convolves_in_tf32=self.facts.convolves_in_tf32 and allows_tf32)
+        if not is_fast(self.settings) or "interpolation" not in choices.values:
+            return extractor
+        settings = replace(self.settings, interpolation=choices.values["interpolation"])  # type: ignore[call-arg]
+        return extractor.changed(settings=settings, streams=apply_pixel_settings(self.feature, settings, self.streams))
 
     @property
     def device(self) -> Device | None:
@@ -180,7 +192,7 @@ class ExtractorCore:
     def _check_settings(self) -> None:
         has_audio = self.audio is not None or self.audio_rate is not None
         check_input_choices(
-            self.feature, self.settings, self.streams, has_frames=self.audio is None, has_audio=has_audio
+            self.feature, self.settings, self.streams, self.facts, has_frames=self.audio is None, has_audio=has_audio
         )
 
     def load_on(self, device: Device) -> ExtractorCore:
@@ -268,16 +280,7 @@ class ExtractorCore:
         settings = self.settings
         placement = Placement(device, settings.runtime, settings.precision, settings.tf32)
         if is_fast(settings):
-            chosen = self.fast_choices.select_for(device)
-            # FFmpeg allocates and frees GPU frames at any time, which is not allowed while a graph is captured.
-            uses_nvdec = isinstance(settings, VisualSettings) and settings.decoder == "nvdec"
-            allows_graphs = settings.runtime == "auto" and not uses_nvdec and has_built_in_models(self)
-            placement = replace(
-                placement,
-                precision=chosen.get("precision", settings.precision),
-                tf32=chosen.get("tf32", settings.tf32),
-                cuda_graphs=device.type == "cuda" and allows_graphs,
-            )
+            placement = self.fast_choices.apply_to(placement, settings, is_built_in=has_built_in_models(self))
         if self.convolves_in_tf32 and placement.precision == "fp32" and not placement.tf32 and device.type == "cuda":
             placement = replace(placement, tf32_convolutions="tf32" in list_native_formats(device))
         resolve_runtime(placement)
@@ -440,7 +443,7 @@ class ExtractorCore:
             raise MediaError(f"{source.location}: no segment lies {bounds.describe()}; add one, or omit this range")
         if self.settings.shared.extraction_total:
             # Fill the cache of frame times now. Reading them scans the whole file, which is impossible during decoding.
-            read_frame_times(self._read_options)
+            read_frame_times(self._run_read_options)
         sampler = self.sampler(source)
         if isinstance(sampler, TrainedRateSampler):
             sampler.count_frames_now()
@@ -530,8 +533,13 @@ class ExtractorCore:
         return self.segment_sampler(source, source.segment, source.read_frame_times, has_own_grid=False)
 
     @property
-    def _read_options(self) -> ReadOptions:
-        return ReadOptions.from_settings(self.settings, self._models.decoding_gpu, salvage=self.settings.shared.salvage)
+    def read_options(self) -> ReadOptions:
+        """How the settings and the model want a source to be read, on the CPU and without `salvage`."""
+        return ReadOptions.from_settings(self.settings, self.facts)
+
+    @property
+    def _run_read_options(self) -> ReadOptions:
+        return replace(self.read_options, gpu=self._models.decoding_gpu, salvage=self.settings.shared.salvage)
 
     def segment_sampler(
         self,
@@ -542,7 +550,7 @@ class ExtractorCore:
         has_own_grid: bool,
     ) -> Sampler:
         """Return a sampler for one segment. With `has_own_grid`, the segment is sampled like a separate file."""
-        options = self._read_options
+        options = self._run_read_options
         factory = SamplerFactory(
             settings=self.settings,
             streams=self.streams,
@@ -571,8 +579,7 @@ class ExtractorCore:
 
 def has_built_in_models(extractor: ExtractorCore) -> bool:
     """Return whether the feature is built in, as opposed to a user's model or a plug-in."""
-    has_our_settings = type(extractor.settings).__module__.startswith(MODELS_PACKAGE)
-    return has_our_settings and not any(stream.is_custom for stream in extractor.all_streams())
+    return extractor.facts.is_built_in and not any(stream.is_custom for stream in extractor.all_streams())
 
 
 def _log_fast_choices(extractor: ExtractorCore, placement: Placement) -> None:
@@ -599,6 +606,7 @@ def create_probe_context(extractor: ExtractorCore) -> ProbeContext:
         model_key=model_cache_key(extractor.settings),
         has_frames=extractor.audio is None,
         num_samples=count_test_samples(extractor),
+        is_built_in=extractor.facts.is_built_in,
         has_several_streams=len(extractor.streams) > 1,
         get_host=extractor.get_host,
     )

@@ -10,15 +10,13 @@ from typing import NoReturn
 import numpy as np
 
 from ..errors import MediaError, SettingsError, missing_extra_message
-from ..media import ReadOptions
 from ..messages import Hint, Message, Setting
+from ..model_info.model_facts import ModelFacts
 from ..settings import ClipSettings, FeatureSettings, FrameSettings
 from ..settings.conflicts import check_conflicts
-from ..settings.parsing import get_setting_names
 from ..settings.sampling_choices import SamplingChoices, explain_missing_setting
 from ..settings.shared import Group, is_set, list_settings
 from .preprocessing.image_transform import FrameAndAudioTransform, ImageTransform, with_interpolation
-from .preprocessing.resizing import PYTORCH_KERNEL_FILTERS
 from .stream import Stream, flatten_streams, has_own_chain
 
 # The shape of a test frame. The size is unusual, so that every model that resizes has to resize it.
@@ -42,7 +40,7 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
     Raises SettingsError if the model's preprocessing cannot be changed in this way.
     """
     # A stream with `over` reads no pixels: it takes another stream's output, as I3D takes optical flow.
-    transforms = [_get_frame_transform(stream) for stream in flatten_streams(streams) if stream.over is None]
+    transforms = [get_frame_transform(stream) for stream in flatten_streams(streams) if stream.over is None]
     shared = settings.shared
     mean, std, interpolation = shared.mean, shared.std, shared.interpolation
     changes_normalization = bool(mean or std)
@@ -61,7 +59,7 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
     def apply(stream: Stream) -> Stream:
         if stream.over is not None:
             return stream.changed(over=apply(stream.over))
-        transform = _get_frame_transform(stream)
+        transform = get_frame_transform(stream)
         if not isinstance(transform, ImageTransform):
             return stream
         if changes_normalization and _normalizes(transform):
@@ -77,25 +75,7 @@ def apply_pixel_settings(feature: str, settings: FeatureSettings, streams: Seque
     return [apply(stream) for stream in streams]
 
 
-def find_pytorch_filter(settings: FeatureSettings, streams: Sequence[Stream]) -> str | None:
-    """Return the `interpolation` that replaces the model's Pillow filter with PyTorch's faster equivalent, if any."""
-    is_open = "interpolation" in get_setting_names(type(settings)) and settings.shared.interpolation is None
-    if not is_open or ReadOptions.from_settings(settings).shorter_side is not None:
-        return None
-    filters = set()
-    for stream in flatten_streams(streams):
-        if stream.over is not None:
-            continue
-        transform = _get_frame_transform(stream)
-        if not isinstance(transform, ImageTransform) or not transform.reads_lazily:
-            return None
-        if not transform.resize or transform.backend != "pil" or transform.interpolation not in PYTORCH_KERNEL_FILTERS:
-            return None
-        filters.add(transform.interpolation)
-    return f"torchvision-{filters.pop()}" if len(filters) == 1 else None
-
-
-def _get_frame_transform(stream: Stream) -> object:
+def get_frame_transform(stream: Stream) -> object:
     preprocess = stream.preprocess
     return preprocess.frame_transform if isinstance(preprocess, FrameAndAudioTransform) else preprocess
 
@@ -138,7 +118,13 @@ def _depends_on_filter(transform: ImageTransform) -> bool:
 
 
 def check_input_choices(
-    feature: str, settings: FeatureSettings, streams: Sequence[Stream], *, has_frames: bool, has_audio: bool
+    feature: str,
+    settings: FeatureSettings,
+    streams: Sequence[Stream],
+    facts: ModelFacts,
+    *,
+    has_frames: bool,
+    has_audio: bool,
 ) -> None:
     """Raise SettingsError for a choice of frames or time steps that has no meaning for this model."""
     choices = SamplingChoices.from_settings(settings)
@@ -148,7 +134,7 @@ def check_input_choices(
         _check_no_frame_skipping(feature, settings)
     if choices.frame_step is not None and has_audio:
         _refuse("frame_step", feature, "its audio needs a fixed frame rate")
-    _check_frame_settings(feature, settings, has_frames=has_frames)
+    _check_frame_settings(feature, settings, facts, has_frames=has_frames)
     if choices.sampling == "linspace" and has_audio:
         _refuse("sampling", feature, "its audio needs a fixed frame rate")
     check_conflicts(settings, has_clips=has_clips)
@@ -163,14 +149,14 @@ def _check_no_frame_skipping(feature: str, settings: FeatureSettings) -> None:
             raise SettingsError(explain_missing_setting(name, feature, type(settings)))
 
 
-def _check_frame_settings(feature: str, settings: FeatureSettings, *, has_frames: bool) -> None:
+def _check_frame_settings(feature: str, settings: FeatureSettings, facts: ModelFacts, *, has_frames: bool) -> None:
     """Refuse frame settings for an audio model, and `box` and `interpolation` if the decoder resizes the frames."""
     for name in list_settings(Group.FRAMES, Group.REGION, Group.PIXELS):
         if is_set(settings, name) and not has_frames:
             _refuse(name, feature, "it takes no frames")
     shared = settings.shared
     for name, value in {"box": shared.box, "interpolation": shared.interpolation}.items():
-        if value is not None and ReadOptions.from_settings(settings).shorter_side is not None:
+        if value is not None and facts.decoded_side is not None:
             _refuse(name, feature, Message("with this {preprocessing}, FFmpeg resizes the frames while decoding"))
 
 

@@ -18,6 +18,7 @@ import numpy.typing as npt
 
 from ..errors import MediaError, escape_unprintable
 from ..messages import AnyHint, Hint, Message, to_message
+from ..model_info.model_facts import NO_FACTS, ModelFacts
 from .identification.identity import Identity
 from .losses import Loss, LossWarning, LostRange, describe_lost_ranges, merge_lost_ranges
 from .timeline.segments import Segment
@@ -416,14 +417,12 @@ class ReadOptions:
     salvage: bool = False
 
     @classmethod
-    def from_settings(cls, settings: Any, gpu: int | None = None, *, salvage: bool = False) -> ReadOptions:
-        """Collect the options from a feature's settings."""
+    def from_settings(cls, settings: Any, facts: ModelFacts = NO_FACTS, *, salvage: bool = False) -> ReadOptions:
+        """Collect the options from a feature's settings, and from the facts about its model."""
         shared = vars(settings.shared)
         values = {field.name: shared[field.name] for field in fields(cls) if field.name in shared}
-        values["shorter_side"] = getattr(settings, "shorter_side", None)
-        values["through_jpeg"] = getattr(settings, "through_jpeg", False)
-        values["salvage"] = salvage
-        return cls.from_values({**values, "gpu": gpu})
+        resizing = {"shorter_side": facts.decoded_side, "through_jpeg": facts.through_jpeg}
+        return cls.from_values({**values, **resizing, "salvage": salvage})
 
     @classmethod
     def from_values(cls, values: Mapping[str, Any]) -> ReadOptions:

@@ -1,7 +1,7 @@
 """Facts about the built-in families, for the code that cannot import a family.
 
 Reading saved outputs or resolving a name must not import a model's libraries, so these facts are data. A fact that
-only a run needs is an attribute of the family's class or of its `Settings`.
+only a run needs is in the family's own `model_facts`.
 """
 
 from __future__ import annotations

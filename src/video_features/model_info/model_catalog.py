@@ -1,4 +1,4 @@
-"""A well-known model for each name that `extract` accepts: what `video-features models` prints, and what speeds it up.
+"""A well-known model for each name that `extract` accepts: what `video-features models` prints.
 
 Dimensions and sizes are hard-coded, because the libraries that could report them take seconds to import.
 """
@@ -16,12 +16,6 @@ class Entry(NamedTuple):
         dimension: The shape of the output for one time step.
         megabytes: The approximate download size, if known.
         is_gated: Whether the download requires a Hugging Face login and an accepted license.
-        is_cpu_tuned: Whether the feature has fixed architectures that `CpuTunedModel` suits, and makes faster.
-            benchmarks/cpu_tuning.py measures this.
-        fp16_models: Models of the same feature whose published weights stay accurate in fp16, and far from overflowing.
-            benchmarks/fast.py measures both. The result does not carry over to other weights of the same architecture.
-            A model without an entry of its own is listed in the most similar entry.
-        bf16_models: The same for bf16.
     """
 
     name: str
@@ -31,44 +25,16 @@ class Entry(NamedTuple):
     megabytes: int | None
     license: str
     is_gated: bool = False
-    is_cpu_tuned: bool = False
-    fp16_models: tuple[str, ...] = ()
-    bf16_models: tuple[str, ...] = ()
 
 
-WHISPER_FP16_MODELS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
 TASKS = {
     "Frame embeddings, aligned with text (search, zero-shot labels)": (
-        Entry("clip", "clip", "ViT-B/32", "512", 605, "mit", fp16_models=("ViT-B/32",), bf16_models=("ViT-B/32",)),
-        Entry(
-            "siglip",
-            "hf_image",
-            "google/siglip-base-patch16-224",
-            "768",
-            813,
-            "apache-2.0",
-            fp16_models=("google/siglip-base-patch16-224",),
-        ),
-        Entry(
-            "siglip2",
-            "hf_image",
-            "google/siglip2-base-patch16-224",
-            "768",
-            1500,
-            "apache-2.0",
-            fp16_models=("google/siglip2-base-patch16-224",),
-        ),
+        Entry("clip", "clip", "ViT-B/32", "512", 605, "mit"),
+        Entry("siglip", "hf_image", "google/siglip-base-patch16-224", "768", 813, "apache-2.0"),
+        Entry("siglip2", "hf_image", "google/siglip2-base-patch16-224", "768", 1500, "apache-2.0"),
     ),
     "Frame embeddings (similarity, classification, copy detection)": (
-        Entry(
-            "dinov2",
-            "hf_image",
-            "facebook/dinov2-base",
-            "768",
-            346,
-            "apache-2.0",
-            fp16_models=("facebook/dinov2-small", "google/vit-base-patch16-224", "microsoft/resnet-50"),
-        ),
+        Entry("dinov2", "hf_image", "facebook/dinov2-base", "768", 346, "apache-2.0"),
         Entry(
             "dinov3",
             "hf_image",
@@ -78,78 +44,34 @@ TASKS = {
             "dinov3-license",
             is_gated=True,
         ),
-        Entry(
-            "resnet",
-            "resnet",
-            "resnet50",
-            "2048",
-            103,
-            "unknown",
-            is_cpu_tuned=True,
-            fp16_models=("resnet50",),
-            bf16_models=("resnet18", "resnet34", "resnet50"),
-        ),
-        Entry(
-            "resnet50.a1_in1k",
-            "timm",
-            "resnet50.a1_in1k",
-            "2048",
-            102,
-            "apache-2.0",
-            fp16_models=("resnet18.a1_in1k", "resnet50.a1_in1k", "resnet50.tv_in1k", "tf_efficientnet_lite0"),
-        ),
+        Entry("resnet", "resnet", "resnet50", "2048", 103, "unknown"),
+        Entry("resnet50.a1_in1k", "timm", "resnet50.a1_in1k", "2048", 102, "apache-2.0"),
         Entry("sscd", "sscd", "disc_mixup", "512", 99, "mit"),
     ),
     "Video embeddings (actions, motion)": (
-        Entry("i3d", "i3d", "", "1024 per stream", 120, "apache-2.0", is_cpu_tuned=True, fp16_models=("i3d_tfhub",)),
-        Entry("i3d_resnet50", "i3d_resnet50", "baseline", "2048", 110, "cc-by-nc-4.0", is_cpu_tuned=True),
-        Entry("r21d", "r21d", "r2plus1d_18_16_kinetics", "512", 126, "unknown", is_cpu_tuned=True),
-        Entry("s3d", "s3d", "", "1024", 33, "mit", is_cpu_tuned=True),
-        Entry("slowfast", "slowfast", "slowfast_r50", "2304", 277, "apache-2.0", is_cpu_tuned=True),
+        Entry("i3d", "i3d", "", "1024 per stream", 120, "apache-2.0"),
+        Entry("i3d_resnet50", "i3d_resnet50", "baseline", "2048", 110, "cc-by-nc-4.0"),
+        Entry("r21d", "r21d", "r2plus1d_18_16_kinetics", "512", 126, "unknown"),
+        Entry("s3d", "s3d", "", "1024", 33, "mit"),
+        Entry("slowfast", "slowfast", "slowfast_r50", "2304", 277, "apache-2.0"),
         Entry("synchformer", "synchformer", "", "8 × 768", 950, "cc-by-nc-4.0"),
         Entry("torchvision_video", "torchvision_video", "r3d_18", "512", 134, "unknown"),
         Entry("videomae", "hf_video", "MCG-NJU/videomae-base", "768", 377, "cc-by-nc-4.0"),
         Entry("videomae_v2", "videomae_v2", "vit_giant_patch14_224", "1408", 2030, "apache-2.0"),
-        Entry(
-            "vjepa2",
-            "hf_video",
-            "facebook/vjepa2-vitl-fpc64-256",
-            "1024",
-            1300,
-            "mit",
-            fp16_models=("facebook/vjepa2-vitl-fpc64-256",),
-        ),
-        Entry(
-            "xclip",
-            "hf_video",
-            "microsoft/xclip-base-patch32",
-            "512",
-            790,
-            "mit",
-            fp16_models=("microsoft/xclip-base-patch32",),
-        ),
+        Entry("vjepa2", "hf_video", "facebook/vjepa2-vitl-fpc64-256", "1024", 1300, "mit"),
+        Entry("xclip", "hf_video", "microsoft/xclip-base-patch32", "512", 790, "mit"),
     ),
     "Audio embeddings": (
         Entry("ast", "hf_audio", "MIT/ast-finetuned-audioset-10-10-0.4593", "768", 346, "bsd-3-clause"),
         Entry("clap", "hf_audio", "laion/clap-htsat-unfused", "512", 615, "apache-2.0"),
         Entry("vggish", "vggish", "", "128", 289, "apache-2.0"),
     ),
-    "Speech to text, with word times": (
-        Entry("speech", "speech", "openai/whisper-small", "1", 967, "mit", fp16_models=WHISPER_FP16_MODELS),
-    ),
+    "Speech to text, with word times": (Entry("speech", "speech", "openai/whisper-small", "1", 967, "mit"),),
     "Speech embeddings": (
         Entry("hubert", "hf_audio", "facebook/hubert-base-ls960", "768", 378, "apache-2.0"),
-        Entry(
-            "wav2vec2",
-            "hf_audio",
-            "facebook/wav2vec2-base",
-            "768",
-            380,
-            "apache-2.0",
-            fp16_models=("facebook/w2v-bert-2.0", "facebook/wav2vec2-base-960h"),
-        ),
+        Entry("wav2vec2", "hf_audio", "facebook/wav2vec2-base", "768", 380, "apache-2.0"),
         Entry("wavlm", "hf_audio", "microsoft/wavlm-base", "768", 378, "unknown"),
-        Entry("whisper", "hf_audio", "openai/whisper-base", "512", 290, "mit", fp16_models=WHISPER_FP16_MODELS),
+        Entry("whisper", "hf_audio", "openai/whisper-base", "512", 290, "mit"),
     ),
     "Captions, and yes/no questions": (
         Entry("caption", "caption", "HuggingFaceTB/SmolVLM2-500M-Video-Instruct", "text", 2030, "apache-2.0"),
@@ -163,7 +85,7 @@ TASKS = {
         Entry("pwc", "pwc", "", "2 × H × W", 38, "cc-by-nc-sa-4.0"),
         Entry("raft", "raft", "sintel", "2 × H × W", 21, "bsd-3-clause"),
     ),
-    "Shot boundaries": (Entry("shots", "shots", "", "2", 31, "mit", fp16_models=("transnetv2",)),),
+    "Shot boundaries": (Entry("shots", "shots", "", "2", 31, "mit"),),
     "Motion, sharpness and other quality measures": (Entry("quality", "quality", "", "8", None, "no weights"),),
 }
 ENTRIES = [entry for entries in TASKS.values() for entry in entries]
@@ -178,17 +100,3 @@ def find_short_name(feature: str, model: str | None) -> str | None:
 def has_short_names(feature: str) -> bool:
     """Return whether a feature runs several architectures that users know by their own names, such as `siglip`."""
     return any(entry.feature == feature for entry in WELL_KNOWN.values())
-
-
-def list_cpu_tuned_features() -> list[str]:
-    return [entry.feature for entry in ENTRIES if entry.is_cpu_tuned]
-
-
-def is_listed_for_fp16(feature: str, model: str) -> bool:
-    """Return whether `fast` may run a model's published weights in fp16."""
-    return any(entry.feature == feature and model in entry.fp16_models for entry in ENTRIES)
-
-
-def is_listed_for_bf16(feature: str, model: str) -> bool:
-    """Return whether `fast` may run a model's published weights in bf16."""
-    return any(entry.feature == feature and model in entry.bf16_models for entry in ENTRIES)

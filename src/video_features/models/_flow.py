@@ -42,7 +42,10 @@ class FlowSettings(
         "float32", "Data type of the flow; float16 halves the file size."
     )
     preview: bool = setting(
-        False, "Also write a preview video that shows each frame above its color-coded flow.", changes_values=False
+        False,
+        "Also write a preview video that shows each frame above its color-coded flow.",
+        changes_values=False,
+        group=Group.STORAGE,
     )
 
     @property
@@ -70,7 +73,6 @@ class FlowModel(ModelFamily):
     returns_logits = True
     transform_class: ClassVar[type[ImageTransform]] = ImageTransform
     settings: FlowSettings
-    _tolerates_tf32_convolutions = True
 
     def __init__(self, settings: FlowSettings, resize: tuple[int, ...] | None = None, *, predict: bool = False) -> None:
         super().__init__(settings, predict=predict)

@@ -2,8 +2,8 @@
 
 HERO (https://github.com/linjieli222/HERO_Video_Feature_Extractor at edcc012a655f) resizes and center-crops frames with
 the ffmpeg command (`clip/video_loader.py`, `slowfast/extract_feature/video_loader.py`). To match it bit for bit, a
-family's settings define `shorter_side`, which makes FFmpeg resize frames during decoding (see `ReadOptions`). Images
-and arrays are resized with PIL's bicubic filter, the closest match.
+family sets `ModelFacts.decoded_side`, which makes FFmpeg resize frames during decoding. Images and arrays are
+resized with PIL's bicubic filter, the closest match.
 """
 
 HERO = "hero"

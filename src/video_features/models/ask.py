@@ -17,6 +17,7 @@ import numpy as np
 from ..errors import SettingsError
 from ..extraction import ModelCard
 from ..messages import Message, Setting, to_message
+from ..model_info.model_facts import ModelFacts
 from ..settings import setting
 from ..settings.questions import QUESTION_HINT, Questions
 from ..settings.vision_language_settings import VisionLanguageSettings
@@ -50,6 +51,7 @@ class AskSettings(VisionLanguageSettings):
 
 class Ask(VisionLanguageModel):
     name = "ask"
+    model_facts = ModelFacts()
     card = CARD
     Settings = AskSettings
     settings: AskSettings

@@ -26,16 +26,15 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from ..errors import SettingsError
 from ..extraction import AudioWindow, ExtractorCore, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
-from ..extraction.inference.fast_mode import FastChoices, select_formats, select_replaceable
-from ..extraction.input_choices import find_pytorch_filter
-from ..extraction.layers.selection import ModelStructure, OutputSelection
+from ..extraction.inference.fast_mode import FastPolicy
+from ..extraction.layers.selection import ModelStructure
 from ..extraction.own_text_encoder import OwnTextLoader, find_embed_texts
 from ..extraction.stream import UNKNOWN_SHAPE
 from ..extraction.whole_video.video_extractor import VideoExtractor
 from ..media.timeline.frame_rates import as_fraction
 from ..media.video_reader import VideoReader
 from ..messages import Message, Setting
-from ..model_info.model_catalog import is_listed_for_bf16, is_listed_for_fp16, list_cpu_tuned_features
+from ..model_info.model_facts import NO_FACTS, ModelFacts
 from ..runtimes.base import Array
 from ..settings import (
     AudioSettings,
@@ -47,7 +46,6 @@ from ..settings import (
     setting,
     unknown_name_message,
 )
-from ..settings.feature_settings import is_fast
 from ..settings.parsing import get_model_name, get_model_setting, get_setting_names
 from ..weights import Weights, select_weights
 
@@ -102,7 +100,7 @@ class ModelFamily(ABC):
         is_normalized: Whether the model returns embeddings of unit length, which pooling then preserves.
         tolerates_bf16: Whether the `fast` setting may switch to bf16. This requires a cosine similarity of at least
             0.999 between the bf16 and fp32 embeddings of nearly all inputs.
-        fast_settings: The setting values that `fast=True` applies. They must leave the results practically the same.
+        model_facts: For a built-in family, what is known about running its models. Subclasses do not inherit the facts.
         card: Text and citations for the family's page in the documentation.
         Settings: The dataclass of the settings. Define it as a nested class to add settings or change defaults.
         settings: The settings of this instance.
@@ -124,7 +122,7 @@ class ModelFamily(ABC):
     stream_class: type[Stream] = Stream
     is_normalized: bool = False
     tolerates_bf16: bool = False
-    fast_settings: ClassVar[Mapping[str, Any]] = {}
+    model_facts: ClassVar[ModelFacts]
     card: ClassVar[ModelCard | None] = None
     Settings: ClassVar[type[Any]] = FeatureSettings
     predicts: bool = False
@@ -133,8 +131,6 @@ class ModelFamily(ABC):
     uses_columns: ClassVar[bool] = False
     # The value that the family fills in for `pool` if the user gives none.
     default_pool: str | None = None
-    # Whether the family convolves in TF32 by default, if it is built in. `benchmarks/fast.py` measures the error.
-    _tolerates_tf32_convolutions: ClassVar[bool] = False
 
     def __init_subclass__(cls) -> None:
         """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
@@ -207,6 +203,13 @@ class ModelFamily(ABC):
         """Warn about doubtful settings, once per run. `given` names the settings that the user has set."""
 
     @classmethod
+    def get_model_facts(cls, settings: Any) -> ModelFacts:
+        """Return the facts for these settings. Extend this for a fact that depends on the model or its input."""
+        if "model_facts" in vars(cls):  # a subclass may run other code than what was measured
+            return cls.model_facts
+        return replace(NO_FACTS, shares_gpu=settings.is_small)
+
+    @classmethod
     def build(cls, settings: Any, *, predict: bool, given: Collection[str] = ()) -> ExtractorCore:
         """Build the extractor for these settings, without loading weights.
 
@@ -214,21 +217,14 @@ class ModelFamily(ABC):
         """
         if inspect.isabstract(cls):
             raise SettingsError(f"{cls.name} lacks `build_model(self, checkpoint)`; add this method to its class")
-        faster = select_replaceable(settings, cls.fast_settings, given)
-        model = _create_model(cls, replace(settings, **faster) if is_fast(settings) else settings, predict=predict)
+        policy = FastPolicy(settings, cls.get_model_facts(settings), given)
+        model = _create_model(cls, policy.get_model_settings(), predict=predict)
         model.given_settings = given
-        extractor = model.create_extractor()
-        if _is_built_in(model) and model.name in list_cpu_tuned_features():
-            extractor = extractor.changed(streams=[stream.changed(is_cpu_tuned=True) for stream in extractor.streams])
-        pytorch_filter = find_pytorch_filter(settings, extractor.streams) if _is_built_in(model) else None
-        if pytorch_filter is not None and "interpolation" not in given:
-            faster["interpolation"] = pytorch_filter
-            if is_fast(settings):
-                extractor = extractor.with_interpolation(pytorch_filter)
-        # The number format depends on the device, so it is applied later, when the model is loaded.
-        formats = select_formats(settings, _list_tolerated_formats(model, extractor.all_streams()), given)
-        convolves_in_tf32 = cls._tolerates_tf32_convolutions and "tf32" in formats  # unless the user has ruled it out
-        return extractor.changed(fast_choices=FastChoices(faster, formats), convolves_in_tf32=convolves_in_tf32)
+        extractor = model.create_extractor().with_facts(cls.get_model_facts(model.settings))
+        choices = policy.choose(
+            model.settings, extractor.streams, tolerates_bf16=model.tolerates_bf16, default_pool=model.default_pool
+        )
+        return extractor.with_fast_choices(choices)
 
     def create_extractor(self) -> ExtractorCore:
         """Create the extractor that runs the streams returned by `get_streams`."""
@@ -314,7 +310,6 @@ class FrameModel(ModelFamily):
     """
 
     Settings: ClassVar[type[Any]] = FrameSettings
-    _tolerates_tf32_convolutions = True
 
 
 class ClipModel(ModelFamily):
@@ -327,7 +322,6 @@ class ClipModel(ModelFamily):
     """
 
     clip_length: int = _required()
-    _tolerates_tf32_convolutions = True
     Settings: ClassVar[type[Any]] = ClipSettings
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
@@ -433,27 +427,6 @@ class VideoModel(ModelFamily):
         return VideoExtractor(feature=self.name, settings=settings, streams=[], functions=self, weights=weights)
 
 
-def _is_built_in(model: ModelFamily) -> bool:
-    """Return whether the catalog's measurements hold for a model. A user's subclass may run other code."""
-    return type(model).__module__ == f"{__package__}.{model.name}"
-
-
-def _list_tolerated_formats(model: ModelFamily, streams: Sequence[Stream]) -> list[str]:
-    """Return the number formats in which a model gives practically the same results as in fp32."""
-    formats = ["bf16"] if model.tolerates_bf16 else []
-    if not _is_built_in(model) or not streams:
-        return formats
-    formats.append("tf32")  # has the range of fp32, so it suits any checkpoint
-    settings: FeatureSettings = model.settings
-    is_published = not settings.weights and not settings.shared.model_kwargs
-    if is_published and OutputSelection.from_settings(settings) == OutputSelection(pool=model.default_pool):
-        if all(is_listed_for_fp16(model.name, stream.model) for stream in streams):
-            formats.append("fp16")
-        if all(is_listed_for_bf16(model.name, stream.model) for stream in streams):
-            formats.append("bf16")
-    return formats
-
-
 def _create_model(family: type[ModelFamily], settings: Any, *, predict: bool) -> ModelFamily:
     """Call a family's constructor. Raises SettingsError if its own `__init__` does not take and keep the settings."""
     cause = f"{family.__name__}.__init__ must take the settings and pass them on"
@@ -461,15 +434,15 @@ def _create_model(family: type[ModelFamily], settings: Any, *, predict: bool) ->
         "write `def __init__(self, settings)`, and call `super().__init__(settings)` in it",
         "make its other arguments class attributes or fields of `Settings`",
     ]
-    takes_predict = "predict" in inspect.signature(family.__init__).parameters
+    signature = inspect.signature(family)
+    keywords = {"predict": predict} if "predict" in signature.parameters else {}
     try:
-        model = family(settings, predict=predict) if takes_predict else family(settings)
+        signature.bind(settings, **keywords)
     except TypeError as error:
-        if "__init__()" not in str(error):  # not about a constructor's arguments
-            raise
         raise SettingsError(f"{cause} ({error})", hints=hints) from error
+    model = family(settings, **keywords)
     if not hasattr(model, "settings"):
         raise SettingsError(cause, hints=hints)
-    if not takes_predict:
+    if not keywords:
         model.predicts = predict
     return model

@@ -15,6 +15,7 @@ import numpy as np
 
 from ..extraction import ModelCard
 from ..messages import Hint, Message, to_message
+from ..model_info.model_facts import ModelFacts
 from ..results.vectors import CAPTION, TRUNCATED_MEASURE
 from ..settings import Bounds, setting
 from ..settings.vision_language_settings import VisionLanguageSettings
@@ -51,6 +52,7 @@ class CaptionSettings(VisionLanguageSettings):
 
 class Caption(VisionLanguageModel):
     name = CAPTION
+    model_facts = ModelFacts()
     card = CARD
     Settings = CaptionSettings
     settings: CaptionSettings

@@ -23,8 +23,8 @@ from ..extraction.layers.selection import ModelStructure, OutputSelection, Token
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.windows import AudioTail
 from ..messages import Hint, Message
-from ..settings import Bounds, setting, unknown_name_message
-from ..settings.feature_settings import SpeechEncoderSettings
+from ..model_info.model_facts import ModelFacts
+from ..settings import AudioSettings, Bounds, optional_setting, setting, unknown_name_message
 from ..settings.shared import Group
 from ..weights import Weights
 from ._transformers import OWN_MODEL_HINT
@@ -124,10 +124,11 @@ CHECKPOINTS = {
 WAVEFORM_TYPES = ("wavlm", "hubert", "wav2vec2", "wav2vec2-bert")
 WINDOW_SECONDS, OVERLAP_SECONDS = 20, 4
 AST_FRAME = Window(KALDI_FRAME, KALDI_HOP)  # one spectrogram frame, in samples
+WHISPER_FP16_MODELS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whisper-small")
 
 
 @dataclass(frozen=True, kw_only=True)
-class HfAudioSettings(SpeechEncoderSettings):
+class HfAudioSettings(AudioSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as laion/clap-htsat-unfused, or a "
@@ -163,6 +164,7 @@ class HfAudioSettings(SpeechEncoderSettings):
         metavar="TEXTS",
         changes_model=False,
     )
+    continuous: bool = optional_setting("continuous")
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -180,6 +182,7 @@ class WaveformStream(Stream):
 
 class HfAudio(TransformersModel, AudioModel):
     name = "hf_audio"
+    model_facts = ModelFacts(fp16_models=(*WHISPER_FP16_MODELS, "facebook/w2v-bert-2.0", "facebook/wav2vec2-base-960h"))
     card = CARD
     weights = CHECKPOINTS
     Settings = HfAudioSettings

@@ -19,11 +19,19 @@ from ..errors import SettingsError
 from ..extraction import ModelCard, Paper, StreamFields, Training
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Message, to_message
-from ..settings import setting
-from ..settings.shared import Group
+from ..model_info.model_facts import ModelFacts
+from ..settings import FrameSettings, ResizeSettings, setting
 from ..weights import Weights
 from ._library_transforms import get_input_size
-from ._patches import PATCH_STRUCTURE, PatchPool, PatchSettings, check_pooled_shape
+from ._patches import (
+    PATCH_STRUCTURE,
+    PatchPool,
+    check_pooled_shape,
+    complete_patch_settings,
+    layer_setting,
+    pool_setting,
+    reads_patches,
+)
 from ._transformers import CHAT_MODEL_HINT, UNSUPPORTED_MODEL_HINTS
 from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import build_processor_transform, inspect_image_processor
@@ -104,20 +112,18 @@ BF16_TYPES = ("siglip", "dinov2", "vit")
 
 
 @dataclass(frozen=True, kw_only=True)
-class HfImageSettings(PatchSettings):
+class HfImageSettings(FrameSettings, ResizeSettings):
     model_name: str = setting(
         "",
         "Checkpoint (required): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/dinov2-base, or a "
         "folder. `video-features models hf_image` lists examples.",
         metavar="NAME|DIR",
     )
-    pool: PatchPool | None = setting(
-        None,
-        "What to save for each frame: the mean of the patch tokens (mean), the class token (cls), or the full patch "
-        "grid (tokens).  [default: the text-aligned embedding of CLIP or SigLIP; other models use cls, or mean if "
-        "they have no class token or their config has no patch size]",
-        group=Group.LAYERS,
+    pool: PatchPool | None = pool_setting(
+        "the text-aligned embedding of CLIP or SigLIP; other models use cls, or mean if they have no class token or "
+        "their config has no patch size"
     )
+    layer: int | None = layer_setting()
     pred_texts: tuple[str, ...] | None = setting(
         None,
         Message('With {show_pred} and an image-text model: zero-shot prompts, such as "[a dog, a cat]".'),
@@ -125,9 +131,23 @@ class HfImageSettings(PatchSettings):
         changes_model=False,
     )
 
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        complete_patch_settings(self)
+
 
 class HfImage(TransformersModel, FrameModel):
     name = "hf_image"
+    model_facts = ModelFacts(
+        convolves_in_tf32=True,
+        fp16_models=(
+            "facebook/dinov2-small",
+            "google/siglip-base-patch16-224",
+            "google/siglip2-base-patch16-224",
+            "google/vit-base-patch16-224",
+            "microsoft/resnet-50",
+        ),
+    )
     card = CARD
     weights = CHECKPOINTS
     structure = PATCH_STRUCTURE
@@ -146,8 +166,8 @@ class HfImage(TransformersModel, FrameModel):
         size = get_input_size(self.transform, info["size"])
         # The selection says which layers to read and how to pool their tokens. Unless patch tokens are read, use the
         # model's standard output, which for an image-text model is its projected embedding.
-        selection = settings.selection
-        if not settings.reads_patches:
+        selection = requested = OutputSelection.from_settings(settings)
+        if not reads_patches(requested):
             selection = OutputSelection(pool="embedding" if self.has_text_encoder else None)
         explain = partial(_explain_unsupported, name, info["class_name"])
         self._outputs = checkpoint.select_outputs([3, *size], selection, explain)
@@ -158,8 +178,8 @@ class HfImage(TransformersModel, FrameModel):
         self.pool = selection.pool or default_pool
         self._selection = replace(selection, pool=self.pool)
         self.dimension = check_pooled_shape(layouts, self._selection, name)
-        self.tolerates_bf16 = info["type"] in BF16_TYPES and settings.selection.is_default
-        if info["type"] not in TESTED_TYPES and settings.selection.is_default:
+        self.tolerates_bf16 = info["type"] in BF16_TYPES and requested.is_default
+        if info["type"] not in TESTED_TYPES and requested.is_default:
             self.warn_untested(info["class_name"] or info["type"], DEFAULT_OUTPUTS[self.pool])
         return settings
 
@@ -171,7 +191,7 @@ class HfImage(TransformersModel, FrameModel):
         return {**super().get_stream_fields(), "load_text_encoder": load_text_encoder}
 
     def build_model(self, checkpoint: Path) -> nn.Module:
-        if self.settings.selection.modules and self.info["labels"]:
+        if self.settings.modules and self.info["labels"]:
             from ._transformers.modeling_transformers import ImageClassifier, load
 
             return ImageClassifier(load(checkpoint, self.checkpoint.folder))

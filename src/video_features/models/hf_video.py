@@ -23,6 +23,7 @@ from ..errors import SettingsError
 from ..extraction import ImageTransform, ModelCard, Paper, StreamFields, TimeSteps, Training, Window
 from ..extraction.layers.selection import OutputSelection
 from ..messages import Hint, Message
+from ..model_info.model_facts import ModelFacts
 from ..settings import ClipSettings, ResizeSettings, setting
 from ..settings.sampling_choices import list_unused_settings
 from ..settings.shared import Group
@@ -268,6 +269,9 @@ def _find_trained_normalization(model_name: str) -> tuple[tuple[float, ...], tup
 
 class HfVideo(TransformersModel, ClipModel):
     name = "hf_video"
+    model_facts = ModelFacts(
+        convolves_in_tf32=True, fp16_models=("facebook/vjepa2-vitl-fpc64-256", "microsoft/xclip-base-patch32")
+    )
     card = CARD
     weights = CHECKPOINTS
     structure = PATCH_STRUCTURE

@@ -196,7 +196,7 @@ def enable_cpu_batches(extractors: Iterable[ExtractorCore]) -> None:
     """
     for extractor in extractors:
         for stream in extractor.all_streams():
-            extractor.get_host(stream).cpu_batch_size = extractor.settings.cpu_batch_size
+            extractor.get_host(stream).cpu_batch_size = extractor.facts.cpu_batch_size
 
 
 def _resolve_outputs(

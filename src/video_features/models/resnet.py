@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from ..extraction import ModelCard, Paper, Training, from_pil
 from ..extraction.layers.selection import ModelStructure
-from ..settings import FrameSettings, ResizeSettings, setting
-from ..settings.visual_settings import CropRoundingSettings
+from ..model_info.model_facts import ModelFacts
+from ..settings import FrameSettings, ResizeSettings, optional_setting, setting
 from ..weights import Weights, disk_cached, sha256_prefix_from_url
 from ..weights.copies import RESNET_COPIES
 from ._library_transforms import build_image_transform, describe_transform
@@ -35,11 +35,18 @@ PAPER = Paper(
     year=2016,
     url="https://arxiv.org/abs/1512.03385",
 )
-NAMES = ["resnet18", "resnet34", "resnet50", "resnet101", "resnet152"]
+DIMENSIONS = {"resnet18": 512, "resnet34": 512, "resnet50": 2048, "resnet101": 2048, "resnet152": 2048}
 
 
 class ResNet(FrameModel):
     name = "resnet"
+    model_facts = ModelFacts(
+        shares_gpu=True,
+        is_cpu_tuned=True,
+        convolves_in_tf32=True,
+        fp16_models=("resnet50",),
+        bf16_models=("resnet18", "resnet34", "resnet50"),
+    )
     structure = ModelStructure(feature_maps="layer4")
     card = ModelCard(
         embedding="One frame: the pooled features before the classifier.",
@@ -54,15 +61,19 @@ class ResNet(FrameModel):
     )
 
     @dataclass(frozen=True, kw_only=True)
-    class Settings(FrameSettings, ResizeSettings, CropRoundingSettings):
-        is_small = True
-        model_name: str = setting("resnet50", f"Model: {', '.join(NAMES)}.", metavar="NAME")
+    class Settings(FrameSettings, ResizeSettings):
+        model_name: str = setting("resnet50", f"Model: {', '.join(DIMENSIONS)}.", metavar="NAME")
+        crop_rounding: Literal["even", "up"] = optional_setting("crop_rounding")
 
     settings: Settings
 
+    def __init__(self, settings: Settings, *, predict: bool = False) -> None:
+        super().__init__(settings, predict=predict)
+        self.dimension = DIMENSIONS[self.model_name]
+
     @classmethod
     def list_models(cls) -> list[str]:
-        return NAMES
+        return list(DIMENSIONS)
 
     @classmethod
     def published_weights(cls, model_name: str) -> Weights:
@@ -89,10 +100,6 @@ class ResNet(FrameModel):
         )
         return replace(weights, mirror=mirror)
 
-    @property
-    def dimension(self) -> int:  # type: ignore[override]
-        return 512 if self.model_name in ("resnet18", "resnet34") else 2048
-
     def get_transform(self) -> Callable[[Any], Any]:
         return build_image_transform(
             _inspect_weights(self.model_name)["transform"],
@@ -106,7 +113,9 @@ class ResNet(FrameModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from ._torchvision.modeling_torchvision import load
 
-        others = {name: name for name in NAMES}  # so that the error for a wrong checkpoint can name the right model
+        others = {
+            name: name for name in DIMENSIONS
+        }  # so that the error for a wrong checkpoint can name the right model
         return load(self.model_name, checkpoint, others=others)
 
 

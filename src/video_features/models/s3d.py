@@ -21,6 +21,7 @@ from ..extraction import ImageTransform, ModelCard, Paper, Training
 from ..extraction.layers.selection import ModelStructure
 from ..extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ..messages import Message
+from ..model_info.model_facts import ModelFacts
 from ..settings import setting
 from ..settings.player_defaults import AUTO
 from ..settings.shared import Group
@@ -88,6 +89,7 @@ TRAINED_TRANSFORM = TrainedTransform(
 
 class S3D(ClipModel):
     name = "s3d"
+    model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True)
     structure = ModelStructure(published_name=to_kylemin_module)
     dimension = 1024
     # The reference's transform. The defaults of `mean` and `std` change its range.
@@ -117,7 +119,6 @@ class S3D(ClipModel):
     @dataclass(frozen=True, kw_only=True)
     class Settings(TrainedSettings):
         feature = "s3d"
-        is_small = True
         extraction_fps: float | None = setting(
             25.0, "Frames sampled per second, as by FFmpeg's fps filter. Use null for every frame.", metavar="FPS"
         )

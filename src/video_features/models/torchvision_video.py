@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from ..errors import SettingsError, one_line_message
 from ..extraction import ModelCard, Paper, Training, from_pil
 from ..messages import Hint, Message
+from ..model_info.model_facts import ModelFacts
 from ..settings import setting
 from ..settings.trained_settings import TrainedRateSettings
 from ..weights import Weights, disk_cached, sha256_prefix_from_url
@@ -88,6 +89,7 @@ AUTHOR_LICENSES = {
 
 class TorchvisionVideo(ClipModel):
     name = "torchvision_video"
+    model_facts = ModelFacts(convolves_in_tf32=True)
     card = CARD
 
     @dataclass(frozen=True, kw_only=True)

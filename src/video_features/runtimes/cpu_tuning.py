@@ -37,7 +37,7 @@ def _fold_batch_norms(model: nn.Module) -> None:
     """Fold each batch norm into the convolution that is declared just before it.
 
     The order of declaration does not prove that the norm takes that convolution's output, so this suits only
-    architectures that were checked: `is_cpu_tuned` in `model_info/model_catalog.py`.
+    architectures that were checked: `ModelFacts.is_cpu_tuned`.
     """
     for parent in list(model.modules()):
         for (_, conv), (name, norm) in pairwise(list(parent.named_children())):

@@ -6,6 +6,7 @@
 from ..errors import SettingsError as SettingsError
 from .feature_settings import AudioSettings, setting
 from .feature_settings import FeatureSettings as FeatureSettings
+from .optional_settings import optional_setting as optional_setting
 from .run_settings import RunSettings as RunSettings
 from .validation import Bounds
 from .validation import check_known as check_known

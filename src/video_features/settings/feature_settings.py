@@ -11,20 +11,16 @@ import re
 from collections.abc import Iterable
 from functools import cached_property, partial
 from pathlib import Path
-from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, NewType, cast, get_args
+from typing import Any, ClassVar, Literal, NewType, get_args
 
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting
 from .conflicts import check_conflicts
 from .lengths import parse_length
-from .model_kwargs import ModelKwargs
 from .player_defaults import AS_STORED_VALUES, resolve_auto
 from .shared import Effect, Group, get_shared, is_set, is_shared, keep_own_names, resolve_shared, shared_settings
+from .shared_values import SharedValues
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
-
-if TYPE_CHECKING:
-    from .visual_settings import SharedSettings
 
 Precision = Literal["fp32", "bf16", "fp16"]
 PRECISIONS = get_args(Precision)
@@ -117,9 +113,11 @@ class FeatureSettings:
 
     Attributes:
         checkpoint_defaults: The settings whose default a user's checkpoint may override.
+        is_small: Whether a user's model needs less than 2 GB of GPU memory. See `ModelFacts.shares_gpu`.
     """
 
     checkpoint_defaults: ClassVar[tuple[str, ...]] = ()
+    is_small: ClassVar[bool] = False
     weights: Path | None = setting(
         None,
         "Checkpoint to load instead of the pretrained weights, in the original format (PyTorch or safetensors).",
@@ -287,23 +285,13 @@ class FeatureSettings:
         _check_segmentation(self)
 
     @cached_property
-    def shared(self) -> SharedSettings:
+    def shared(self) -> SharedValues:
         """All shared settings. One that the family lacks, or has replaced with its own, has its default.
 
         The values are cached, so do not read them in `__post_init__`.
         """
         values = resolve_shared(self)
-        return cast("SharedSettings", SimpleNamespace(**values | resolve_auto(values)))
-
-    @property
-    def is_small(self) -> bool:
-        """Whether the models and one input of the default size need less than 2 GB of GPU memory."""
-        return False
-
-    @property
-    def cpu_batch_size(self) -> int:
-        """A run's batch size in OpenVINO. Batches pay only if single inputs are limited by reading the weights."""
-        return 1
+        return SharedValues(**values | resolve_auto(values))
 
 
 def _check_segmentation(settings: FeatureSettings) -> None:
@@ -321,8 +309,8 @@ def _check_segmentation(settings: FeatureSettings) -> None:
 
 
 def has_preview(settings: FeatureSettings) -> bool:
-    """Whether the feature also writes a preview video, as optical flow can."""
-    return bool(getattr(settings, "preview", False))
+    """Whether the feature writes a preview video, as optical flow can. A user's own `preview` does not count."""
+    return is_shared(settings, "preview") and bool(getattr(settings, "preview", False))
 
 
 def is_fast(settings: FeatureSettings) -> bool:
@@ -337,20 +325,6 @@ def get_segmentation_settings(settings: FeatureSettings) -> tuple[str | None, Re
     """
     implied, reduction = PER_MEANINGS.get(get_shared(settings, "per"), (None, None))
     return get_shared(settings, "segments") or implied, reduction
-
-
-@shared_settings
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class LibrarySettings(FeatureSettings):
-    """Settings of the families whose models timm or open_clip creates."""
-
-    model_kwargs: ModelKwargs | None = setting(
-        None,
-        "Arguments for the library's create_model, such as img_size=224 global_pool=avg for timm, or "
-        "force_image_size=256 for open_clip. Preprocessing follows the model's input size.",
-        group=Group.WEIGHTS,
-        metavar="NAME=VALUE…",
-    )
 
 
 @shared_settings
@@ -401,13 +375,8 @@ class OutputSettings(FeatureSettings):
 @shared_settings
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class AudioSettings(OutputSettings):
-    """Settings of audio features.
+    """Settings of audio features."""
 
-    Attributes:
-        in_16_bits: Whether the original implementation quantizes samples to 16 bits.
-    """
-
-    in_16_bits: ClassVar[bool] = False
     audio_stream: str | None = setting(
         None,
         "Audio stream to read: its index in ffprobe, or its language, such as eng.  [default: the main audio]",
@@ -435,22 +404,6 @@ class AudioSettings(OutputSettings):
     def __post_init__(self) -> None:
         super().__post_init__()
         check_stream_selector(self, "audio_stream")
-
-
-@shared_settings
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class SpeechEncoderSettings(AudioSettings):
-    """Settings of the families whose models return a state every few milliseconds."""
-
-    continuous: bool = processing_setting(
-        False,
-        Message(
-            "With {every} or {steps}, for models with a state every 20 ms, such as wav2vec 2.0 and Whisper: encode the "
-            "audio as without time steps, and average the states in each step's window.  [default: encode each window "
-            "alone]"
-        ),
-        group=Group.STEPS,
-    )
 
 
 def check_stream_selector(settings: Any, name: str) -> None:

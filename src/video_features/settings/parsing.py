@@ -315,9 +315,13 @@ def get_model_name(settings: Any) -> str | None:
 
 
 def get_ordered_fields(cls: type[Any]) -> list[dataclasses.Field[Any]]:
-    """Return the fields of a settings class, with inherited fields last. Raises SettingsError for a plain field."""
+    """Return the fields of a settings class, the model first and inherited fields last.
+
+    Raises SettingsError for a plain field.
+    """
     check_declarations(cls)
-    return sorted(dataclasses.fields(cls), key=lambda field: field.name not in cls.__annotations__)
+    fields = sorted(dataclasses.fields(cls), key=lambda field: field.name not in cls.__annotations__)
+    return sorted(fields, key=lambda field: not is_model_field(field))
 
 
 def get_setting_names(cls: type) -> list[str]:

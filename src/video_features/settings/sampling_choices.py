@@ -10,7 +10,7 @@ from fractions import Fraction
 from ..errors import SettingsError
 from ..messages import Hint, Message, Setting
 from ..model_info.feature_traits import get_traits
-from ..model_info.trained_inputs import TrainedRate
+from ..model_info.trained_inputs import AUTO_STEP, TrainedRate
 from .conflicts import find_replacements
 from .feature_settings import AudioSettings, FeatureSettings
 from .lengths import Length, parse_length
@@ -42,7 +42,7 @@ class SamplingChoices:
         shared = settings.shared
         every, window = shared.every, shared.window
         trained_rate = settings.trained_rate if isinstance(settings, TrainedRateSettings) else None
-        frame_step = shared.frame_step if trained_rate is None else None
+        frame_step = None if shared.frame_step == AUTO_STEP else shared.frame_step
         return cls(
             fps=None if frame_step or shared.keyframes else shared.extraction_fps,
             total=shared.extraction_total,

@@ -9,15 +9,7 @@ from typing import Any, Literal
 
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting, either
-from .feature_settings import (
-    FeatureSettings,
-    LibrarySettings,
-    OutputSettings,
-    SpeechEncoderSettings,
-    check_stream_selector,
-    processing_setting,
-    setting,
-)
+from .feature_settings import FeatureSettings, OutputSettings, check_stream_selector, processing_setting, setting
 from .player_defaults import AUTO
 from .shared import Effect, Group, get_shared, is_set, is_shared, shared_settings
 from .validation import (
@@ -319,19 +311,6 @@ class ResizeSettings(CropSettings):
         return parse_resize(self.resize)
 
 
-@shared_settings
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class CropRoundingSettings(VisualSettings):
-    """Adds `crop_rounding`, for models whose published features come from several versions of torchvision."""
-
-    crop_rounding: Literal["even", "up"] = processing_setting(
-        "even",
-        "How to round the center crop's offset if it falls on half a pixel: to the even number, or up, as in "
-        "torchvision 0.8, which v-iashin/video_features used until January 2024.",
-        group=Group.SIZE,
-    )
-
-
 def check_crop_size(settings: FeatureSettings, feature: str, side: int, *, is_fixed: bool = False) -> None:
     """Raise SettingsError if `crop_size` is below `side` or, with `is_fixed`, differs from `side`."""
     crop_size = get_shared(settings, "crop_size") or side
@@ -537,14 +516,8 @@ def has_clip_total(settings: Any) -> bool:
     return declared is ClipSettings.__dataclass_fields__["extraction_total"]
 
 
-class SharedSettings(
-    FrameSettings, ClipSettings, ResizeSettings, CropRoundingSettings, SpeechEncoderSettings, LibrarySettings
-):
-    """The type of `FeatureSettings.shared`, with which mypy checks the names of shared settings."""
-
-
-def has_small_footprint(settings: FeatureSettings) -> bool:
-    """Return whether the model is small and its input is not enlarged, so that more processes can share a GPU."""
+def has_enlarged_input(settings: FeatureSettings) -> bool:
+    """Return whether long clips or another frame size may make a model need much more memory than by default."""
     is_long = isinstance(settings, ClipSettings) and (settings.stack_size or 0) > MAX_SMALL_CLIP_FRAMES
     is_resized = is_set(settings, "resize") and settings.shared.resize != getattr(type(settings), "resize", None)
-    return settings.is_small and not is_long and not is_resized
+    return is_long or is_resized

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from video_features.models import registry
+
 # {part of the setting `weights`, or "": (FAMILY, checkpoint)}. tests/golden/FAMILY_keys.json has the tensors' shapes.
 Checkpoints = dict[str, tuple[str, str]]
 
@@ -287,3 +289,7 @@ FAMILIES = {
     "caption": Family(),
     "ask": Family(),
 }
+
+
+def list_cpu_tuned_features() -> list[str]:
+    return [feature for feature in FAMILIES if registry.family(feature).model_facts.is_cpu_tuned]

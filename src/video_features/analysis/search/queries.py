@@ -399,8 +399,9 @@ def embed_image_query(
     feature = _get_feature(saved, model)
     settings = drop_timing_settings(feature, settings)
     parsed = parse_settings(family(feature).Settings, drop_empty_values(settings), owner=str(feature))
+    facts = family(feature).get_model_facts(parsed)
     # A bad image fails before the model is loaded.
-    frame, warnings = _read_query_image(image, ReadOptions.from_settings(parsed))
+    frame, warnings = _read_query_image(image, ReadOptions.from_settings(parsed, facts))
     key = _ModelKey.from_output(saved, model, settings)
     extractor = _get_loaded_extractor(key)
     _check_model(saved, key)

@@ -42,7 +42,7 @@ from ...settings.parsing import (
 from ...settings.shared import is_shared
 from ...settings.validation import get_type_hints, is_switch, list_choices, union_members
 from ...settings.vision_language_settings import count_requests, needs_whole_gpu
-from ...settings.visual_settings import has_small_footprint
+from ...settings.visual_settings import has_enlarged_input
 from ...storage.paths.member_paths import is_archive
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
@@ -443,7 +443,7 @@ def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
         max_processes = min(max_processes, len(videos))
     if run.workers is not None:
         run = dataclasses.replace(run, workers=max_processes)
-    are_small = all(map(has_small_footprint, request.features.values()))
+    are_small = all(_shares_gpu(request, name) for name in request.features)
     is_one_per_gpu = any(map(needs_whole_gpu, request.features.values()))
     gpus = []
     if run.device is None:
@@ -463,6 +463,13 @@ def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
     if not gpus:
         return run
     return dataclasses.replace(run, device=gpus[0])
+
+
+def _shares_gpu(request: Request, name: str) -> bool:
+    """Return whether an extractor's model and its input are small enough for more processes on one GPU."""
+    settings = request.features[name]
+    facts = registry.family(request.get_feature(name)).get_model_facts(settings)
+    return facts.shares_gpu and not has_enlarged_input(settings)
 
 
 def _leaves_workers_open(run: RunSettings) -> bool:

@@ -1,22 +1,27 @@
 """What the setting `fast` chooses for a model on a device, and how that is reported and recorded.
 
-A model family declares the speed-ups that barely change its results in `fast_settings` and `tolerates_bf16`. For
-examples, see `models/shots` and `models/hf_image.py`. Built-in models may also use TF32 and PyTorch's resize filter,
-and the model catalog says which may use fp16. `ModelFamily.build` applies `fast_settings` and the filter, and
-`ExtractorCore.placement` the number format.
+`FastPolicy` decides what a model allows, from its `ModelFacts` and `tolerates_bf16`. Every built-in model may use TF32
+and PyTorch's resize filter. The resulting `FastChoices` then pick the number format and CUDA graphs for each device.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ...messages import Message, Setting, join_messages
+from ...model_info.model_facts import ModelFacts
 from ...runtimes.base import Placement
 from ...runtimes.devices import Device
 from ...runtimes.model_runner import list_native_formats
-from ...settings.feature_settings import FeatureSettings
+from ...settings.feature_settings import FeatureSettings, is_fast
+from ...settings.parsing import get_setting_names
+from ..input_choices import get_frame_transform
+from ..layers.selection import OutputSelection
+from ..preprocessing.image_transform import ImageTransform
+from ..preprocessing.resizing import PYTORCH_KERNEL_FILTERS
+from ..stream import Stream, flatten_streams
 
 # {number format: the settings that select it}, the preferred format first. fp16 is more accurate than bf16.
 FORMAT_SETTINGS: dict[str, dict[str, Any]] = {
@@ -26,25 +31,91 @@ FORMAT_SETTINGS: dict[str, dict[str, Any]] = {
 }
 
 
-def _is_replaceable(settings: FeatureSettings, name: str, given: Collection[str]) -> bool:
-    """Return whether a setting has its default, and was not given by the user."""
-    return name not in given and bool(getattr(settings, name) == settings.__dataclass_fields__[name].default)
+@dataclass(frozen=True)
+class FastPolicy:
+    """Decides what `fast` may change for one model. It leaves alone every setting that the user has chosen.
+
+    Attributes:
+        settings: The settings as requested, before the model has filled in its defaults.
+        given: The names of the settings that the user has set.
+    """
+
+    settings: FeatureSettings
+    facts: ModelFacts
+    given: Collection[str]
+
+    def get_model_settings(self) -> FeatureSettings:
+        """Return the settings from which the model is created."""
+        if not is_fast(self.settings):
+            return self.settings
+        return replace(self.settings, **self._select_replaceable(self.facts.fast_settings))
+
+    def choose(
+        self,
+        model_settings: FeatureSettings,
+        streams: Sequence[Stream],
+        *,
+        tolerates_bf16: bool,
+        default_pool: str | None,
+    ) -> FastChoices:
+        """Return what `fast` changes, or would change, in the model that has these settings and streams."""
+        values = self._select_replaceable(self.facts.fast_settings)
+        pytorch_filter = self._find_pytorch_filter(streams)
+        if pytorch_filter is not None:
+            values["interpolation"] = pytorch_filter
+
+        tolerated = {"bf16"} if tolerates_bf16 else set()
+        models = {stream.model for stream in flatten_streams(streams)}
+        if self.facts.is_built_in and models:
+            tolerated.add("tf32")  # has the range of fp32, so it suits any checkpoint
+            if _is_measured_output(model_settings, default_pool):
+                if models.issubset(self.facts.fp16_models):
+                    tolerated.add("fp16")
+                if models.issubset(self.facts.bf16_models):
+                    tolerated.add("bf16")
+        return FastChoices(values, self._select_formats(tolerated))
+
+    def _is_replaceable(self, name: str) -> bool:
+        """Return whether a setting has its default, and was not given by the user."""
+        default = self.settings.__dataclass_fields__[name].default
+        return name not in self.given and bool(getattr(self.settings, name) == default)
+
+    def _select_replaceable(self, values: Mapping[str, Any]) -> dict[str, Any]:
+        return {name: value for name, value in values.items() if self._is_replaceable(name)}
+
+    def _select_formats(self, tolerated: Collection[str]) -> tuple[str, ...]:
+        """Return the tolerated number formats that the user's settings leave to `fast`, the preferred format first."""
+        if not tolerated or not self._is_replaceable("precision"):  # an explicit fp32 also rules out TF32
+            return ()
+        return tuple(
+            name for name, values in FORMAT_SETTINGS.items() if name in tolerated and self._select_replaceable(values)
+        )
+
+    def _find_pytorch_filter(self, streams: Sequence[Stream]) -> str | None:
+        """Return the `interpolation` that replaces a built-in model's Pillow filter with PyTorch's, if any."""
+        if not self.facts.is_built_in or self.facts.decoded_side is not None:
+            return None
+        if "interpolation" not in get_setting_names(type(self.settings)):
+            return None
+        if "interpolation" in self.given or self.settings.shared.interpolation is not None:
+            return None
+        filters = set()
+        for stream in flatten_streams(streams):
+            if stream.over is not None:
+                continue
+            transform = get_frame_transform(stream)
+            if not isinstance(transform, ImageTransform) or not transform.reads_lazily or not transform.resize:
+                return None
+            if transform.backend != "pil" or transform.interpolation not in PYTORCH_KERNEL_FILTERS:
+                return None
+            filters.add(transform.interpolation)
+        return f"torchvision-{filters.pop()}" if len(filters) == 1 else None
 
 
-def select_replaceable(settings: FeatureSettings, values: Mapping[str, Any], given: Collection[str]) -> dict[str, Any]:
-    """Return the entries of `values` whose setting `fast` may change."""
-    return {name: value for name, value in values.items() if _is_replaceable(settings, name, given)}
-
-
-def select_formats(settings: FeatureSettings, tolerated: Collection[str], given: Collection[str]) -> tuple[str, ...]:
-    """Return the tolerated number formats that the user's settings leave to `fast`, the preferred format first."""
-    if not tolerated or not _is_replaceable(settings, "precision", given):  # an explicit fp32 also rules out TF32
-        return ()
-    return tuple(
-        name
-        for name, values in FORMAT_SETTINGS.items()
-        if name in tolerated and select_replaceable(settings, values, given)
-    )
+def _is_measured_output(settings: FeatureSettings, default_pool: str | None) -> bool:
+    """Return whether the settings select the default output of the published weights."""
+    is_published = not settings.weights and not settings.shared.model_kwargs
+    return is_published and OutputSelection.from_settings(settings) == OutputSelection(pool=default_pool)
 
 
 @dataclass(frozen=True)
@@ -84,6 +155,18 @@ class FastChoices:
         """Return the values that apply on a device."""
         name = self.choose_format(device)
         return dict(self.values) if name is None else {**self.values, **FORMAT_SETTINGS[name]}
+
+    def apply_to(self, placement: Placement, settings: FeatureSettings, *, is_built_in: bool) -> Placement:
+        """Return the placement with the number format of its device, and with CUDA graphs where they are safe."""
+        chosen = self.select_for(placement.device)
+        # FFmpeg allocates and frees GPU frames at any time, which is not allowed while a graph is captured.
+        allows_graphs = is_built_in and settings.runtime == "auto" and settings.shared.decoder != "nvdec"
+        return replace(
+            placement,
+            precision=chosen.get("precision", placement.precision),
+            tf32=chosen.get("tf32", placement.tf32),
+            cuda_graphs=placement.device.type == "cuda" and allows_graphs,
+        )
 
     def describe(self, placement: Placement) -> str:
         choices: list[object] = [Setting(name, value) for name, value in self.select_for(placement.device).items()]

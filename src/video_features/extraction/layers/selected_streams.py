@@ -7,7 +7,6 @@ import math
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ..._utils.logs import PACKAGE
 from ...errors import SettingsError
 from ...messages import LOGGED_BY_PARENT, Message
 from ..extractor import ExtractorCore, create_probe_context
@@ -70,8 +69,7 @@ class SelectionProbe(ModelProbe[TracedOutputs]):
         super().__init__(context, stream, device)
         self._selection = selection
         self._key_prefix = f"{stream.key}_" if context.has_several_streams else ""
-        has_built_in_settings = type(context.settings).__module__.startswith(f"{PACKAGE}.models.")
-        self._is_built_in = has_built_in_settings and not stream.is_custom
+        self._is_built_in = context.is_built_in and not stream.is_custom
         self._is_attached = False
         self._reported_topics: set[str] = set()
 

@@ -106,6 +106,7 @@ class ProbeContext:
     model_key: str
     has_frames: bool
     num_samples: int | None
+    is_built_in: bool
     has_several_streams: bool
     get_host: Callable[[Stream], ModelHost]
 

@@ -47,7 +47,8 @@ class AudioSampler(Sampler):
         self._window_index = 0
         self._window_start = 0  # the first sample of that window
         self._buffer = np.empty(0, np.float32)  # the samples that the next window and later windows need
-        self.resampler = MonoResampler(window.rate, create_downmixer(track, settings or FeatureSettings()))
+        channels = (settings or FeatureSettings()).shared.channels
+        self.resampler = MonoResampler(window.rate, Downmixer(track, channels, in_16_bits=window.in_16_bits))
 
     def skip(self, start_seconds: Fraction, count: int) -> None:
         """Before the first `push`, pass over `count` resampled samples of a track that begins at `start_seconds`."""
@@ -150,7 +151,3 @@ def make_excerpt(window: AudioWindow, index: int, samples: MonoSamples, count: i
         padding = window.padding(index, count)
     end = min(seconds + window.seconds, origin + Fraction(count, window.rate))  # the last window ends with the audio
     return AudioExcerpt(seconds, end, samples, padding)
-
-
-def create_downmixer(track: AudioTrack, settings: FeatureSettings) -> Downmixer:
-    return Downmixer(track, settings.shared.channels, in_16_bits=getattr(settings, "in_16_bits", True))

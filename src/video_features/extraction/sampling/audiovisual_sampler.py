@@ -11,11 +11,11 @@ import numpy as np
 
 from ...errors import MediaError
 from ...media import AudioChunk, AudioTrack, Frame, Track
-from ...media.audio.downmix import MonoSamples
+from ...media.audio.downmix import Downmixer, MonoSamples
 from ...media.audio.resampling import MonoFormat, MonoResampler
 from ...media.timeline.frame_rates import round_half_away
 from ...settings import VisualSettings
-from .audio_sampler import AudioSampler, create_downmixer
+from .audio_sampler import AudioSampler
 from .base import Sampler, read_samples
 from .frame_sampler import FrameSampler
 from .visual_sampler import FrameSource, VisualSampler
@@ -39,7 +39,7 @@ class AudioPairing(VisualSampler):
 
     def _attach_audio(self, settings: VisualSettings, audio: AudioTrack, rate: int) -> None:
         """Set up the audio buffer, from a subclass's constructor. `rate` (Hz) must be a multiple of the frame rate."""
-        self.resampler = MonoResampler(rate, create_downmixer(audio, settings))
+        self.resampler = MonoResampler(rate, Downmixer(audio, settings.shared.channels))
         self._audio_track = audio
         self._samples_per_frame = round_half_away(rate / self.fps)
         self._waiting: deque[Frame] = deque()  # frames whose audio is incomplete

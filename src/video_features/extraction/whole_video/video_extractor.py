@@ -193,9 +193,9 @@ class VideoExtractor(ExtractorCore):
         """Return a placeholder sampler that only provides `track`: the video track, or else the audio track."""
         sampler = Sampler(segment)
         try:
-            sampler.track = source.frame_track(self._read_options)
+            sampler.track = source.frame_track(self._run_read_options)
         except NotApplicableError:
-            sampler.track = source.sound_track(self._read_options)
+            sampler.track = source.sound_track(self._run_read_options)
         return sampler
 
     @property
@@ -230,7 +230,7 @@ class VideoExtractor(ExtractorCore):
         shared = self.settings.shared
         return VideoReader(
             source,
-            self._read_options,
+            self._run_read_options,
             segment=segment,
             columns=columns,
             max_bytes=self._max_bytes,

@@ -110,6 +110,7 @@ class AudioWindow:
             window back to end with the audio (shorter audio gives a shorter window). With "all", every hop that
             starts within the audio gives a window, padded with silence.
         pads_with_silence: If False, the last window stays short, and preprocessing pads it.
+        in_16_bits: Whether samples are first rounded and clipped to 16 bits, as some models' original code does.
     """
 
     rate: int
@@ -118,6 +119,7 @@ class AudioWindow:
     step_seconds: Fraction
     tail: AudioTail = "drop"
     pads_with_silence: bool = True
+    in_16_bits: bool = False
 
     @property
     def size(self) -> int:

@@ -1,17 +1,16 @@
-"""Settings of image models that can also output their patch tokens."""
+"""The settings and layers of image models that can also output their patch tokens."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
 from ...errors import SettingsError
 from ...extraction.layers.selection import ModelStructure, OutputSelection, TokenLayout
 from ...messages import Message
-from ...settings import FrameSettings, ResizeSettings, setting
-from ...settings.shared import Group
+from ...settings import FrameSettings, setting
+from ...settings.shared import Group, get_shared
 
 log = logging.getLogger(__name__)
 
@@ -19,44 +18,43 @@ PatchPool = Literal["mean", "cls", "tokens"]
 PATCH_STRUCTURE = ModelStructure(selects_layers=True)
 
 
-@dataclass(frozen=True, kw_only=True)
-class PatchSettings(FrameSettings, ResizeSettings):
-    pool: PatchPool | None = setting(
+def pool_setting(default_output: str = "the model's own pooled output") -> Any:
+    return setting(
         None,
         "What to save for each frame: the mean of the patch tokens (mean), the class token (cls), or the full patch "
-        "grid (tokens).  [default: the model's own pooled output]",
+        f"grid (tokens).  [default: {default_output}]",
         group=Group.LAYERS,
     )
-    layer: int | None = setting(
+
+
+def layer_setting() -> Any:
+    return setting(
         None,
         "The layer to take tokens from, starting at 1.  [default: the model's final output]",
         metavar="N",
         group=Group.LAYERS,
     )
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        if self.selection.has_layers and self.pool is None:
-            object.__setattr__(self, "pool", "mean")
-        has_full_grid = self.reads_patches and self.pool == "tokens" and self.selection.token_grid is None
-        if self.crop_size is not None and has_full_grid:
-            raise SettingsError(
-                Message(
-                    "{crop_size}: {pool} needs the model's training resolution", crop_size=self.crop_size, pool="tokens"
-                )
-            )
 
-    @property
-    def selection(self) -> OutputSelection:
-        return OutputSelection.from_settings(self)
+def complete_patch_settings(settings: FrameSettings) -> None:
+    """For `__post_init__`: make `pool` default to "mean" for layers, and refuse a full grid at another size."""
+    selection = OutputSelection.from_settings(settings)
+    if selection.has_layers and selection.pool is None:
+        object.__setattr__(settings, "pool", "mean")
+    crop_size = get_shared(settings, "crop_size")
+    has_full_grid = reads_patches(selection) and selection.pool == "tokens" and selection.token_grid is None
+    if crop_size is not None and has_full_grid:
+        raise SettingsError(
+            Message("{crop_size}: {pool} needs the model's training resolution", crop_size=crop_size, pool="tokens")
+        )
 
-    @property
-    def reads_patches(self) -> bool:
-        """Whether patch tokens are read through the library's own API, such as timm's `forward_intermediates`.
 
-        This is False if `pool` is not set, or if `modules` is set, in which case forward hooks read the tokens.
-        """
-        return self.pool is not None and not self.selection.modules
+def reads_patches(selection: OutputSelection) -> bool:
+    """Return whether patch tokens are read through the library's own API, such as timm's `forward_intermediates`.
+
+    This is False if `pool` is not set, or if `modules` is set, in which case forward hooks read the tokens.
+    """
+    return selection.pool is not None and not selection.modules
 
 
 class PatchSource(NamedTuple):

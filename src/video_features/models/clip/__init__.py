@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING, Any, Literal
 from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError, VideoFeaturesError, WeightsError
 from ...extraction import ModelCard, Paper, StreamFields, Training, from_pil
+from ...extraction.layers.selection import OutputSelection
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message, either
-from ...settings import setting
-from ...settings.feature_settings import LibrarySettings
+from ...model_info.model_facts import ModelFacts
+from ...settings import FrameSettings, ResizeSettings, optional_setting, setting
 from ...settings.model_kwargs import ModelKwargs
 from ...settings.sampling_choices import uses_every_frame
-from ...settings.visual_settings import CropRoundingSettings
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.resolve import resolve_weights
 from ...weights.selection import LoadOptions
@@ -35,7 +35,15 @@ from .._hero import HERO
 from .._kinetics import get_kinetics_400_labels
 from .._library_folders import OPEN_CLIP_WEIGHT_FILES, LibraryFolder, find_library_folder
 from .._library_transforms import build_image_transform
-from .._patches import PATCH_STRUCTURE, PatchSettings, select_patch_layers
+from .._patches import (
+    PATCH_STRUCTURE,
+    PatchPool,
+    complete_patch_settings,
+    layer_setting,
+    pool_setting,
+    reads_patches,
+    select_patch_layers,
+)
 from .._text.text_encoder import TextEncoder, build_zero_shot_head
 from ..base import FrameModel
 from .open_clip_catalog import (
@@ -102,7 +110,7 @@ CARD = ModelCard(
 
 
 @dataclass(frozen=True, kw_only=True)
-class CLIPSettings(PatchSettings, CropRoundingSettings, LibrarySettings):
+class CLIPSettings(FrameSettings, ResizeSettings):
     model_name: str = setting(
         "ViT-B/32",
         Message(
@@ -129,9 +137,14 @@ class CLIPSettings(PatchSettings, CropRoundingSettings, LibrarySettings):
         f"published QVHighlights features; only for {', '.join(HERO_SIDES)}).",
         changes_model=False,
     )
+    model_kwargs: ModelKwargs | None = optional_setting("model_kwargs")
+    pool: PatchPool | None = pool_setting()
+    layer: int | None = layer_setting()
+    crop_rounding: Literal["even", "up"] = optional_setting("crop_rounding")
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        complete_patch_settings(self)
         kwargs = self.model_kwargs
         if kwargs and self.model_name == CUSTOM:
             hint = Hint("name an architecture of open_clip, as in {model_name}", model_name="ViT-B-32-quickgelu")
@@ -147,25 +160,10 @@ class CLIPSettings(PatchSettings, CropRoundingSettings, LibrarySettings):
                 )
             )
 
-    @property
-    def shorter_side(self) -> int | None:
-        """The length in pixels to which FFmpeg resizes a frame's shorter side while decoding, or None."""
-        return HERO_SIDES[self.model_name] if self.preprocessing == HERO else None
-
-    @property
-    def is_small(self) -> bool:
-        return self.model_name.startswith("ViT-B") and not self.model_kwargs
-
-    @property
-    def cpu_batch_size(self) -> int:
-        """Batch a ViT with patches of 32 pixels at its own input size, if the run embeds every frame."""
-        has_own_size = not self.crop_size and not self.model_kwargs
-        has_few_tokens = has_own_size and re.search(r"ViT-[SMB][-/]32", self.model_name) is not None
-        return FEW_TOKENS_BATCH_SIZE if has_few_tokens and uses_every_frame(self) else 1
-
 
 class Clip(FrameModel):
     name = "clip"
+    model_facts = ModelFacts(convolves_in_tf32=True, fp16_models=("ViT-B/32",), bf16_models=("ViT-B/32",))
     card = CARD
     accepts_unlisted_models = True
     returns_logits = True
@@ -192,9 +190,22 @@ class Clip(FrameModel):
             self.info = _inspect_model(name, self._kwargs, self._config_sha256)
             check_text_library(self.model_name, self.info, needs_tokenizer=False)
         self.dimension = self.info["embedding_size"]
-        if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
+        self.selection = OutputSelection.from_settings(settings)
+        if reads_patches(self.selection):  # the features come from patch tokens, instead of the model's own pooling
             patch_info = _inspect_patches(name, self._config_sha256, settings, weights)
-            self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, self.model_name)
+            self._patch_source, self.dimension = select_patch_layers(patch_info, self.selection, self.model_name)
+
+    @classmethod
+    def get_model_facts(cls, settings: CLIPSettings) -> ModelFacts:
+        name = settings.model_name
+        has_own_size = not settings.crop_size and not settings.model_kwargs
+        has_few_tokens = has_own_size and re.search(r"ViT-[SMB][-/]32", name) is not None  # patches of 32 pixels
+        return replace(
+            super().get_model_facts(settings),
+            shares_gpu=name.startswith("ViT-B") and not settings.model_kwargs,
+            cpu_batch_size=FEW_TOKENS_BATCH_SIZE if has_few_tokens and uses_every_frame(settings) else 1,
+            decoded_side=HERO_SIDES[name] if settings.preprocessing == HERO else None,
+        )
 
     @property
     def _library_name(self) -> str:
@@ -297,8 +308,8 @@ class Clip(FrameModel):
         if not self.settings.modules:  # which may name any submodule
             remove_text_encoder(clip)
         patches = None
-        if self.settings.reads_patches:
-            patches = PatchEncoder(clip.visual, read_clip_maps, self.settings.selection, self._patch_source)
+        if reads_patches(self.selection):
+            patches = PatchEncoder(clip.visual, read_clip_maps, self.selection, self._patch_source)
         return build_image_encoder(clip, predict=self.predicts, patches=patches)
 
     def load_text_encoder(self, path: Path) -> TextEncoder:
@@ -446,7 +457,8 @@ def _inspect_patches(name: str, config_sha256: str, settings: CLIPSettings, weig
             return inspect_clip_patches(name, kwargs, path, all_layers, crop_size)
 
     kwargs = settings.model_kwargs or ModelKwargs()
-    return patch_shapes(name, kwargs, sha256, settings.weights_key, settings.selection.has_layers, settings.crop_size)
+    has_layers = OutputSelection.from_settings(settings).has_layers
+    return patch_shapes(name, kwargs, sha256, settings.weights_key, has_layers, settings.crop_size)
 
 
 def _get_prompts(texts: tuple[str, ...] | None) -> dict[str, str]:

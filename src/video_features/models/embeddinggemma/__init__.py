@@ -24,6 +24,7 @@ from ...extraction.predictions.zero_shot import to_unit_length
 from ...extraction.preprocessing.array_ops import single_item
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, Setting, either
+from ...model_info.model_facts import ModelFacts
 from ...runtimes.base import Array
 from ...settings import AudioSettings, ClipSettings, FrameSettings, setting
 from ...settings.shared import Group, list_settings
@@ -140,6 +141,7 @@ class EmbeddingGemmaSettings(FrameSettings, ClipSettings, AudioSettings, without
 
 class EmbeddingGemma2(TransformersModel):
     name = "embeddinggemma"
+    model_facts = ModelFacts()
     structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS

@@ -34,6 +34,7 @@ from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...extraction.stream import flatten_streams
 from ...media.timeline.windows import FlowWindow
 from ...messages import Hint, Message, Setting, join_messages
+from ...model_info.model_facts import ModelFacts
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import Bounds, setting
 from ...settings.trained_settings import TrainedRateSettings
@@ -200,27 +201,14 @@ class I3DSettings(TrainedRateSettings):
             )
 
     @property
-    def shorter_side(self) -> int | None:
-        """The length in pixels to which FFmpeg resizes a frame's shorter side while decoding, or None."""
-        return self.effective_resize[0] if self.preprocessing == "ffmpeg" else None
-
-    @property
-    def through_jpeg(self) -> bool:
-        """Whether to resize frames as the `ffmpeg` command does when it writes them to JPEG files."""
-        return self.preprocessing == "ffmpeg"
-
-    @property
     def effective_resize(self) -> tuple[int, ...]:
         """The `resize` argument of the `ImageTransform` of both streams."""
         return preprocess_rgb.with_settings(self).resize
 
-    @property
-    def is_small(self) -> bool:
-        return self.streams == "rgb"
-
 
 class I3D(ClipModel):
     name = "i3d"
+    model_facts = ModelFacts(is_cpu_tuned=True, convolves_in_tf32=True, fp16_models=("i3d_tfhub",))
     structure = ModelStructure(published_name=str.capitalize)  # Mixed_4f
     card = CARD
     weights: ClassVar = {**REFERENCE, "raft": raft.Raft.weights["sintel"], "pwc": pwc.WEIGHTS, "i3d_tfhub": TFHUB}
@@ -237,6 +225,13 @@ class I3D(ClipModel):
         self.transform = preprocess_rgb
         if settings.preprocessing == "torch":
             self.transform = replace(preprocess_rgb, interpolation=BILINEAR_WITHOUT_ANTIALIASING)
+
+    @classmethod
+    def get_model_facts(cls, settings: I3DSettings) -> ModelFacts:
+        facts = replace(super().get_model_facts(settings), shares_gpu=settings.streams == "rgb")
+        if settings.preprocessing == "ffmpeg":
+            return replace(facts, decoded_side=settings.effective_resize[0], through_jpeg=True)
+        return facts
 
     def select_checkpoint(self) -> Weights:
         return select_weights(self.files.get("rgb") or self.files.get(""), self.weights[self.model_name])

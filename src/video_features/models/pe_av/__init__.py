@@ -24,6 +24,7 @@ from ...extraction.preprocessing.array_ops import get_array_module, single_item
 from ...extraction.preprocessing.image_transform import FrameAndAudioTransform, with_sizes
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Hint, Message, either
+from ...model_info.model_facts import ModelFacts
 from ...settings import AudioSettings, ClipSettings, ResizeSettings, setting
 from ...settings.sampling_choices import list_unused_settings
 from ...settings.visual_settings import check_crop_size
@@ -105,6 +106,7 @@ class PeAudioVideoSettings(ClipSettings, AudioSettings, ResizeSettings, without=
 
 class PeAudioVideo(TransformersModel):
     name = "pe_av"
+    model_facts = ModelFacts()
     structure = ModelStructure(feature_maps={})
     card = CARD
     weights = CHECKPOINTS
@@ -155,7 +157,7 @@ class PeAudioVideo(TransformersModel):
             return None
         samples = int(self.samples_per_frame)
         step = self.window.step / as_fraction(settings.extraction_fps or FPS)
-        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.shared.tail)
+        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, self.window.tail)
 
     def get_audio_rate(self) -> int | None:
         return self.info["rate"] if self.settings.modality == "both" else None

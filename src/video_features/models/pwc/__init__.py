@@ -17,6 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...extraction import ModelCard, Paper, StreamFields, Training, resize_bilinear
+from ...model_info.model_facts import ModelFacts
 from ...weights import Weights
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
 
@@ -73,6 +74,7 @@ class PwcNetSettings(FlowSettings):
 
 class PwcNet(FlowModel):
     name = "pwc"
+    model_facts = ModelFacts(convolves_in_tf32=True)
     card = CARD
     weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
     selects_model = False

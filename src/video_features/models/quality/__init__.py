@@ -23,6 +23,7 @@ from ...extraction import ExtractorCore, ModelCard, Paper
 from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
+from ...model_info.model_facts import ModelFacts
 from ...results.quality_measures import MEASURE_UNITS, QUALITY
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import VisualSettings, setting
@@ -53,7 +54,6 @@ STEPS_PER_SECOND = 5
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(VisualSettings, without=(*list_settings(*SAMPLING_GROUPS), "weights_key", "weights_by_order")):
-    is_small = True
     audio_stream: str | None = setting(
         None,
         "Audio stream to measure: its index in ffprobe, or its language, such as eng.  [default: the main audio]",
@@ -111,7 +111,7 @@ class QualityExtractor(ExtractorCore):
         from .quality_chain import QualitySampler  # imports OpenCV, which is an extra
 
         assert isinstance(self.settings, Settings)
-        options = self._read_options
+        options = self._run_read_options
         video = source.frame_track(options)
         try:
             audio = source.sound_track(options)
@@ -130,6 +130,7 @@ def has_opencv() -> bool:
 
 class Quality(ModelFamily):
     name = QUALITY
+    model_facts = ModelFacts(shares_gpu=True)
     card = CARD
     dimension = len(MEASURE_UNITS)
     weights = Weights()

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
+from ...model_info.model_facts import ModelFacts
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings
 from ...weights import Weights, sha256_prefix_from_url
@@ -42,15 +43,40 @@ IG65M_PAPER = Paper(
     url="https://arxiv.org/abs/1905.00561",
 )
 IG65M = "https://github.com/moabitcoin/ig65m-pytorch/releases/download/v1.0.0/"
-URLS = {
-    "r2plus1d_18_16_kinetics": "https://download.pytorch.org/models/r2plus1d_18-91a641e6.pth",
-    "r2plus1d_34_32_ig65m_ft_kinetics": f"{IG65M}r2plus1d_34_clip32_ft_kinetics_from_ig65m-ade133f1.pth",
-    "r2plus1d_34_8_ig65m_ft_kinetics": f"{IG65M}r2plus1d_34_clip8_ft_kinetics_from_ig65m-0aa0550b.pth",
+
+
+class Variant(NamedTuple):
+    layers: int
+    clip_length: int
+    is_from_ig65m: bool
+    url: str
+
+
+VARIANTS = {
+    "r2plus1d_18_16_kinetics": Variant(
+        layers=18,
+        clip_length=16,
+        is_from_ig65m=False,
+        url="https://download.pytorch.org/models/r2plus1d_18-91a641e6.pth",
+    ),
+    "r2plus1d_34_32_ig65m_ft_kinetics": Variant(
+        layers=34,
+        clip_length=32,
+        is_from_ig65m=True,
+        url=f"{IG65M}r2plus1d_34_clip32_ft_kinetics_from_ig65m-ade133f1.pth",
+    ),
+    "r2plus1d_34_8_ig65m_ft_kinetics": Variant(
+        layers=34,
+        clip_length=8,
+        is_from_ig65m=True,
+        url=f"{IG65M}r2plus1d_34_clip8_ft_kinetics_from_ig65m-0aa0550b.pth",
+    ),
 }
 
 
 class R2Plus1D(ClipModel):
     name = "r21d"
+    model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True)
     structure = ModelStructure(feature_maps="layer4")
     dimension = 512
     transform = ImageTransform(
@@ -62,14 +88,14 @@ class R2Plus1D(ClipModel):
     )
     weights: ClassVar = {
         name: Weights(
-            url=url,
-            sha256=sha256_prefix_from_url(url),
+            url=variant.url,
+            sha256=sha256_prefix_from_url(variant.url),
             # The license of https://github.com/facebookresearch/VMZ. torchvision declares none for its own weights.
-            license="apache-2.0" if "ig65m" in name else "",
-            paper=(IG65M_PAPER if "ig65m" in name else PAPER).url,
-            trained_on="IG-65M, then Kinetics-400" if "ig65m" in name else "Kinetics-400",
+            license="apache-2.0" if variant.is_from_ig65m else "",
+            paper=(IG65M_PAPER if variant.is_from_ig65m else PAPER).url,
+            trained_on="IG-65M, then Kinetics-400" if variant.is_from_ig65m else "Kinetics-400",
         )
-        for name, url in URLS.items()
+        for name, variant in VARIANTS.items()
     }
     card = ModelCard(
         embedding="One clip: the pooled features before the classifier.",
@@ -98,8 +124,7 @@ class R2Plus1D(ClipModel):
     @dataclass(frozen=True, kw_only=True)
     class Settings(TrainedRateSettings):
         feature = "r21d"
-        is_small = True
-        model_name: str = setting("r2plus1d_18_16_kinetics", f"Model: {', '.join(URLS)}.", metavar="NAME")
+        model_name: str = setting("r2plus1d_18_16_kinetics", f"Model: {', '.join(VARIANTS)}.", metavar="NAME")
         stack_size: int | None = setting(
             None, "Frames per clip.  [default: 16, 32 or 8, as in the model's name]", metavar="N"
         )
@@ -113,7 +138,7 @@ class R2Plus1D(ClipModel):
 
     @property
     def clip_length(self) -> int:  # type: ignore[override]
-        return int(self.model_name.split("_")[2])  # r2plus1d_LAYERS_FRAMES_…
+        return VARIANTS[self.model_name].clip_length
 
     def get_labels(self) -> list[str]:
         return get_kinetics_400_labels()
@@ -122,5 +147,7 @@ class R2Plus1D(ClipModel):
         from .._torchvision.modeling_torchvision import load
         from .modeling_r21d import r2plus1d_34
 
-        architectures = {name: r2plus1d_34 if "_34_" in name else "r2plus1d_18" for name in URLS}
+        architectures = {
+            name: r2plus1d_34 if variant.layers == 34 else "r2plus1d_18" for name, variant in VARIANTS.items()
+        }
         return load(architectures[self.model_name], checkpoint, others=architectures)

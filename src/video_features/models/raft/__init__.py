@@ -21,6 +21,7 @@ import numpy.typing as npt
 from ...errors import MediaError
 from ...extraction import ImageTransform, ModelCard, Paper, StreamFields, Training
 from ...messages import Hint, Message
+from ...model_info.model_facts import ModelFacts
 from ...settings import Bounds, setting
 from ...weights import Weights, sha256_prefix_from_url
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
@@ -115,6 +116,7 @@ class Settings(FlowSettings):
 
 class Raft(FlowModel):
     name = "raft"
+    model_facts = ModelFacts(convolves_in_tf32=True)
     card = CARD
     weights: ClassVar = {
         name: Weights(

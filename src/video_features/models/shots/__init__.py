@@ -37,6 +37,7 @@ from ...media.timeline.shot_boundaries import (
     split_long_shot,
 )
 from ...messages import Hint, Message
+from ...model_info.model_facts import ModelFacts
 from ...settings import Bounds, VisualSettings, setting
 from ...settings.feature_settings import processing_setting
 from ...settings.shared import SAMPLING_GROUPS, list_settings
@@ -76,7 +77,6 @@ AUTHORS_WINDOW, FAST_WINDOW = 100, 300  # frames
 
 @dataclass(frozen=True, kw_only=True)
 class Settings(VisualSettings, without=list_settings(*SAMPLING_GROUPS)):
-    is_small = True
     threshold: float = setting(
         0.5,
         "Probability above which a frame is a shot boundary. Lower values find more transitions, and more false ones.",
@@ -166,6 +166,11 @@ class ShotStreamFields(StreamFields):
 
 class Shots(ModelFamily):
     name = "shots"
+    model_facts = ModelFacts(
+        shares_gpu=True,
+        fp16_models=(MODEL_NAME,),
+        fast_settings={"window_frames": FAST_WINDOW, "shrink_yuv": True},
+    )
     card = CARD
     dimension = 2
     # A third party's copy: the authors only publish TensorFlow weights.
@@ -173,7 +178,6 @@ class Shots(ModelFamily):
     selects_model = False
     stream_class = ShotStream
     tolerates_bf16 = True
-    fast_settings: ClassVar = {"window_frames": FAST_WINDOW, "shrink_yuv": True}
     settings: Settings
     Settings = Settings
 

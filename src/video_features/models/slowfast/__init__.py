@@ -27,6 +27,7 @@ from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import repeat_last
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
+from ...model_info.model_facts import ModelFacts
 from ...settings import ClipSettings, ResizeSettings, setting
 from ...settings.visual_settings import auto_tail_setting, check_crop_size
 from ...weights import Weights
@@ -131,6 +132,7 @@ def _get_published_slow_name(module: str) -> str:
 
 class SlowFastFamily(ClipModel):
     name = "slowfast"
+    model_facts = ModelFacts(is_cpu_tuned=True, convolves_in_tf32=True)
     structure = ModelStructure(
         feature_maps={"slow": "slow.layer4", "fast": "fast.layer4"}, published_name=_get_published_name
     )
@@ -182,12 +184,12 @@ class SlowFastFamily(ClipModel):
                 cause = Message("{preprocessing} has its own frame size", preprocessing=HERO)
                 raise SettingsError(cause, hints=[Hint("remove it, or remove {resize} and {crop_size}")])
 
-        @property
-        def shorter_side(self) -> int | None:
-            """The length in pixels to which FFmpeg resizes a frame's shorter side while decoding, or None."""
-            return HERO_SIDE if self.preprocessing == HERO else None
-
     settings: Settings
+
+    @classmethod
+    def get_model_facts(cls, settings: Settings) -> ModelFacts:
+        decoded_side = HERO_SIDE if settings.preprocessing == HERO else None
+        return replace(super().get_model_facts(settings), decoded_side=decoded_side)
 
     def __init__(self, settings: Settings, *, predict: bool = False) -> None:
         self.check_model_name(settings.model_name)

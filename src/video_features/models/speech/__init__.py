@@ -21,6 +21,7 @@ from ...errors import SettingsError, missing_extra_message
 from ...extraction import AudioWindow, ExtractorCore, ModelCard, Paper, Stream, StreamFields, Training, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
+from ...model_info.model_facts import ModelFacts
 from ...runtimes.base import Array, Session
 from ...settings import AudioSettings, setting
 from ...settings.shared import Group, list_settings
@@ -135,6 +136,7 @@ class SpeechStreamFields(StreamFields):
 
 class Speech(TransformersModel, AudioModel):
     name = "speech"
+    model_facts = ModelFacts(fp16_models=hf_audio.WHISPER_FP16_MODELS)
     card = CARD
     weights = CHECKPOINTS
     Settings = SpeechSettings

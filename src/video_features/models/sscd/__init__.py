@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ...extraction import ImageTransform, ModelCard, Paper, Training
+from ...model_info.model_facts import ModelFacts
 from ...settings import FrameSettings, ResizeSettings
 from ...weights import Weights
 from ..base import FrameModel
@@ -35,6 +36,7 @@ WEIGHTS = {"disc_mixup": Weights(url=URL, has_unique_name=True, license="mit", p
 
 class SSCD(FrameModel):
     name = "sscd"
+    model_facts = ModelFacts(shares_gpu=True, convolves_in_tf32=True)
     dimension: int = 512
     transform = ImageTransform(resize=(320, 320), mean=(0.485, 0.456, 0.406), std=(0.229, 0.224, 0.225))
     is_normalized = True
@@ -53,7 +55,7 @@ class SSCD(FrameModel):
 
     @dataclass(frozen=True, kw_only=True)
     class Settings(FrameSettings, ResizeSettings, without=["crops"]):
-        is_small = True
+        pass
 
     settings: Settings
 

@@ -19,6 +19,7 @@ from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.layers.selection import ModelStructure
 from ...messages import Hint, Message
+from ...model_info.model_facts import ModelFacts
 from ...settings import ClipSettings, ResizeSettings, setting
 from ...settings.visual_settings import auto_tail_setting, check_crop_size
 from ...weights import Weights
@@ -49,6 +50,7 @@ FRAMES, SIDE = 16, 224  # fixed by the position embeddings
 
 class Synchformer(ClipModel):
     name = "synchformer"
+    model_facts = ModelFacts(convolves_in_tf32=True)
     structure = ModelStructure(feature_maps="norm")
     dimension = (8, 768)
     transform = ImageTransform(

@@ -22,17 +22,27 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...errors import SettingsError, VideoFeaturesError
 from ...extraction import ModelCard, Paper, StreamFields, Training, from_pil
+from ...extraction.layers.selection import OutputSelection
 from ...messages import Message
 from ...model_info.feature_traits import get_traits
-from ...settings import setting, unknown_name_message
-from ...settings.feature_settings import LibrarySettings
+from ...model_info.model_facts import ModelFacts
+from ...settings import FrameSettings, ResizeSettings, optional_setting, setting, unknown_name_message
+from ...settings.model_kwargs import ModelKwargs
 from ...weights import LocalWeights, Weights, disk_cached
 from ...weights.hub_cache import is_hub_name, split_revision
 from ...weights.resolve import fetch_command, find_packaged_file, resolve_weights
 from .._library_folders import FOLDER_PREFIX, TIMM_WEIGHT_FILES, LibraryFolder, find_library_folder
 from .._library_kwargs import explain_rejected_kwargs
 from .._library_transforms import build_image_transform, describe_transform, get_input_size
-from .._patches import PATCH_STRUCTURE, PatchSettings, select_patch_layers
+from .._patches import (
+    PATCH_STRUCTURE,
+    PatchPool,
+    complete_patch_settings,
+    layer_setting,
+    pool_setting,
+    reads_patches,
+    select_patch_layers,
+)
 from ..base import FrameModel
 from . import lite0
 
@@ -92,7 +102,7 @@ class _Architecture(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class TimmSettings(PatchSettings, LibrarySettings):
+class TimmSettings(FrameSettings, ResizeSettings):
     model_name: str = setting(
         "",
         "Model (required): a name such as resnet50.a1_in1k, a folder that timm has saved, or "
@@ -100,14 +110,21 @@ class TimmSettings(PatchSettings, LibrarySettings):
         "timm's own models.",
         metavar="NAME",
     )
+    model_kwargs: ModelKwargs | None = optional_setting("model_kwargs")
+    pool: PatchPool | None = pool_setting()
+    layer: int | None = layer_setting()
 
-    @property
-    def is_small(self) -> bool:
-        return re.match(SMALL_MODEL_PATTERN, self.model_name) is not None and not self.model_kwargs
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        complete_patch_settings(self)
 
 
 class Timm(FrameModel):
     name = "timm"
+    model_facts = ModelFacts(
+        convolves_in_tf32=True,
+        fp16_models=("resnet18.a1_in1k", "resnet50.a1_in1k", "resnet50.tv_in1k", "tf_efficientnet_lite0"),
+    )
     card = CARD
     accepts_unlisted_models = True
     returns_logits = True
@@ -133,10 +150,16 @@ class Timm(FrameModel):
             log.info("%s: weights from the installed package %s, nothing is downloaded", name, lite0.PACKAGE)
         self.info = _inspect_model(self._architecture)
         self.dimension = tuple(self.info["shape"])
-        if settings.reads_patches:  # the features come from patch tokens, instead of the model's own pooling
+        self.selection = OutputSelection.from_settings(settings)
+        if reads_patches(self.selection):  # the features come from patch tokens, instead of the model's own pooling
             size = get_input_size(self.get_transform(), self.info["data"]["input_size"][1:])
-            patch_info = _inspect_patches(self._architecture, settings.selection.has_layers, list(size))
-            self._patch_source, self.dimension = select_patch_layers(patch_info, settings.selection, name)
+            patch_info = _inspect_patches(self._architecture, self.selection.has_layers, list(size))
+            self._patch_source, self.dimension = select_patch_layers(patch_info, self.selection, name)
+
+    @classmethod
+    def get_model_facts(cls, settings: TimmSettings) -> ModelFacts:
+        is_small = re.match(SMALL_MODEL_PATTERN, settings.model_name) is not None and not settings.model_kwargs
+        return replace(super().get_model_facts(settings), shares_gpu=is_small)
 
     @property
     def _architecture(self) -> _Architecture:
@@ -222,11 +245,11 @@ class Timm(FrameModel):
             is_custom=is_custom,
             packaged_name=lite0.to_package_name,
         )
-        selection = self.settings.selection
+        selection = self.selection
         if selection.modules:  # the user may have selected the classifier, so do not remove it
             return WithHead(model, nn.Identity())
         patches = (
-            PatchEncoder(model, read_timm_maps, selection, self._patch_source) if self.settings.reads_patches else None
+            PatchEncoder(model, read_timm_maps, selection, self._patch_source) if reads_patches(selection) else None
         )
         return build_feature_model(model, predict=self.predicts, patches=patches)
 

@@ -28,6 +28,7 @@ from ...extraction import AudioWindow, ModelCard, Paper, Stream, Training, Windo
 from ...extraction.layers.selection import OutputSelection
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Message
+from ...model_info.model_facts import ModelFacts
 from ...settings import AudioSettings, Bounds, setting
 from ...settings.player_defaults import AUTO
 from ...settings.shared import Group
@@ -75,9 +76,6 @@ LOG_OFFSET = 0.01
 
 @dataclass(frozen=True, kw_only=True)
 class VGGishSettings(AudioSettings):
-    is_small = True
-    cpu_batch_size = 8  # its dense layers have 270 MB
-    in_16_bits: ClassVar[bool] = True
     weights: dict[str, Path] | None = setting(  # type: ignore[assignment]  # two files with post_process
         None,
         Message(
@@ -115,9 +113,13 @@ class VGGishSettings(AudioSettings):
 
 class VGGish(AudioModel):
     name = "vggish"
+    model_facts = ModelFacts(
+        shares_gpu=True,
+        cpu_batch_size=8,  # its dense layers have 270 MB
+        convolves_in_tf32=True,
+    )
     card = CARD
     dimension = 128
-    _tolerates_tf32_convolutions = True
     weights: ClassVar = {
         name: Weights(
             url=url,
@@ -145,7 +147,7 @@ class VGGish(AudioModel):
 
     def get_audio_window(self) -> AudioWindow:
         hop = as_fraction(self.settings.hop_seconds)
-        return AudioWindow(SAMPLE_RATE_HZ, STFT_WINDOW, FRAMES_PER_WINDOW, hop, self.settings.tail)
+        return AudioWindow(SAMPLE_RATE_HZ, STFT_WINDOW, FRAMES_PER_WINDOW, hop, self.settings.tail, in_16_bits=True)
 
     def get_streams(self) -> list[Stream]:
         """Return the stream of the embeddings or, with `post_process`, a stream that applies the PCA to them."""

@@ -23,6 +23,7 @@ from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.preprocessing.image_transform import with_sizes
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
+from ...model_info.model_facts import ModelFacts
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
 from ...settings.visual_settings import check_crop_size
@@ -114,6 +115,7 @@ class Settings(TrainedRateSettings, without=["crops"]):
 
 class VideoMaeV2(ClipModel):
     name = "videomae_v2"
+    model_facts = ModelFacts(convolves_in_tf32=True)
     card = CARD
     # Ignores the aspect ratio. The defaults of `mean` and `std` add the normalization.
     transform: ImageTransform = ImageTransform(resize=(SIDE, SIDE), interpolation=BILINEAR_WITHOUT_ANTIALIASING)

@@ -12,7 +12,7 @@ from ...errors import MediaError, failure_reason
 from ...extraction import ExtractorCore
 from ...extraction.stream import count_embeddings
 from ...inputs.tasks import Task
-from ...media import MediaSource, ReadOptions, open_source
+from ...media import MediaSource, open_source
 from ...outputs.provenance import DECODER_VERSION
 from ...results import Features
 from ...storage.paths.locations import is_remote
@@ -105,7 +105,7 @@ def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
     if is_remote(probe.task.video.path) or "fps" not in features.record["source"]:
         return False
     with open_source(probe.task.video.source, identity=probe.task.identity) as source:
-        track = source.frame_track(ReadOptions.from_settings(probe.extractor.settings))
+        track = source.frame_track(probe.extractor.read_options)
         if not isinstance(track, VideoFileTrack):
             return False
         return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
@@ -124,7 +124,7 @@ def had_collapsed_times(probe: VideoProbe, features: Features) -> bool:
     from ...media.video.video_track import VideoFileTrack, is_placeholder_duration
 
     with probe.task.open(probe.source_fps) as source:
-        track = source.frame_track(ReadOptions.from_settings(probe.extractor.settings))
+        track = source.frame_track(probe.extractor.read_options)
         if not isinstance(track, VideoFileTrack) or not track.needs_source_fps:
             return False
         ends = [end for _, end in features.record["source"].get("segments") or []] or [probe.task.video.end_seconds]
@@ -145,7 +145,7 @@ def lost_shared_palette(probe: VideoProbe, features: Features) -> bool:
 
 
 def applies_container_crop(extractor: ExtractorCore) -> bool:
-    return ReadOptions.from_settings(extractor.settings).container_crop
+    return extractor.read_options.container_crop
 
 
 def was_cropped(metadata: Mapping[str, Any]) -> bool:
@@ -161,7 +161,7 @@ def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
     from ...media.rendering.container_crop import NO_MARGINS, find_container_crop
     from ...media.video.video_track import VideoFileTrack
 
-    options = ReadOptions.from_settings(probe.extractor.settings)
+    options = probe.extractor.read_options
     with probe.task.open(probe.source_fps) as source:
         track = source.frame_track(options)
         if not isinstance(track, VideoFileTrack):
@@ -192,7 +192,7 @@ def lost_moved_streams(probe: VideoProbe, features: Features) -> bool:
 def could_seek(extractor: ExtractorCore) -> bool:
     """Return whether older releases seeked in the video for this extractor."""
     takes_audio = extractor.audio is not None or extractor.audio_rate is not None
-    return not takes_audio and ReadOptions.from_settings(extractor.settings).deinterlace is not True
+    return not takes_audio and extractor.read_options.deinterlace is not True
 
 
 def may_skip_first_keyframe(metadata: Mapping[str, Any]) -> bool:
@@ -214,7 +214,7 @@ def skipped_first_keyframe(probe: VideoProbe, features: Features) -> bool:
     if is_remote(probe.task.video.path):
         return False
     with open_source(probe.task.video.source, identity=probe.task.identity) as source:
-        track = source.frame_track(ReadOptions.from_settings(probe.extractor.settings))
+        track = source.frame_track(probe.extractor.read_options)
         if not isinstance(track, VideoFileTrack):
             return False
         if not is_seekable(track) and not probe.extractor.settings.shared.keyframes:

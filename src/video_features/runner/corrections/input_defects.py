@@ -10,11 +10,10 @@ from ...errors import MediaError, NotApplicableError
 from ...extraction import ExtractorCore, ImageTransform
 from ...extraction.extractor import run_or_raise
 from ...extraction.sampling.visual_sampler import VisualSampler
-from ...media import ReadOptions, iter_samples
+from ...media import iter_samples
 from ...results import Features
 from ...results.quality_measures import QUALITY
 from ...results.vectors import SHOTS
-from ...settings import FeatureSettings
 from ...settings.sampling_choices import SamplingChoices
 from ...settings.shared import is_shared
 from .video_probe import VideoProbe
@@ -22,20 +21,19 @@ from .video_probe import VideoProbe
 QUALITY_TOLERANCE = 1e-3  # of measures from 0 to 1, which may be stored as float16
 
 
-def _list_settings(extractor: ExtractorCore, name: str) -> list[FeatureSettings]:
-    """Return the settings of the model and of its segmenter, as far as they have the setting `name`."""
+def _list_models(extractor: ExtractorCore, name: str) -> list[ExtractorCore]:
+    """Return the model and its segmenter, as far as they have the setting `name`."""
     models = [extractor] if extractor.segmenter is None else [extractor, extractor.segmenter]
-    return [model.settings for model in models if is_shared(model.settings, name)]
+    return [model for model in models if is_shared(model.settings, name)]
 
 
 def reads_frames(extractor: ExtractorCore) -> bool:
-    return bool(_list_settings(extractor, "video_stream"))
+    return bool(_list_models(extractor, "video_stream"))
 
 
 def corrects_audio(extractor: ExtractorCore) -> bool:
-    return any(
-        not one.shared.as_stored or one.shared.channels == "auto" for one in _list_settings(extractor, "audio_stream")
-    )
+    settings = [model.settings.shared for model in _list_models(extractor, "audio_stream")]
+    return any(not one.as_stored or one.channels == "auto" for one in settings)
 
 
 def had_other_frames(probe: VideoProbe, features: Features) -> bool:
@@ -43,8 +41,8 @@ def had_other_frames(probe: VideoProbe, features: Features) -> bool:
 
     with probe.open_header() as source:
         source.warnings.is_quiet = True
-        for settings in _list_settings(probe.extractor, "video_stream"):
-            options = ReadOptions.from_settings(settings)
+        for model in _list_models(probe.extractor, "video_stream"):
+            options = model.read_options
             try:
                 if find_frame_change(source, options) is not None:
                     return True
@@ -59,12 +57,17 @@ def had_other_audio(probe: VideoProbe, features: Features) -> bool:
 
     with probe.open_header() as source:
         source.warnings.is_quiet = True
-        for settings in _list_settings(probe.extractor, "audio_stream"):
-            options = ReadOptions.from_settings(settings)
+        for model in _list_models(probe.extractor, "audio_stream"):
+            options = model.read_options
             with suppress(NotApplicableError):
                 if has_other_audio_streams(source, options) or omitted_microphones(source, options):
                     return True
     return False
+
+
+def has_own_shorter_side(extractor: ExtractorCore) -> bool:
+    """Return whether a user's model of frames has a setting whose name older releases read as `decoded_side`."""
+    return extractor.audio is None and getattr(extractor.settings, "shorter_side", None) is not None
 
 
 def has_draft(extractor: ExtractorCore) -> bool:
@@ -77,7 +80,7 @@ def lost_narrow_pixels(probe: VideoProbe, features: Features) -> bool:
     """Return whether the model now gets columns of the first frame that square pixels used to merge."""
     from ...media.video.video_track import VideoFileTrack  # imports FFmpeg
 
-    options = ReadOptions.from_settings(probe.extractor.settings)
+    options = probe.extractor.read_options
     with probe.open_header() as source:
         track = source.frame_track(options)
         if not isinstance(track, VideoFileTrack) or (track.stream.sample_aspect_ratio or 1) == 1:
@@ -116,7 +119,7 @@ def had_high_rate(probe: VideoProbe, features: Features) -> bool:
 
     detector = probe.extractor.segmenter or probe.extractor
     with probe.open_header() as source:
-        return choose_step(source.frame_track(ReadOptions.from_settings(detector.settings)).fps) > 1
+        return choose_step(source.frame_track(detector.read_options).fps) > 1
 
 
 def measures_quality(extractor: ExtractorCore) -> bool:

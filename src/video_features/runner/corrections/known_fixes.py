@@ -50,6 +50,7 @@ from .input_defects import (
     had_variable_rate,
     has_draft,
     has_other_quality,
+    has_own_shorter_side,
     has_trained_rate,
     lost_narrow_pixels,
     measures_quality,
@@ -178,6 +179,7 @@ CORRECTIONS = (
     Correction(14, "it counted frames at a variable frame rate", has_trained_rate, had_variable_rate),
     Correction(14, "it missed dissolves at a high frame rate", detects_shots, had_high_rate),
     Correction(14, "it misjudged the sharpness or the borders", measures_quality, has_other_quality),
+    Correction(14, "it took the model's own setting shorter_side as a size for the decoder", has_own_shorter_side),
 )
 
 

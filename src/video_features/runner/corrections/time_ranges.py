@@ -92,7 +92,7 @@ def find_changed_range(source: MediaSource, extractor: ExtractorCore, metadata: 
             elif legacy.has_rate:
                 rule = _LegacySampledRange
             legacy.frame_range = rule(legacy.segment, legacy.track.fps)
-            times = get_times(ReadOptions.from_settings(extractor.settings))
+            times = get_times(extractor.read_options)
             if _used_frame_indices(extractor, current, times) != _used_frame_indices(extractor, legacy, times):
                 return segment
     return None

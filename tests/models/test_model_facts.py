@@ -1,0 +1,57 @@
+"""A model's facts come from its family, and never from a setting or a subclass of the user's."""
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+
+from support.media.media_files import write_video
+from video_features import load
+from video_features.models import registry
+from video_features.models.base import FrameModel
+from video_features.models.resnet import ResNet
+from video_features.settings import FrameSettings, setting
+from video_features.weights import Weights
+
+
+class Height(FrameModel):
+    name, dimension, weights = "height", 1, Weights(path=Path(__file__))
+
+    class Settings(FrameSettings):
+        shorter_side: int = setting(24, "The model's own.")
+        preview: bool = setting(True, "The model's own.")
+
+    def transform(self, rgb):
+        return np.array([rgb.shape[0]], np.float32)
+
+    def build_model(self, checkpoint):
+        return torch.nn.Identity()
+
+
+def test_own_settings_do_not_steer_the_decoder_or_the_outputs(tmp_path):
+    video = write_video(tmp_path / "a.mp4", np.zeros((2, 48, 64, 3), np.uint8))
+    assert load(Height, device="cpu", runtime="torch").extract(video).embeddings.tolist() == [[48], [48]]
+
+
+@pytest.mark.parametrize("feature", registry.names())
+def test_built_in_family_declares_its_facts(feature):
+    assert vars(registry.family(feature))["model_facts"].is_built_in
+
+
+def test_subclass_inherits_no_measurement():
+    class Tuned(ResNet):
+        name = "tuned"
+
+    assert ResNet.get_model_facts(ResNet.Settings()).fp16_models == ("resnet50",)
+    facts = Tuned.get_model_facts(Tuned.Settings())
+    assert (facts.is_built_in, facts.is_cpu_tuned, facts.fp16_models) == (False, False, ())
+
+
+def test_user_declares_a_small_model_in_its_settings():
+    class Small(Height):
+        class Settings(FrameSettings):
+            is_small = True
+
+    assert Small.get_model_facts(Small.Settings()).shares_gpu
+    assert not Height.get_model_facts(Height.Settings()).shares_gpu
