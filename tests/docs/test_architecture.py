@@ -1,4 +1,4 @@
-"""The reading guide of docs/architecture.md agrees with the trace of a real `extract clip`."""
+"""The reading guide of docs/architecture.md agrees with the trace of a real `extract resnet`."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 import torch
+from torchvision.models import resnet18
 
-from golden.make_recipes import small_clip
 from support.media.media_files import gray_frames, write_video
 from video_features.models import registry
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "src" / "video_features"
-COMMAND = "extract clip a.mp4 --model custom --weights clip.pth --device cpu --runtime torch --no-isolate"
+COMMAND = "extract resnet a.mp4 --model resnet18 --weights resnet.pth --device cpu --runtime torch --no-isolate"
 
 
 def read_section(title: str) -> str:
@@ -45,7 +45,7 @@ def test_files_functions_and_packages_exist() -> None:
 
 @pytest.mark.slow
 def test_run_takes_the_steps_in_order_and_avoids_the_unread_packages(tmp_path: Path) -> None:
-    torch.save(small_clip(), tmp_path / "clip.pth")
+    torch.save(resnet18().state_dict(), tmp_path / "resnet.pth")
     write_video(tmp_path / "a.mp4", gray_frames(4))
     tracer = ROOT / "tests" / "support" / "traced_command.py"
     subprocess.run([sys.executable, tracer, "calls.json", *COMMAND.split()], cwd=tmp_path, check=True)
@@ -55,6 +55,6 @@ def test_run_takes_the_steps_in_order_and_avoids_the_unread_packages(tmp_path: P
 
     unread = list_unread_packages()
     for family in registry.installed():
-        if family != "clip":
+        if family != "resnet":
             unread += [f"models/{family}/", f"models/{family}.py"]
     assert [(file, function) for file, function in calls if file.startswith(tuple(unread))] == []

@@ -157,7 +157,7 @@ class PeAudioVideo(TransformersModel):
             return None
         samples = int(self.samples_per_frame)
         step = self.window.step / as_fraction(settings.extraction_fps or FPS)
-        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, self.window.tail)
+        return AudioWindow(self.info["rate"], Window(samples, samples), self.window.size, step, settings.tail or "drop")
 
     def get_audio_rate(self) -> int | None:
         return self.info["rate"] if self.settings.modality == "both" else None
