@@ -113,9 +113,8 @@ class ResNet(FrameModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from ._torchvision.modeling_torchvision import load
 
-        others = {
-            name: name for name in DIMENSIONS
-        }  # so that the error for a wrong checkpoint can name the right model
+        # With the other names, the error for a wrong checkpoint can name the right model.
+        others = {name: name for name in DIMENSIONS}
         return load(self.model_name, checkpoint, others=others)
 
 

@@ -245,11 +245,12 @@ class Timm(FrameModel):
             is_custom=is_custom,
             packaged_name=lite0.to_package_name,
         )
-        selection = self.selection
-        if selection.modules:  # the user may have selected the classifier, so do not remove it
+        if self.selection.modules:  # the user may have selected the classifier, so do not remove it
             return WithHead(model, nn.Identity())
         patches = (
-            PatchEncoder(model, read_timm_maps, selection, self._patch_source) if reads_patches(selection) else None
+            PatchEncoder(model, read_timm_maps, self.selection, self._patch_source)
+            if reads_patches(self.selection)
+            else None
         )
         return build_feature_model(model, predict=self.predicts, patches=patches)
 
