@@ -34,7 +34,7 @@ from video_features import (
 from video_features.inputs.tasks import iter_tasks
 from video_features.runner.engines.ray.ray_worker import RayWorker
 from video_features.runner.request import Request
-from video_features.runner.video_processor import WorkerConfig
+from video_features.runner.worker_config import WorkerConfig
 
 __all__ = ["dictation"]  # a fixture
 pytestmark = pytest.mark.usefixtures("dictation")
@@ -154,7 +154,7 @@ def test_replies_of_a_ray_worker_have_the_words(
 ) -> None:
     monkeypatch.chdir(tmp_path)  # restores the working directory, which the worker changes
     monkeypatch.setattr(logging.getLogger(), "handlers", [])  # the worker replaces them
-    monkeypatch.setattr("video_features.runner.video_processor.set_num_cores", lambda count: None)
+    monkeypatch.setattr("video_features.runner.worker_config.set_num_cores", lambda count: None)
     (tmp_path / ".video_features").mkdir()
     request = Request.from_settings("speech", {"device": "cpu", "output_path": tmp_path, "engine": "ray"}, recordings)
     worker = RayWorker(WorkerConfig(request.features, request.run), 1, str(tmp_path))

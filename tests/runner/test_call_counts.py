@@ -18,7 +18,7 @@ from video_features.results import Outcome
 from video_features.runner import scheduler
 from video_features.runner.engines.base import Executor, Observer
 from video_features.runner.engines.local_executor import create_local_executor
-from video_features.runner.video_processor import WorkerConfig
+from video_features.runner.worker_config import WorkerConfig
 from video_features.storage.locks.claims import ClaimManager
 
 __all__ = ["s3"]  # a fixture

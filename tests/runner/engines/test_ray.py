@@ -57,7 +57,7 @@ from video_features.runner.engines.ray.ray_executor import RayExecutor
 from video_features.runner.engines.ray.ray_worker import RayWorker
 from video_features.runner.job import Job
 from video_features.runner.request import Request as RunRequest
-from video_features.runner.video_processor import WorkerConfig
+from video_features.runner.worker_config import WorkerConfig
 from video_features.runtimes import openvino
 from video_features.settings import RunSettings
 
@@ -319,7 +319,7 @@ def test_bf16_support_is_checked_on_the_worker_not_the_driver(
     monkeypatch.chdir(tmp_path)  # restores the working directory, which the worker changes
     monkeypatch.setattr(openvino, "cpu_capabilities", lambda: ["FP32", "INT8", "BIN"])
     monkeypatch.setattr(logging.getLogger(), "handlers", [])  # the worker replaces them
-    monkeypatch.setattr("video_features.runner.video_processor.set_num_cores", lambda count: None)
+    monkeypatch.setattr("video_features.runner.worker_config.set_num_cores", lambda count: None)
     settings = {"precision": "bf16", "device": "cpu", "output_path": tmp_path}
     job = Job(RunRequest.from_settings("trouble", {**settings, "engine": "ray"}, videos))  # the driver computes nothing
     worker = RayWorker(job.prepared.worker_config, 1, str(tmp_path))

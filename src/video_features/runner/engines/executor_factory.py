@@ -10,7 +10,8 @@ from ...messages import Message
 from ...runtimes.devices import Device, choose_device
 from ...settings import RunSettings
 from ...storage.paths.locations import Location
-from ..video_processor import VideoProcessor, WorkerConfig
+from ..video_processor import VideoProcessor
+from ..worker_config import WorkerConfig
 from .base import Executor, Observer
 from .local_executor import create_local_executor
 from .process_executor import probing_in_worker

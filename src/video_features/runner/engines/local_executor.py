@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from ...runtimes.devices import choose_device
-from ..video_processor import VideoProcessor, WorkerConfig
+from ..video_processor import VideoProcessor
+from ..worker_config import WorkerConfig
 from .base import Executor, Observer
 from .process_executor import ProcessExecutor
 from .thread_executor import ThreadExecutor

@@ -37,7 +37,7 @@ from ...runtimes.devices import CPU, available_devices, choose_device
 from ...runtimes.memory_budget import default_memory_limit
 from ...settings import RunSettings
 from ...storage.caches.disk_cache import on_cache_miss
-from ..video_processor import WorkerConfig
+from ..worker_config import WorkerConfig
 from .base import SHUTDOWN_SECONDS, Observer
 from .channel import Channel, ChannelClosed, LogRelay
 from .forkserver import get_start_method, start_forkserver

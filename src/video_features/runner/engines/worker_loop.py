@@ -54,7 +54,8 @@ from ...runtimes.gpu_allocator import configure_allocator, get_peak_gpu_bytes, l
 from ...runtimes.memory_budget import get_memory_budget, get_peak_host_bytes
 from ...runtimes.thread_pools import set_num_cores
 from ...runtimes.timing import pop_timings
-from ..video_processor import VideoInProgress, VideoProcessor, WorkerConfig
+from ..video_processor import VideoInProgress, VideoProcessor
+from ..worker_config import WorkerConfig
 from .base import Usage
 from .channel import ChannelClosed, WorkerChannel
 

@@ -14,7 +14,7 @@ from ...extraction.flow_notices import SMALLER_FRAMES_HINT
 from ...inputs.tasks import Task
 from ...messages import Hint, Message, to_message
 from ...results import Outcome
-from ..video_processor import WorkerConfig
+from ..worker_config import WorkerConfig
 from .base import MAX_WAIT_SECONDS, Completed, Observer
 from .channel import LogRelay
 from .retries import MAX_STRIKES, RetryQueue, Worker, describe_cause, may_be_workers_fault

@@ -42,7 +42,8 @@ from ..resume.served_models import choose_served_models
 from ..resume.update_decision import UpdateDecider, Verb
 from ..resume.version_links import link_code_versions
 from ..run_context import RunContext
-from ..video_processor import VideoProcessor, WorkerConfig
+from ..video_processor import VideoProcessor
+from ..worker_config import WorkerConfig
 from .checks import (
     check_can_retry,
     check_distinct_folders,

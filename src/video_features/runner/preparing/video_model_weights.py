@@ -11,7 +11,7 @@ from ...extraction import ExtractorCore
 from ...extraction.whole_video.video_extractor import VideoExtractor
 from ...runtimes.devices import Device
 from ..resume.known_videos import KnownVideos
-from ..video_processor import WorkerConfig
+from ..worker_config import WorkerConfig
 
 log = logging.getLogger(__name__)
 

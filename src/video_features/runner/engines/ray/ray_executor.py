@@ -22,7 +22,7 @@ from ...._utils.logs import is_verbose, log_traceback
 from ....errors import VideoFeaturesError, escape_unprintable
 from ....inputs.tasks import Task
 from ....messages import Message, to_message
-from ...video_processor import WorkerConfig
+from ...worker_config import WorkerConfig
 from ..base import SHUTDOWN_SECONDS, Observer
 from ..retries import Worker
 from ..worker_pool import WorkerLostCallback, WorkerPool

@@ -21,7 +21,8 @@ from ....messages import Hint, Message
 from ....results import Outcome
 from ....runtimes.conversion_status import ConversionEvent, ConversionStarted, PassAdvanced, set_conversion_listener
 from ....runtimes.devices import choose_device
-from ...video_processor import VideoProcessor, WorkerConfig
+from ...video_processor import VideoProcessor
+from ...worker_config import WorkerConfig
 from ..base import Completed, Observer
 from ..channel import LogForwarder, LogMessage
 from ..local_executor import create_local_executor
